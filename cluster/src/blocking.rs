@@ -29,7 +29,7 @@ where
 }
 
 /// Runs `f`, which may take long, while other tasks of this thread go on. In the simulator, it takes no time.
-pub fn in_place<T>(f: impl FnOnce() -> T) -> T {
+pub fn block_in_place<T>(f: impl FnOnce() -> T) -> T {
     #[cfg(not(madsim))]
     {
         use tokio::runtime::{Handle, RuntimeFlavor};

@@ -13,7 +13,7 @@ pub const BUCKETS: usize = BOUNDS_MICROS.len() + 1;
 
 /// How often something took how long.
 #[derive(Debug, Default)]
-pub struct Durations {
+pub struct DurationHistogram {
     buckets: [AtomicU64; BUCKETS],
     nanos: AtomicU64,
 }
@@ -26,17 +26,17 @@ pub struct DurationCounts {
     pub total: Duration,
 }
 
-impl Durations {
+impl DurationHistogram {
     /// Counts one duration.
-    pub fn note(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    pub fn record(&self, duration: Duration) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_MICROS.partition_point(|bound| *bound < micros);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.nanos.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        self.nanos.fetch_add(u64::try_from(duration.as_nanos()).unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Reads the counts. Durations that are noted meanwhile may be in them only in part.
-    pub fn read(&self) -> DurationCounts {
+    pub fn snapshot(&self) -> DurationCounts {
         DurationCounts {
             buckets: std::array::from_fn(|at| self.buckets[at].load(Ordering::Relaxed)),
             total: Duration::from_nanos(self.nanos.load(Ordering::Relaxed)),
@@ -46,10 +46,10 @@ impl Durations {
 
 impl DurationCounts {
     /// Adds other counts to these.
-    pub fn add(&mut self, other: &DurationCounts) {
+    pub fn merge(&mut self, other: &DurationCounts) {
         self.total += other.total;
-        for (bucket, more) in self.buckets.iter_mut().zip(other.buckets) {
-            *bucket += more;
+        for (bucket, other_count) in self.buckets.iter_mut().zip(other.buckets) {
+            *bucket += other_count;
         }
     }
 }
@@ -60,14 +60,14 @@ mod tests {
 
     #[test]
     fn durations_are_counted_up_to_their_bound() {
-        let durations = Durations::default();
+        let durations = DurationHistogram::default();
         for micros in [0, 50, 51, 10_000_000, 10_000_001] {
-            durations.note(Duration::from_micros(micros));
+            durations.record(Duration::from_micros(micros));
         }
-        let mut counts = durations.read();
+        let mut counts = durations.snapshot();
         assert_eq!((counts.buckets[0], counts.buckets[1]), (2, 1));
         assert_eq!(counts.buckets[BUCKETS - 2..], [1, 1]);
-        counts.add(&durations.read());
+        counts.merge(&durations.snapshot());
         assert_eq!((counts.buckets[0], counts.total), (4, Duration::from_micros(40_000_204)));
     }
 }

@@ -50,12 +50,12 @@ pub fn after_reply(_what: &dyn std::fmt::Debug) -> std::future::Ready<()> {
 /// True if the reply is lost on its way: the other node has carried the request out, but the caller does not learn that.
 #[cfg(not(madsim))]
 #[inline(always)]
-pub fn loses(_reply: &dyn std::fmt::Debug) -> bool {
+pub fn is_reply_lost(_reply: &dyn std::fmt::Debug) -> bool {
     false
 }
 
 #[cfg(madsim)]
-pub use simulated::{Hook, Moment, Stop, after_reply, loses, pass, set_hook};
+pub use simulated::{GapHook, HookPoint, PauseFuture, after_reply, is_reply_lost, pass, set_hook};
 
 #[cfg(madsim)]
 mod simulated {
@@ -68,48 +68,48 @@ mod simulated {
     use super::Gap;
 
     /// Where a node's task is.
-    pub enum Moment<'a> {
+    pub enum HookPoint<'a> {
         /// At a gap.
         Gap(Gap),
         /// A reply has arrived for the task.
         Reply(&'a dyn Debug),
         /// A reply of another node may get lost. If there is anything to wait for, it is lost.
-        Loss(&'a dyn Debug),
+        ReplyLoss(&'a dyn Debug),
     }
 
     /// What a task waits for at such a moment.
-    pub type Stop = Pin<Box<dyn Future<Output = ()> + Send>>;
+    pub type PauseFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
     /// What happens there: usually nothing, sometimes the node stands still.
-    pub type Hook = Rc<dyn Fn(Moment<'_>) -> Option<Stop>>;
+    pub type GapHook = Rc<dyn Fn(HookPoint<'_>) -> Option<PauseFuture>>;
 
     thread_local! {
-        static HOOK: RefCell<Option<Hook>> = const { RefCell::new(None) };
+        static HOOK: RefCell<Option<GapHook>> = const { RefCell::new(None) };
     }
 
     /// Installs the simulation's hook. One simulation runs on one thread.
-    pub fn set_hook(hook: Hook) {
+    pub fn set_hook(hook: GapHook) {
         HOOK.with(|slot| *slot.borrow_mut() = Some(hook));
     }
 
     /// Names a gap, and waits if the simulation freezes the node there.
     pub async fn pass(gap: Gap) {
-        if let Some(stop) = stop(Moment::Gap(gap)) {
+        if let Some(stop) = stop(HookPoint::Gap(gap)) {
             stop.await;
         }
     }
 
     /// Passes the moment between an answer from outside this process and what its task does next.
-    pub fn after_reply(what: &dyn Debug) -> Stop {
-        stop(Moment::Reply(what)).unwrap_or_else(|| Box::pin(ready(())))
+    pub fn after_reply(what: &dyn Debug) -> PauseFuture {
+        stop(HookPoint::Reply(what)).unwrap_or_else(|| Box::pin(ready(())))
     }
 
     /// True if the simulation loses the reply.
-    pub fn loses(reply: &dyn Debug) -> bool {
-        stop(Moment::Loss(reply)).is_some()
+    pub fn is_reply_lost(reply: &dyn Debug) -> bool {
+        stop(HookPoint::ReplyLoss(reply)).is_some()
     }
 
-    fn stop(moment: Moment<'_>) -> Option<Stop> {
+    fn stop(moment: HookPoint<'_>) -> Option<PauseFuture> {
         HOOK.with(|slot| slot.borrow().clone()).and_then(|hook| hook(moment))
     }
 }

@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, NodeId};
 
 use crate::change::ChangeFeed;
-use crate::command::{Command, DutyId, NodeLife, SubmitId};
-use crate::members::{ChangeStep, Member, MemberChange};
+use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::Outcome;
-use crate::peer::{PeerReply, PeerRequest, PeerSilent};
-use crate::state::State;
+use crate::peer::{NoPeerReply, PeerReply, PeerRequest};
+use crate::state::ClusterState;
 
 /// A node lease's length, counted on the boot clock from the moment at which its renewal was sent.
 pub const NODE_LEASE_LENGTH: Duration = Duration::from_millis(1500);
@@ -33,60 +33,60 @@ pub enum SubmitError {
 #[async_trait]
 pub trait Cluster: Send + Sync {
     /// This node and its incarnation.
-    fn life(&self) -> NodeLife;
+    fn incarnation(&self) -> NodeIncarnation;
     /// The upper half of this incarnation's session ids.
     fn session_prefix(&self) -> u32;
     /// The local replica as of the last entry applied and published. A cheap clone; lags the
     /// leader.
-    fn state(&self) -> Arc<State>;
+    fn state(&self) -> Arc<ClusterState>;
     /// The log index of the last entry that [`Cluster::state`] shows.
-    fn applied(&self) -> u64;
+    fn applied_index(&self) -> u64;
     /// Submits and waits for the local apply. Repeats under the same [`SubmitId`] until an
     /// outcome is known or about 10 s have passed. May return [`Outcome::Waiting`].
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError>;
     /// Waits until a waiting command of this node is settled. The caller bounds the wait and
     /// submits [`Command::CancelWait`] to end it. Returns at once if it is settled already.
-    async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError>;
+    async fn wait_settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError>;
     /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records. Otherwise
     /// the command has to be submitted.
-    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError>;
+    async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError>;
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
-    fn may_end_later(&self, duty: DutyId) -> bool;
+    fn may_respond_before_end_duty(&self, duty: DutyId) -> bool;
     /// Returns a directory in which this node decides alone, because another node needs it. What clients of this node
     /// have open there is recorded in the log. If that takes long, fails with [`SubmitError::Unknown`] and goes on.
-    async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError>;
+    async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError>;
     /// Returns once the replica has applied the leader's read index. A refusal that depends on replicated state must
     /// wait for that.
     async fn read_index(&self) -> Result<(), SubmitError>;
     /// Returns once the replica has applied and published `index`.
     async fn wait_applied(&self, index: u64);
     /// Sends a request to another node, or to this one. Fails if no reply comes within `timeout`.
-    async fn ask(
+    async fn request_peer(
         &self,
         peer: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerSilent>;
+    ) -> Result<PeerReply, NoPeerReply>;
     /// Reports that another node must be fenced although it renews its lease, because it holds this one up. The leader
     /// suspects the node if a majority is left without it. The report is valid for 15 s.
-    fn report_stuck(&self, life: NodeLife);
+    fn report_stuck(&self, incarnation: NodeIncarnation);
     /// Has a node fenced for an administrator: like [`Cluster::report_stuck`], but even if no majority is left.
-    fn order_fence(&self, life: NodeLife) {
-        self.report_stuck(life);
+    fn order_fence(&self, incarnation: NodeIncarnation) {
+        self.report_stuck(incarnation);
     }
     /// If this node leads, hands leadership over to another live node, so that clients need not wait for an election
     /// timeout. Returns when another node leads, or when none has taken over.
-    async fn hand_over(&self);
+    async fn transfer_leadership(&self);
     /// Every member of the cluster, by id.
-    fn members(&self) -> Vec<Member>;
+    fn members(&self) -> Vec<MemberInfo>;
     /// The nodes whose majority decides.
     fn voters(&self) -> Vec<NodeId> {
-        self.members().iter().filter(|member| member.votes).map(|member| member.node).collect()
+        self.members().iter().filter(|member| member.is_voter).map(|member| member.node).collect()
     }
     /// Has the leader take the next step of a change of the members. Called again until the change is done. None: no
     /// leader has replied in time, and the change may go on.
-    async fn change_members(&self, change: MemberChange) -> Option<ChangeStep>;
+    async fn change_members(&self, change: MemberChange) -> Option<MemberChangeStatus>;
     /// Changes that log entries make in directories, reported as this node applies them.
     fn changes(&self) -> &ChangeFeed;
     /// This node's right to touch the storage.
@@ -101,9 +101,9 @@ pub struct NodeLease {
     /// End of the right, in nanoseconds of [`crate::ports::Clock::boot`]; 0: none.
     deadline_nanos: AtomicU64,
     /// When the last granted renewal was sent, on the boot clock.
-    renewed_nanos: AtomicU64,
+    last_renewal_sent_nanos: AtomicU64,
     /// Grants are void if their renewal was sent before this time of the boot clock.
-    void_nanos: AtomicU64,
+    revoked_at_nanos: AtomicU64,
     /// The incarnation was fenced: no renewal brings the right back.
     fenced: AtomicBool,
     /// The node reaches a leader that has a quorum. Otherwise the node does not listen for clients.
@@ -118,35 +118,36 @@ impl NodeLease {
         self.deadline_nanos.fetch_max(deadline.as_nanos() as u64, Ordering::AcqRel);
     }
 
-    /// Extends the right by a renewal that was sent at `sent`.
-    pub fn renew(&self, sent: Duration, length: Duration) {
-        self.renewed_nanos.fetch_max(sent.as_nanos() as u64, Ordering::AcqRel);
-        self.extend_to(sent + length);
+    /// Extends the right by a renewal that was sent at `sent_at`.
+    pub fn renew(&self, sent_at: Duration, length: Duration) {
+        self.last_renewal_sent_nanos.fetch_max(sent_at.as_nanos() as u64, Ordering::AcqRel);
+        self.extend_to(sent_at + length);
     }
 
     /// When the last granted renewal was sent. The deadline does not show that, because the length of a lease depends
     /// on the leader.
-    pub fn renewed(&self) -> Duration {
-        let sent = Duration::from_nanos(self.renewed_nanos.load(Ordering::Acquire));
-        sent.max(self.deadline().saturating_sub(NODE_LEASE_LENGTH))
+    pub fn last_renewal_sent_at(&self) -> Duration {
+        let sent_at = Duration::from_nanos(self.last_renewal_sent_nanos.load(Ordering::Acquire));
+        sent_at.max(self.deadline().saturating_sub(NODE_LEASE_LENGTH))
     }
 
     /// True if the right holds at `now` of the boot clock.
-    pub fn holds(&self, now: Duration) -> bool {
+    pub fn is_valid_at(&self, now: Duration) -> bool {
         !self.fenced.load(Ordering::Acquire) && now < self.deadline()
     }
 
     /// When the right ends, on the boot clock.
     pub fn deadline(&self) -> Duration {
-        let granted = self.deadline_nanos.load(Ordering::Acquire);
-        let void = self.void_nanos.load(Ordering::Acquire);
-        let is_void = void > 0 && self.renewed_nanos.load(Ordering::Acquire) <= void;
-        Duration::from_nanos(if is_void { granted.min(void) } else { granted })
+        let granted_until = self.deadline_nanos.load(Ordering::Acquire);
+        let revoked_at = self.revoked_at_nanos.load(Ordering::Acquire);
+        let is_revoked =
+            revoked_at > 0 && self.last_renewal_sent_nanos.load(Ordering::Acquire) <= revoked_at;
+        Duration::from_nanos(if is_revoked { granted_until.min(revoked_at) } else { granted_until })
     }
 
     /// Ends the right at `now`, whatever was granted. Only a renewal that is sent later brings it back.
-    pub fn lapse(&self, now: Duration) {
-        self.void_nanos.fetch_max(now.as_nanos() as u64, Ordering::AcqRel);
+    pub fn expire_at(&self, now: Duration) {
+        self.revoked_at_nanos.fetch_max(now.as_nanos() as u64, Ordering::AcqRel);
     }
 
     /// Records that the incarnation was fenced.

@@ -4,10 +4,12 @@
 //! openraft.
 
 pub use holdfast_machine::{
-    change, command, effect, encoding, log_time, mark, outcome, planted, sometimes, state, version,
+    change, command, coverage, effect, encoding, log_time, outcome, planted, sometimes, state,
+    version,
 };
 
 mod blocking;
+mod delegation;
 pub mod disk;
 pub mod durations;
 pub mod gap;

@@ -10,15 +10,15 @@ pub const MEMBERS_MAX: usize = 9;
 
 /// A member, as the log names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Member {
+pub struct MemberInfo {
     pub node: NodeId,
     /// `ip:port`, where the other nodes find it.
     pub address: String,
     /// The member votes. A new one first receives the log, without a vote.
-    pub votes: bool,
+    pub is_voter: bool,
     /// The member is an arbiter: it votes and keeps the log, but serves no clients. It has no volumes and never joins
     /// as a life.
-    pub arbiter: bool,
+    pub is_arbiter: bool,
 }
 
 /// A change of the members that an administrator asks for. The request is repeated until the change is done. Each time,
@@ -35,10 +35,10 @@ pub enum MemberChange {
 
 /// The progress of a change. The texts are for administrators.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ChangeStep {
+pub enum MemberChangeStatus {
     Done(String),
     /// The change goes on. The request is to be repeated.
-    UnderWay(String),
+    InProgress(String),
     /// The change is not possible at present. Steps that were taken before stay as they are.
     Refused(String),
 }

@@ -2,29 +2,29 @@
 //!
 //! Observers change nothing, and nodes never wait for them.
 
-use crate::command::NodeLife;
-use crate::state::{Applied, Entry, State};
+use crate::command::NodeIncarnation;
+use crate::state::{ApplyResult, ClusterState, CommandEntry};
 
 /// An event that an observer may record.
-pub enum Observed<'a> {
+pub enum NodeEvent<'a> {
     /// The state machine applied the entry at `index`.
-    Applied {
+    EntryApplied {
         index: u64,
         term: u64,
         /// The entry as it stands in the log.
         content: &'a [u8],
-        entry: &'a Entry,
-        applied: &'a Applied,
-        state: &'a State,
+        entry: &'a CommandEntry,
+        applied: &'a ApplyResult,
+        state: &'a ClusterState,
     },
     /// A node cannot read a committed entry: it halts.
-    Unreadable { index: u64 },
+    EntryUnreadable { index: u64 },
     /// A successful answer about an open's data is handed to the network now.
-    Replied { life: NodeLife },
+    Replied { incarnation: NodeIncarnation },
     /// A node has opened its log, and found a vote in this term and this last entry.
-    LogOpened { voted_in: Option<u64>, last: Option<u64> },
+    LogOpened { vote_term: Option<u64>, last: Option<u64> },
     /// A node cannot open its log: something is gone that had been durable.
-    LogDamaged { why: String },
+    LogDamaged { reason: String },
     /// A node's log reports that the vote in this term is durable.
     VoteSaved { term: u64 },
     /// A node's log reports that all entries up to this one are durable.
@@ -36,35 +36,35 @@ pub enum Observed<'a> {
 /// Reports an event. Does nothing outside the simulator.
 #[cfg(not(madsim))]
 #[inline(always)]
-pub fn tell(_observed: Observed<'_>) {}
+pub fn report(_event: NodeEvent<'_>) {}
 
 #[cfg(madsim)]
-pub use simulated::{Watcher, set_watcher, tell};
+pub use simulated::{EventObserver, report, set_observer};
 
 #[cfg(madsim)]
 mod simulated {
     use std::cell::RefCell;
     use std::rc::Rc;
 
-    use super::Observed;
+    use super::NodeEvent;
 
     /// The function that receives events.
-    pub type Watcher = Rc<dyn Fn(&Observed<'_>)>;
+    pub type EventObserver = Rc<dyn Fn(&NodeEvent<'_>)>;
 
     thread_local! {
-        static WATCHER: RefCell<Option<Watcher>> = const { RefCell::new(None) };
+        static OBSERVER: RefCell<Option<EventObserver>> = const { RefCell::new(None) };
     }
 
     /// Installs the simulation's watcher. One simulation runs on one thread.
-    pub fn set_watcher(watcher: Watcher) {
-        WATCHER.with(|slot| *slot.borrow_mut() = Some(watcher));
+    pub fn set_observer(observer: EventObserver) {
+        OBSERVER.with(|slot| *slot.borrow_mut() = Some(observer));
     }
 
     /// Reports an event to the simulation's watcher.
-    pub fn tell(observed: Observed<'_>) {
-        let watcher = WATCHER.with(|slot| slot.borrow().clone());
-        if let Some(watcher) = watcher {
-            watcher(&observed);
+    pub fn report(event: NodeEvent<'_>) {
+        let observer = OBSERVER.with(|slot| slot.borrow().clone());
+        if let Some(observer) = observer {
+            observer(&event);
         }
     }
 }

@@ -14,16 +14,16 @@ use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// The shortest pause that is detected. Shorter ones do no harm, because node leases have a margin.
-const LEAST: Duration = Duration::from_millis(20);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// How long the first measurements of the counter's speed take, and how long later ones.
-const FIRST_MEASURE: Duration = Duration::from_millis(20);
-const MEASURE: Duration = Duration::from_secs(1);
+const FIRST_CALIBRATION_TIME: Duration = Duration::from_millis(20);
+const CALIBRATION_TIME: Duration = Duration::from_secs(1);
 /// A reading that took more than this part of a measurement was interrupted, and is not used.
-const INTERRUPTED: u64 = 64;
+const INTERRUPTED_READING_DIVISOR: u64 = 64;
 
 /// One reading of the clock and the counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Look {
+pub struct CounterReading {
     /// The kernel's clock since the machine booted.
     pub boot: Duration,
     /// The processor's counter, just before and just after the clock was read.
@@ -32,79 +32,85 @@ pub struct Look {
 
 /// The pauses of a machine so far.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Pauses {
-    last: Option<Look>,
+pub struct PauseDetector {
+    last: Option<CounterReading>,
     /// When the present measurement of the counter's speed began.
-    measured: Option<Look>,
+    calibration_start: Option<CounterReading>,
     /// Steps of the counter in a second, from the last measurements; 0: none yet.
-    speeds: [u64; 3],
-    left_out: Duration,
-    went_back: bool,
+    counter_frequencies: [u64; 3],
+    paused_total: Duration,
+    counter_went_back: bool,
 }
 
-impl Pauses {
+impl PauseDetector {
     /// No pauses and no reading yet.
-    pub const fn new() -> Pauses {
-        Pauses {
+    pub const fn new() -> PauseDetector {
+        PauseDetector {
             last: None,
-            measured: None,
-            speeds: [0; 3],
-            left_out: Duration::ZERO,
-            went_back: false,
+            calibration_start: None,
+            counter_frequencies: [0; 3],
+            paused_total: Duration::ZERO,
+            counter_went_back: false,
         }
     }
 
     /// The time of the clock, with all pauses added. Readings must be passed in their order.
-    pub fn count(&mut self, look: Look) -> Duration {
-        if let Some(last) = self.last.replace(look) {
-            self.went_back |= look.counter.1 < last.counter.0;
-            let paused = self.between(&last, &look);
+    pub fn corrected_time(&mut self, reading: CounterReading) -> Duration {
+        if let Some(last) = self.last.replace(reading) {
+            self.counter_went_back |= reading.counter.1 < last.counter.0;
+            let paused = self.pause_between(&last, &reading);
             if !paused.is_zero() {
                 sometimes!("machine_was_paused");
-                self.left_out += paused;
-                self.measured = None;
+                self.paused_total += paused;
+                self.calibration_start = None;
             }
         }
-        self.measure(look);
-        look.boot + self.left_out
+        self.calibrate(reading);
+        reading.boot + self.paused_total
     }
 
     /// How long the clock stood still between two readings.
-    fn between(&self, last: &Look, look: &Look) -> Duration {
-        let mut speeds = self.speeds;
-        speeds.sort_unstable();
+    fn pause_between(&self, last: &CounterReading, reading: &CounterReading) -> Duration {
+        let mut frequencies = self.counter_frequencies;
+        frequencies.sort_unstable();
         // The middle one: a speed that was measured across a pause, or while the machine slept, is an outlier.
-        let speed = speeds[1];
-        if speeds[0] == 0 || self.went_back || planted::is(PlantedBug::PausesUnseen) {
+        let frequency = frequencies[1];
+        if frequencies[0] == 0 || self.counter_went_back || planted::is(PlantedBug::PausesUnseen) {
             return Duration::ZERO;
         }
-        let clock = look.boot.saturating_sub(last.boot);
-        let steps = u128::from(look.counter.0.saturating_sub(last.counter.1));
-        let counted = steps * 1_000_000_000 / u128::from(speed);
-        let counted = Duration::from_nanos(u64::try_from(counted).unwrap_or(0));
-        let left_out = counted.saturating_sub(clock);
-        if left_out > clock + LEAST { left_out } else { Duration::ZERO }
+        let clock_elapsed = reading.boot.saturating_sub(last.boot);
+        let cycles = u128::from(reading.counter.0.saturating_sub(last.counter.1));
+        let counter_elapsed = cycles * 1_000_000_000 / u128::from(frequency);
+        let counter_elapsed = Duration::from_nanos(u64::try_from(counter_elapsed).unwrap_or(0));
+        let unaccounted = counter_elapsed.saturating_sub(clock_elapsed);
+        if unaccounted > clock_elapsed + PAUSE_MIN { unaccounted } else { Duration::ZERO }
     }
 
-    fn measure(&mut self, look: Look) {
-        let Some(begun) = self.measured else {
-            self.measured = Some(look);
+    fn calibrate(&mut self, reading: CounterReading) {
+        let Some(start) = self.calibration_start else {
+            self.calibration_start = Some(reading);
             return;
         };
-        let clock = look.boot.saturating_sub(begun.boot);
-        let enough = if self.speeds.contains(&0) { FIRST_MEASURE } else { MEASURE };
-        let steps = look.counter.0.saturating_sub(begun.counter.1);
-        let interrupted =
-            |look: &Look| look.counter.1.saturating_sub(look.counter.0) > steps / INTERRUPTED;
-        if clock < enough || interrupted(&look) {
+        let clock_elapsed = reading.boot.saturating_sub(start.boot);
+        let calibration_time = if self.counter_frequencies.contains(&0) {
+            FIRST_CALIBRATION_TIME
+        } else {
+            CALIBRATION_TIME
+        };
+        let cycles = reading.counter.0.saturating_sub(start.counter.1);
+        let interrupted = |reading: &CounterReading| {
+            reading.counter.1.saturating_sub(reading.counter.0)
+                > cycles / INTERRUPTED_READING_DIVISOR
+        };
+        if clock_elapsed < calibration_time || interrupted(&reading) {
             return;
         }
-        let speed = u128::from(steps) * 1_000_000_000 / clock.as_nanos();
-        if !interrupted(&begun) {
-            self.speeds.rotate_left(1);
-            self.speeds[2] = u64::try_from(speed).unwrap_or(0);
+        let frequency = u128::from(cycles) * 1_000_000_000 / clock_elapsed.as_nanos();
+        if !interrupted(&start) {
+            self.counter_frequencies.rotate_left(1);
+            self.counter_frequencies[2] = u64::try_from(frequency).unwrap_or(0);
         }
-        self.measured = Some(look);
+        self.calibration_start = Some(reading);
     }
 }
 
@@ -113,33 +119,33 @@ mod tests {
     use super::*;
 
     /// A machine with a counter of 2 GHz, which is read every 10 ms of its own clock.
-    struct Machine {
+    struct TestMachine {
         boot: u64,
         counter: u64,
         speed: u64,
-        pauses: Pauses,
+        pauses: PauseDetector,
     }
 
-    impl Machine {
-        fn new() -> Machine {
-            Machine { boot: 5_000, counter: 77, speed: 2_000_000, pauses: Pauses::new() }
+    impl TestMachine {
+        fn new() -> TestMachine {
+            TestMachine { boot: 5_000, counter: 77, speed: 2_000_000, pauses: PauseDetector::new() }
         }
 
         /// Runs for that many milliseconds, and returns the time at the end.
         fn run(&mut self, millis: u64) -> u64 {
-            let mut shown = 0;
+            let mut time = 0;
             for _ in 0..millis / 10 {
                 self.boot += 10;
                 self.counter += 10 * self.speed;
-                shown = self.look();
+                time = self.read_clock();
             }
-            shown
+            time
         }
 
-        fn look(&mut self) -> u64 {
+        fn read_clock(&mut self) -> u64 {
             let counter = (self.counter, self.counter + 100);
             let boot = Duration::from_millis(self.boot);
-            self.pauses.count(Look { boot, counter }).as_millis() as u64
+            self.pauses.corrected_time(CounterReading { boot, counter }).as_millis() as u64
         }
 
         fn pause(&mut self, millis: u64) {
@@ -149,29 +155,29 @@ mod tests {
 
     #[test]
     fn a_pause_is_counted_at_the_next_reading() {
-        let mut machine = Machine::new();
+        let mut machine = TestMachine::new();
         assert_eq!(machine.run(500), 5_500);
         machine.pause(3_000);
-        assert!((8_499..=8_500).contains(&machine.look()));
+        assert!((8_499..=8_500).contains(&machine.read_clock()));
         assert!((9_499..=9_500).contains(&machine.run(1_000)));
         machine.pause(60_000);
-        assert!((69_498..=69_500).contains(&machine.look()));
+        assert!((69_498..=69_500).contains(&machine.read_clock()));
     }
 
     #[test]
     fn a_pause_during_a_measurement_does_not_hide_a_later_one() {
-        let mut machine = Machine::new();
+        let mut machine = TestMachine::new();
         machine.run(30);
         machine.pause(9_000);
         machine.run(3_000);
-        let before = machine.look();
+        let before = machine.read_clock();
         machine.pause(2_000);
-        assert!(machine.look() >= before + 1_999);
+        assert!(machine.read_clock() >= before + 1_999);
     }
 
     #[test]
     fn a_changed_speed_or_a_slow_reading_is_not_a_pause() {
-        let mut machine = Machine::new();
+        let mut machine = TestMachine::new();
         machine.run(3_000);
         machine.speed = 3_900_000;
         assert_eq!(machine.run(10_000), 18_000);
@@ -181,18 +187,18 @@ mod tests {
         machine.boot += 400;
         let counter = (machine.counter, machine.counter + 400 * machine.speed);
         machine.counter = counter.1;
-        let look = Look { boot: Duration::from_millis(machine.boot), counter };
-        assert_eq!(machine.pauses.count(look), Duration::from_millis(28_400));
+        let look = CounterReading { boot: Duration::from_millis(machine.boot), counter };
+        assert_eq!(machine.pauses.corrected_time(look), Duration::from_millis(28_400));
         assert_eq!(machine.run(10_000), 38_400);
     }
 
     #[test]
     fn a_counter_that_goes_back_is_ignored() {
-        let mut machine = Machine::new();
+        let mut machine = TestMachine::new();
         machine.run(500);
         machine.counter /= 2;
         machine.run(100);
         machine.pause(5_000);
-        assert_eq!(machine.look(), 5_600);
+        assert_eq!(machine.read_clock(), 5_600);
     }
 }

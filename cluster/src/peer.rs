@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_proto::types::{ClientGuid, FileKey, NodeId, SessionId};
 
-use crate::command::{LeaseName, NodeLife, OpenRef};
+use crate::command::{LeaseName, NodeIncarnation, OpenRef};
 
 /// A request to one incarnation of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub enum PeerRequest {
     /// Release an open that its client reclaims through another node. The owner replies [`PeerReply::ConnectionAlive`].
     /// Or it seals and drains the open, submits the release and replies [`PeerReply::Done`].
     Release { open: OpenRef, session: SessionId },
-    /// Close an open whose application goes on at another client ([`crate::outcome::Outcome::LeftBehind`]). The owner
+    /// Close an open whose application goes on at another client ([`crate::outcome::Outcome::AppInstanceConflict`]). The owner
     /// seals, drains and closes it, even if its client is connected.
     CloseOpen { open: OpenRef, session: SessionId },
     /// End a session whose user has logged on elsewhere and named it as PreviousSessionId. The owner seals and drains
@@ -23,18 +23,18 @@ pub enum PeerRequest {
     EndSession { session: SessionId },
     /// Wait for a break notification. The reply comes once the client of this lease was sent the notification of this
     /// epoch, or has no connection to this node any more.
-    BreakTold { client_guid: ClientGuid, key: LeaseName, epoch: u16, index: u64 },
-    /// Serve no client until [`PeerRequest::ServeAgain`] or the next life, as an administrator asks. The reply is
+    AwaitBreakSent { client_guid: ClientGuid, key: LeaseName, epoch: u16, index: u64 },
+    /// Serve no client until [`PeerRequest::ResumeServing`] or the next life, as an administrator asks. The reply is
     /// [`PeerReply::Done`] once every session has ended and the storage is not used any more. The request is repeated
     /// until then.
     Withdraw,
     /// Serve clients again after [`PeerRequest::Withdraw`].
-    ServeAgain,
+    ResumeServing,
     /// Leave the cluster, as an administrator asks. The node must be drained. It records its removal in the log, and
     /// its process ends. The reply is [`PeerReply::NotNow`] if it serves clients.
     Retire,
     /// Return a directory in which the peer decides alone ([`crate::state::Delegation`]).
-    GiveBack { dir: FileKey },
+    RecallDelegation { dir: FileKey },
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.
     Examine(Bytes),
@@ -60,12 +60,12 @@ pub enum PeerReply {
 /// No reply came: the peer is dead, cut off or slow. It may have carried the request out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("node {0} did not answer")]
-pub struct PeerSilent(pub NodeId);
+pub struct NoPeerReply(pub NodeId);
 
 /// Answers requests of other nodes: the server's side.
 #[async_trait]
 pub trait PeerHandler: Send + Sync {
     /// Carries a request out. Must not wait for replies of the requesting node. The future is dropped when the
     /// requester stops waiting. Work that must go on runs in a task of its own, which a repeated request joins.
-    async fn handle(&self, from: NodeLife, request: PeerRequest) -> PeerReply;
+    async fn handle(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply;
 }

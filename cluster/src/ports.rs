@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_proto::types::VolumeId;
 
-use crate::command::{FenceProof, NodeIdentity, NodeLife, StorageClient, VolumeTrouble};
+use crate::command::{FenceProof, NodeIdentity, NodeIncarnation, StorageClient, VolumeTrouble};
 
 /// A node's clocks. Decisions that nodes share do not depend on them: replicated time comes from the log.
 pub trait Clock: Send + Sync {
@@ -18,7 +18,7 @@ pub trait Clock: Send + Sync {
 }
 
 /// Random bytes for identifiers, challenges and nonces.
-pub trait Random: Send + Sync {
+pub trait RandomSource: Send + Sync {
     /// Fills `out`; a source that fails ends the process.
     fn fill(&self, out: &mut [u8]);
 
@@ -33,7 +33,7 @@ pub trait Random: Send + Sync {
 /// The storage of a node that has not joined yet. Without its storage a node votes, but begins no life.
 pub trait StorageCheck: Send + Sync {
     /// The volumes that the node still waits for, by id. Must not block.
-    fn troubles(&self) -> Vec<VolumeTrouble>;
+    fn volume_troubles(&self) -> Vec<VolumeTrouble>;
     /// The longest time for which a node that is fenced repeatedly waits. `None` unless the host gets its storage back by
     /// itself: [`StorageCheck::restore`] is then never called.
     fn max_rejoin_delay(&self) -> Option<Duration> {
@@ -43,7 +43,7 @@ pub trait StorageCheck: Send + Sync {
     /// `fenced` is the earlier life, unless there was none or it has left in order.
     fn restore(&self, _fenced: Option<NodeIdentity>) {}
     /// The clients through which the new life reaches its volumes, once there are no troubles.
-    fn clients(&self) -> Vec<StorageClient> {
+    fn storage_clients(&self) -> Vec<StorageClient> {
         Vec::new()
     }
 }
@@ -52,7 +52,7 @@ pub trait StorageCheck: Send + Sync {
 pub struct NoStorage;
 
 impl StorageCheck for NoStorage {
-    fn troubles(&self) -> Vec<VolumeTrouble> {
+    fn volume_troubles(&self) -> Vec<VolumeTrouble> {
         Vec::new()
     }
 }
@@ -62,10 +62,10 @@ impl StorageCheck for NoStorage {
 pub enum FenceError {
     /// The fencer has no way to reach that incarnation (another host, no command configured).
     #[error("this node cannot fence {0:?}: {1}")]
-    NotMine(NodeLife, String),
+    Unsupported(NodeIncarnation, String),
     /// The fencer has tried, and cannot tell whether the incarnation has ended.
     #[error("fencing of {0:?} brought no proof: {1}")]
-    NoProof(NodeLife, String),
+    NoProof(NodeIncarnation, String),
 }
 
 /// Brings the proof that an incarnation cannot touch the storage any more.
@@ -73,12 +73,12 @@ pub enum FenceError {
 pub trait Fencer: Send + Sync {
     /// Called when the incarnation joins. A fencer of the same host opens a pidfd here, because the pid may belong to
     /// another process later.
-    fn prepare(&self, life: NodeLife, identity: &NodeIdentity);
+    fn prepare(&self, incarnation: NodeIncarnation, identity: &NodeIdentity);
     /// Resolves when the incarnation ends by itself, if this host can observe it. Otherwise never.
-    async fn ended(&self, life: NodeLife, identity: &NodeIdentity);
+    async fn wait_for_exit(&self, incarnation: NodeIncarnation, identity: &NodeIdentity);
     /// How to fence the volumes on which an incarnation may still do something. All groups are fenced at the same time,
     /// each with a proof of its own. An empty group stands for all volumes.
-    fn groups(&self, _held: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
+    fn volume_groups(&self, _held_volumes: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
         vec![Vec::new()]
     }
     /// True if the incarnation ran on this host, and the host has booted since. Its kernel is gone, and with it
@@ -99,7 +99,7 @@ pub trait Fencer: Send + Sync {
     /// proof. May be called again after a failure.
     async fn fence(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError>;

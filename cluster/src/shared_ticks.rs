@@ -14,22 +14,23 @@ const TICK: Duration = Duration::from_millis(25);
 /// is a multiple of the time between ticks. Sleeps that are shorter than that time are exact.
 pub async fn sleep(duration: Duration) {
     let deadline = Instant::now() + duration;
-    tokio::time::sleep_until(if duration < TICK { deadline } else { before(deadline) }).await;
+    tokio::time::sleep_until(if duration < TICK { deadline } else { tick_at_or_before(deadline) })
+        .await;
 }
 
 #[cfg(madsim)]
-fn before(deadline: Instant) -> Instant {
+fn tick_at_or_before(deadline: Instant) -> Instant {
     deadline
 }
 
 #[cfg(not(madsim))]
-fn before(deadline: Instant) -> Instant {
+fn tick_at_or_before(deadline: Instant) -> Instant {
     deadline - since_tick(deadline, first_tick())
 }
 
 /// The first tick at or after `deadline`.
 #[cfg(not(madsim))]
-pub fn after(deadline: Instant) -> Instant {
+pub fn tick_at_or_after(deadline: Instant) -> Instant {
     let since = since_tick(deadline, first_tick());
     if since.is_zero() { deadline } else { deadline + (TICK - since) }
 }
@@ -77,7 +78,7 @@ mod tests {
         let worked = Duration::from_millis(3);
         let mut now = first_tick();
         for round in 1..5 {
-            now = before(now + worked + 2 * TICK);
+            now = tick_at_or_before(now + worked + 2 * TICK);
             assert_eq!(now, first_tick() + round * 2 * TICK);
         }
     }

@@ -6,15 +6,15 @@ use tokio::sync::Notify;
 
 /// Raised once, never lowered. Any number of tasks may wait.
 #[derive(Debug, Default)]
-pub struct Signal {
+pub struct OnceSignal {
     raised: AtomicBool,
     notify: Notify,
 }
 
-impl Signal {
+impl OnceSignal {
     /// A signal that is not raised.
-    pub fn new() -> Signal {
-        Signal::default()
+    pub fn new() -> OnceSignal {
+        OnceSignal::default()
     }
 
     /// Raises the signal. Returns true if it was not raised before.

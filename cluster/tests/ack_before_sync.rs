@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_cluster::wal::{LogEntry, Position, Wal, WalConfig, WalIdentity};
+use holdfast_cluster::wal::{LogEntry, LogPosition, Wal, WalConfig, WalIdentity};
 
 const IDENTITY: WalIdentity = WalIdentity { cluster: [1; 16], node: 1 };
 
@@ -22,7 +22,7 @@ async fn loses_an_acknowledged_entry(seed: u64) -> bool {
     let acknowledged = Arc::new(AtomicU64::new(0));
     for index in 0..100 {
         let entry = LogEntry {
-            position: Position { term: 1, index },
+            position: LogPosition { term: 1, index },
             body: Bytes::from(vec![index as u8; 700]),
         };
         let counter = acknowledged.clone();

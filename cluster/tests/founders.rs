@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::kv::{DiskStore, Kv};
+use holdfast_cluster::kv::{DiskStore, KeyValueStore};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::raft::{Folder, Node, Ports, StartError, Started};
+use holdfast_cluster::raft::{
+    ClusterMember, DataDirectoryRecord, MemberPorts, StartError, StartedMember,
+};
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use support::*;
@@ -31,33 +33,42 @@ async fn first_start(
     node: u64,
     listed: &[u64],
     addresses: &BTreeMap<NodeId, String>,
-) -> Result<Started, StartError> {
-    show_log();
+) -> Result<StartedMember, StartError> {
+    init_logging();
     let is_listed = |(node, _): &(&NodeId, &String)| listed.contains(&node.0);
     let members =
         addresses.iter().filter(is_listed).map(|(node, at)| (*node, at.clone())).collect();
     let disk = SimDisk::new(node, SimLatency::NONE).boot();
     let kv = DiskStore::open(SimDisk::new(node + 3, SimLatency::NONE).boot()).await;
-    let kv: Arc<dyn Kv> = Arc::new(kv.expect("a store"));
-    let made = Folder::create(kv.clone(), disk.clone(), NodeId(node), &founding(members)).await;
+    let kv: Arc<dyn KeyValueStore> = Arc::new(kv.expect("a store"));
+    let made = DataDirectoryRecord::create(
+        kv.clone(),
+        disk.clone(),
+        NodeId(node),
+        &bootstrap_config(members),
+    )
+    .await;
     made.expect("a folder");
-    let fencer = TestFencer { graveyard: Arc::default(), sees: false, kills: false };
-    let ports = Ports {
+    let fencer = TestFencer { registry: Arc::default(), detects_exits: false, may_kill: false };
+    let ports = MemberPorts {
         disk,
         kv,
         clock: Arc::new(TestClock(Instant::now())),
         random: Arc::new(TestRandom(Mutex::new(node))),
         fencer: Arc::new(fencer),
         storage: Arc::new(holdfast_cluster::ports::NoStorage),
-        peer_handler: Arc::new(Agreeable),
+        peer_handler: Arc::new(StubPeerHandler),
     };
-    let start = Node::start(config(NodeId(node), &addresses[&NodeId(node)], 1), ports);
+    let start = ClusterMember::start(config(NodeId(node), &addresses[&NodeId(node)], 1), ports);
     timeout(Duration::from_secs(15), start).await.expect("it joins or ends")
 }
 
-fn assert_refused(start: Result<Started, StartError>) {
-    let why = start.err().expect("it does not begin").to_string();
-    assert!(why.contains("different founders") && why.contains("[[cluster.peer]]"), "{why}");
+fn assert_refused(start: Result<StartedMember, StartError>) {
+    let reason = start.err().expect("it does not begin").to_string();
+    assert!(
+        reason.contains("different founders") && reason.contains("[[cluster.peer]]"),
+        "{reason}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,17 +11,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use authority::Authority;
-use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeLife, OpenRef};
+use authority::TestCa;
+use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation, OpenRef};
 use holdfast_cluster::disk::{Disk, LocalDisk};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::kv::{Kv, SledStore};
+use holdfast_cluster::kv::{KeyValueStore, SledStore};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest, PeerSilent};
+use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
 use holdfast_cluster::ports::{FenceError, Fencer};
 use holdfast_cluster::raft::{
-    Folder, Node, PeerCredentials, PeerSecurity, Ports, RecoveryError, StartError, Started,
-    Survivor,
+    ClusterMember, DataDirectoryRecord, MemberPorts, PeerCredentials, PeerSecurity, RecoveryError,
+    StartError, StartedMember, SurvivingNode,
 };
 use holdfast_proto::types::{Guid, NodeId, OpenId, SessionId, VolumeId};
 use parking_lot::Mutex;
@@ -29,30 +29,30 @@ use support::*;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
-struct Machine {
+struct TestHost {
     node: NodeId,
     address: String,
     disk: Arc<dyn Disk>,
-    kv: Arc<dyn Kv>,
+    kv: Arc<dyn KeyValueStore>,
     boots: u64,
     security: PeerSecurity,
 }
 
-struct World {
-    machines: BTreeMap<u64, Machine>,
-    graveyard: Arc<Graveyard>,
+struct TestCluster {
+    machines: BTreeMap<u64, TestHost>,
+    registry: Arc<FenceRegistry>,
     clock: Arc<TestClock>,
-    answers: Arc<dyn PeerHandler>,
-    folders: Folders,
+    peer_handler: Arc<dyn PeerHandler>,
+    directories: DataDirectories,
 }
 
-impl World {
-    async fn new(count: u64) -> World {
-        World::with(count, |_| PeerSecurity::Loopback).await
+impl TestCluster {
+    async fn new(count: u64) -> TestCluster {
+        TestCluster::with(count, |_| PeerSecurity::Loopback).await
     }
 
-    async fn with(count: u64, security: impl Fn(u64) -> PeerSecurity) -> World {
-        show_log();
+    async fn with(count: u64, security: impl Fn(u64) -> PeerSecurity) -> TestCluster {
+        init_logging();
         let ports: Vec<u16> = (0..count)
             .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"))
             .collect::<Vec<_>>()
@@ -61,13 +61,15 @@ impl World {
             .collect();
         let address = |node: u64| format!("127.0.0.1:{}", ports[node as usize - 1]);
         let members = (1..=count).map(|node| (NodeId(node), address(node))).collect();
-        let founding = founding(members);
-        let folders = Folders::new();
+        let bootstrap = bootstrap_config(members);
+        let directories = DataDirectories::new();
         let mut machines = BTreeMap::new();
         for node in 1..=count {
-            let (disk, kv) = folders.make(node).await;
-            Folder::create(kv.clone(), disk.clone(), NodeId(node), &founding).await.expect("made");
-            let machine = Machine {
+            let (disk, kv) = directories.make(node).await;
+            DataDirectoryRecord::create(kv.clone(), disk.clone(), NodeId(node), &bootstrap)
+                .await
+                .expect("made");
+            let machine = TestHost {
                 node: NodeId(node),
                 address: address(node),
                 disk,
@@ -77,54 +79,59 @@ impl World {
             };
             machines.insert(node, machine);
         }
-        World {
+        TestCluster {
             machines,
-            graveyard: Arc::new(Graveyard::default()),
+            registry: Arc::new(FenceRegistry::default()),
             clock: Arc::new(TestClock(Instant::now())),
-            answers: Arc::new(Agreeable),
-            folders,
+            peer_handler: Arc::new(StubPeerHandler),
+            directories,
         }
     }
 
-    async fn start(&mut self, node: u64) -> Started {
-        self.begin(node).await.expect("joined")
+    async fn start(&mut self, node: u64) -> StartedMember {
+        self.start_future(node).await.expect("joined")
     }
 
-    fn begin(&mut self, node: u64) -> impl Future<Output = Result<Started, StartError>> + use<> {
-        let fencer = TestFencer { graveyard: self.graveyard.clone(), sees: true, kills: true };
-        self.begin_with(node, Arc::new(fencer), Box::new(|_| {}))
+    fn start_future(
+        &mut self,
+        node: u64,
+    ) -> impl Future<Output = Result<StartedMember, StartError>> + use<> {
+        let fencer =
+            TestFencer { registry: self.registry.clone(), detects_exits: true, may_kill: true };
+        self.start_future_with(node, Arc::new(fencer), Box::new(|_| {}))
     }
 
-    fn begin_with(
+    fn start_future_with(
         &mut self,
         node: u64,
         fencer: Arc<dyn Fencer>,
         adapt: Box<dyn FnOnce(&mut NodeIdentity)>,
-    ) -> impl Future<Output = Result<Started, StartError>> + use<> {
+    ) -> impl Future<Output = Result<StartedMember, StartError>> + use<> {
         let machine = self.machines.get_mut(&node).expect("a machine");
         machine.boots += 1;
-        let ports = Ports {
+        let ports = MemberPorts {
             disk: machine.disk.clone(),
             kv: machine.kv.clone(),
             clock: self.clock.clone(),
             random: Arc::new(TestRandom(Mutex::new(node * 1000 + machine.boots))),
             fencer,
             storage: Arc::new(holdfast_cluster::ports::NoStorage),
-            peer_handler: self.answers.clone(),
+            peer_handler: self.peer_handler.clone(),
         };
         let mut config = config(machine.node, &machine.address, machine.boots);
         adapt(&mut config.identity);
         config.security = machine.security.clone();
-        Node::start(config, ports)
+        ClusterMember::start(config, ports)
     }
 
-    async fn start_all(&mut self) -> BTreeMap<u64, Started> {
+    async fn start_all(&mut self) -> BTreeMap<u64, StartedMember> {
         let numbers: Vec<u64> = self.machines.keys().copied().collect();
-        let starts: Vec<_> = numbers.iter().map(|node| tokio::spawn(self.begin(*node))).collect();
+        let starts: Vec<_> =
+            numbers.iter().map(|node| tokio::spawn(self.start_future(*node))).collect();
         let mut nodes = BTreeMap::new();
         for start in starts {
             let started = start.await.expect("no panic").expect("joined");
-            nodes.insert(started.node.life().node.0, started);
+            nodes.insert(started.node.incarnation().node.0, started);
         }
         nodes
     }
@@ -135,15 +142,15 @@ struct PowerSwitch {
     boot_id: &'static str,
     node: NodeId,
     /// How long the host takes to notice that it has rebooted.
-    takes: Duration,
-    turned_off: Arc<Mutex<Vec<NodeLife>>>,
+    reboot_check_time: Duration,
+    turned_off: Arc<Mutex<Vec<NodeIncarnation>>>,
 }
 
 #[async_trait]
 impl Fencer for PowerSwitch {
-    fn prepare(&self, _life: NodeLife, _identity: &NodeIdentity) {}
+    fn prepare(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {}
 
-    async fn ended(&self, _life: NodeLife, _identity: &NodeIdentity) {
+    async fn wait_for_exit(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {
         std::future::pending().await
     }
 
@@ -157,27 +164,27 @@ impl Fencer for PowerSwitch {
 
     async fn fence(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         _volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError> {
         match self.has_rebooted_since(identity) {
-            true => sleep(self.takes).await,
-            false => self.turned_off.lock().push(life),
+            true => sleep(self.reboot_check_time).await,
+            false => self.turned_off.lock().push(incarnation),
         }
         Ok(FenceProof::Command { exit_status: 0 })
     }
 }
 
 /// Data directories of one test, removed at its end.
-struct Folders(TempDir);
+struct DataDirectories(TempDir);
 
-impl Folders {
-    fn new() -> Folders {
-        Folders(TempDir::new().expect("a folder"))
+impl DataDirectories {
+    fn new() -> DataDirectories {
+        DataDirectories(TempDir::new().expect("a folder"))
     }
 
-    async fn make(&self, node: u64) -> (Arc<dyn Disk>, Arc<dyn Kv>) {
+    async fn make(&self, node: u64) -> (Arc<dyn Disk>, Arc<dyn KeyValueStore>) {
         let path = |part: &str| self.0.path().join(format!("node{node}")).join(part);
         std::fs::create_dir_all(path("log")).expect("a folder");
         let disk = LocalDisk::open(path("log")).expect("a disk");
@@ -193,7 +200,7 @@ impl Folders {
     }
 }
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(15);
     while !holds() {
         assert!(Instant::now() < deadline, "not in time: {what}");
@@ -203,21 +210,21 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_keeps_its_state_after_a_restart() {
-    let mut world = World::new(1).await;
+    let mut world = TestCluster::new(1).await;
     let first = world.start(1).await;
-    let life = first.node.life();
+    let incarnation = first.node.incarnation();
     for i in 0..250 {
         let outcome = first.node.submit(put_share(&format!("s{i}"))).await;
         assert_eq!(outcome, Ok(Outcome::Done));
     }
     first.node.read_index().await.expect("a read index");
     let lease = first.node.node_lease().clone();
-    until("a lease", || lease.is_connected()).await;
+    wait_until("a lease", || lease.is_connected()).await;
     first.node.shutdown().await;
     drop(first);
 
     let second = world.start(1).await;
-    assert!(second.node.life().incarnation > life.incarnation);
+    assert!(second.node.incarnation().number > incarnation.number);
     let state = second.node.state();
     for i in 0..250 {
         assert!(state.share_by_name(&format!("s{i}")).is_some(), "share s{i}");
@@ -227,22 +234,28 @@ async fn a_single_node_keeps_its_state_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebooted_hosts_are_not_fenced_by_a_power_switch() {
-    let mut world = World::new(3).await;
+    let mut world = TestCluster::new(3).await;
     let turned_off = Arc::default();
-    let mut begin = |node, boot_id: &'static str, takes| {
+    let mut begin = |node, boot_id: &'static str, reboot_check_time| {
         let node_id = NodeId(node);
-        let fencer =
-            PowerSwitch { boot_id, node: node_id, takes, turned_off: Arc::clone(&turned_off) };
+        let fencer = PowerSwitch {
+            boot_id,
+            node: node_id,
+            reboot_check_time,
+            turned_off: Arc::clone(&turned_off),
+        };
         let adapt = move |identity: &mut NodeIdentity| {
             identity.boot_id = boot_id.to_owned();
-            identity.fenced_by_command = true;
+            identity.requires_fence_command = true;
         };
-        tokio::spawn(world.begin_with(node, Arc::new(fencer), Box::new(adapt)))
+        tokio::spawn(world.start_future_with(node, Arc::new(fencer), Box::new(adapt)))
     };
     for boot_id in ["before the power cut", "after it"] {
         // The last host takes longer than the others wait for a node that does not respond.
         let starts = [0, 0, 3].map(Duration::from_secs).into_iter().zip(1..);
-        let starts: Vec<_> = starts.map(|(takes, node)| begin(node, boot_id, takes)).collect();
+        let starts: Vec<_> = starts
+            .map(|(reboot_check_time, node)| begin(node, boot_id, reboot_check_time))
+            .collect();
         let mut nodes = Vec::new();
         for start in starts {
             nodes.push(start.await.expect("no panic").expect("joined").node);
@@ -254,7 +267,7 @@ async fn rebooted_hosts_are_not_fenced_by_a_power_switch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_survive_the_loss_of_any_one() {
-    let mut world = World::new(3).await;
+    let mut world = TestCluster::new(3).await;
     let mut nodes = world.start_all().await;
     for (number, started) in &nodes {
         let outcome = started.node.submit(put_share(&format!("from{number}"))).await;
@@ -263,27 +276,31 @@ async fn three_nodes_survive_the_loss_of_any_one() {
     }
     let reply = nodes[&1]
         .node
-        .ask(NodeId(2), PeerRequest::EndSession { session: SessionId(1) }, Duration::from_secs(1))
+        .request_peer(
+            NodeId(2),
+            PeerRequest::EndSession { session: SessionId(1) },
+            Duration::from_secs(1),
+        )
         .await;
     assert_eq!(reply, Ok(PeerReply::NotNow));
 
     let leader = nodes[&1].node.leader().await.expect("a leader").0;
     let lost = nodes.remove(&leader).expect("the leader");
-    let life = lost.node.life();
+    let incarnation = lost.node.incarnation();
     lost.node.shutdown().await;
-    world.graveyard.bury(life);
-    let begun = Instant::now();
+    world.registry.mark_ended(incarnation);
+    let started_at = Instant::now();
     let survivor = nodes.values().next().expect("a survivor");
     assert_eq!(survivor.node.submit(put_share("after")).await, Ok(Outcome::Done));
-    println!("submitted {:?} after the leader's end", begun.elapsed());
+    println!("submitted {:?} after the leader's end", started_at.elapsed());
     let node = survivor.node.clone();
-    until("the fence", || node.state().has_ended(life)).await;
-    println!("fenced {:?} after the leader's end", begun.elapsed());
+    wait_until("the fence", || node.state().has_ended(incarnation)).await;
+    println!("fenced {:?} after the leader's end", started_at.elapsed());
 
     let back = timeout(Duration::from_secs(15), world.start(leader)).await.expect("in time");
     back.node.read_index().await.expect("a read index");
     assert!(back.node.state().share_by_name("after").is_some());
-    assert!(back.node.life().incarnation > life.incarnation);
+    assert!(back.node.incarnation().number > incarnation.number);
     nodes.insert(leader, back);
     for i in 0..300 {
         let node = &nodes[&(i % 3 + 1)].node;
@@ -300,7 +317,7 @@ async fn three_nodes_survive_the_loss_of_any_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_surviving_node_becomes_a_cluster_of_its_own() {
-    let mut world = World::new(3).await;
+    let mut world = TestCluster::new(3).await;
     let nodes = world.start_all().await;
     commit(&nodes, "kept", 3).await;
     for stopped in nodes.values() {
@@ -308,15 +325,15 @@ async fn a_surviving_node_becomes_a_cluster_of_its_own() {
     }
     drop(nodes);
     let survivor =
-        || Survivor::open(world.machines[&3].kv.clone(), world.machines[&3].disk.clone());
+        || SurvivingNode::open(world.machines[&3].kv.clone(), world.machines[&3].disk.clone());
     let read = survivor().await.expect("a data directory");
-    assert_eq!(read.others().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
+    assert_eq!(read.other_nodes().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
     let random = TestRandom(Mutex::new(77));
     read.take_over(&BTreeMap::new(), &random).await.expect("recovered");
     let again = survivor().await.expect("a data directory");
     assert!(matches!(
         again.take_over(&BTreeMap::new(), &random).await,
-        Err(RecoveryError::Alone(NodeId(3)))
+        Err(RecoveryError::OnlyMember(NodeId(3)))
     ));
 
     let alone = world.start(3).await.node;
@@ -324,15 +341,15 @@ async fn a_surviving_node_becomes_a_cluster_of_its_own() {
     assert!(state.is_removed(NodeId(1)) && state.is_removed(NodeId(2)));
     assert_eq!((alone.members().len(), state.shares().count()), (1, 3));
     assert_eq!(alone.submit(put_share("new")).await, Ok(Outcome::Done));
-    let old = timeout(Duration::from_secs(20), world.begin(1)).await.expect("an answer");
-    assert!(matches!(old, Err(StartError::TurnedAway(_))));
+    let old = timeout(Duration::from_secs(20), world.start_future(1)).await.expect("an answer");
+    assert!(matches!(old, Err(StartError::Rejected(_))));
     alone.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_restored_from_an_older_copy_is_refused() {
     const COPY: u64 = 9;
-    let mut world = World::new(3).await;
+    let mut world = TestCluster::new(3).await;
     let mut nodes = world.start_all().await;
     commit(&nodes, "before", 9).await;
     let leader = nodes[&1].node.leader().await.expect("a leader").0;
@@ -340,45 +357,46 @@ async fn a_folder_restored_from_an_older_copy_is_refused() {
     for copies in [true, false] {
         let stopped = nodes.remove(&follower).expect("a follower");
         stopped.node.shutdown().await;
-        world.graveyard.bury(stopped.node.life());
+        world.registry.mark_ended(stopped.node.incarnation());
         if copies {
-            world.folders.copy(follower, COPY);
+            world.directories.copy(follower, COPY);
             nodes.insert(follower, world.start(follower).await);
             commit(&nodes, "after", 9).await;
             // The leader checks twice a second how far the others are.
             sleep(Duration::from_millis(1200)).await;
         }
     }
-    let (disk, kv) = world.folders.make(COPY).await;
+    let (disk, kv) = world.directories.make(COPY).await;
     let machine = world.machines.get_mut(&follower).expect("a machine");
     machine.disk = disk;
     machine.kv = kv;
-    let refused = timeout(Duration::from_secs(15), world.begin(follower)).await.expect("in time");
-    let why = refused.err().expect("it is refused").to_string();
-    assert!(why.contains("backup") && why.contains("holdfast node replace"), "{why}");
+    let refused =
+        timeout(Duration::from_secs(15), world.start_future(follower)).await.expect("in time");
+    let reason = refused.err().expect("it is refused").to_string();
+    assert!(reason.contains("backup") && reason.contains("holdfast node replace"), "{reason}");
     for started in nodes.values() {
         started.node.shutdown().await;
     }
 }
 
-/// The cluster that [`founding`] founds.
+/// The cluster that [`bootstrap_config`] founds.
 const CLUSTER: Guid = Guid([7; 16]);
 
-fn credentials(authority: &Authority, node: u64, trusted: &str) -> Arc<PeerCredentials> {
-    let identity = authority.issue(node);
+fn credentials(ca: &TestCa, node: u64, trusted: &str) -> Arc<PeerCredentials> {
+    let identity = ca.issue(node);
     let made = PeerCredentials::new(CLUSTER, node, identity.as_bytes(), trusted.as_bytes());
     Arc::new(made.expect("good credentials"))
 }
 
 /// Commits shares through each node in turn. Returns how long each took, sorted.
-async fn commit(nodes: &BTreeMap<u64, Started>, what: &str, count: u64) -> Vec<Duration> {
+async fn commit(nodes: &BTreeMap<u64, StartedMember>, what: &str, count: u64) -> Vec<Duration> {
     let mut took = Vec::new();
     for i in 0..count {
         let node = &nodes[&(i % nodes.len() as u64 + 1)].node;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let outcome = node.submit(put_share(&format!("{what}{i}"))).await;
         assert_eq!(outcome, Ok(Outcome::Done));
-        took.push(begun.elapsed());
+        took.push(started_at.elapsed());
     }
     for started in nodes.values() {
         started.node.read_index().await.expect("a read index");
@@ -391,12 +409,12 @@ async fn commit(nodes: &BTreeMap<u64, Started>, what: &str, count: u64) -> Vec<D
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_and_authorities_change_under_a_cluster_that_works() {
-    let old = Authority::new(CLUSTER);
-    let new = Authority::new(CLUSTER);
+    let old = TestCa::new(CLUSTER);
+    let new = TestCa::new(CLUSTER);
     let held: BTreeMap<u64, Arc<PeerCredentials>> =
         (1..=3).map(|node| (node, credentials(&old, node, &old.pem()))).collect();
     let security = |node| PeerSecurity::Certificates(Arc::clone(&held[&node]));
-    let mut world = World::with(3, security).await;
+    let mut world = TestCluster::with(3, security).await;
     let mut nodes = world.start_all().await;
     commit(&nodes, "before", 30).await;
 
@@ -413,9 +431,9 @@ async fn certificates_and_authorities_change_under_a_cluster_that_works() {
     }
     // Its streams were opened with the old certificate. It must be able to open them again with the new one.
     let lost = nodes.remove(&2).expect("node 2");
-    let life = lost.node.life();
+    let incarnation = lost.node.incarnation();
     lost.node.shutdown().await;
-    world.graveyard.bury(life);
+    world.registry.mark_ended(incarnation);
     nodes.insert(2, timeout(Duration::from_secs(15), world.start(2)).await.expect("in time"));
     for (node, held) in &held {
         held.replace(new.issue(*node).as_bytes(), new.pem().as_bytes()).expect("the new one alone");
@@ -428,19 +446,19 @@ async fn certificates_and_authorities_change_under_a_cluster_that_works() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_this_clusters_certificate_takes_no_part() {
-    let own = Authority::new(CLUSTER);
-    let foreign = Authority::new(CLUSTER);
+    let own = TestCa::new(CLUSTER);
+    let foreign = TestCa::new(CLUSTER);
     let security = |node| {
-        let authority = if node == 3 { &foreign } else { &own };
-        PeerSecurity::Certificates(credentials(authority, node, &authority.pem()))
+        let ca = if node == 3 { &foreign } else { &own };
+        PeerSecurity::Certificates(credentials(ca, node, &ca.pem()))
     };
-    let mut world = World::with(3, security).await;
-    let third = tokio::spawn(world.begin(3));
-    let starts = [tokio::spawn(world.begin(1)), tokio::spawn(world.begin(2))];
+    let mut world = TestCluster::with(3, security).await;
+    let third = tokio::spawn(world.start_future(3));
+    let starts = [tokio::spawn(world.start_future(1)), tokio::spawn(world.start_future(2))];
     let mut nodes = BTreeMap::new();
     for start in starts {
         let started = start.await.expect("no panic").expect("two of three are a quorum");
-        nodes.insert(started.node.life().node.0, started);
+        nodes.insert(started.node.incarnation().node.0, started);
     }
     commit(&nodes, "without", 30).await;
     assert!(!third.is_finished(), "the third neither joined nor hurt itself");
@@ -453,11 +471,10 @@ async fn a_node_without_this_clusters_certificate_takes_no_part() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_costs_about_the_same_with_certificates() {
-    let authority = Authority::new(CLUSTER);
-    let security =
-        |node| PeerSecurity::Certificates(credentials(&authority, node, &authority.pem()));
-    let mut plain = World::new(3).await;
-    let mut sealed = World::with(3, security).await;
+    let ca = TestCa::new(CLUSTER);
+    let security = |node| PeerSecurity::Certificates(credentials(&ca, node, &ca.pem()));
+    let mut plain = TestCluster::new(3).await;
+    let mut sealed = TestCluster::with(3, security).await;
     let worlds = [plain.start_all().await, sealed.start_all().await];
     for nodes in &worlds {
         commit(nodes, "warm", 30).await;
@@ -484,28 +501,28 @@ async fn a_commit_costs_about_the_same_with_certificates() {
 
 /// A server that never replies, and counts the requests that it is working on.
 #[derive(Default)]
-struct Hanging(AtomicU64);
+struct HangingHandler(AtomicU64);
 
 #[async_trait]
-impl PeerHandler for Hanging {
-    async fn handle(&self, _from: NodeLife, _request: PeerRequest) -> PeerReply {
-        struct Counted<'a>(&'a AtomicU64);
-        impl Drop for Counted<'_> {
+impl PeerHandler for HangingHandler {
+    async fn handle(&self, _from: NodeIncarnation, _request: PeerRequest) -> PeerReply {
+        struct CountGuard<'a>(&'a AtomicU64);
+        impl Drop for CountGuard<'_> {
             fn drop(&mut self) {
                 self.0.fetch_sub(1, Ordering::SeqCst);
             }
         }
         self.0.fetch_add(1, Ordering::SeqCst);
-        let _counted = Counted(&self.0);
+        let _counted = CountGuard(&self.0);
         std::future::pending().await
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_request_is_cancelled_at_the_peer() {
-    let hanging = Arc::<Hanging>::default();
-    let mut world = World::new(2).await;
-    world.answers = hanging.clone();
+    let hanging = Arc::<HangingHandler>::default();
+    let mut world = TestCluster::new(2).await;
+    world.peer_handler = hanging.clone();
     let nodes = world.start_all().await;
     let question = PeerRequest::Release {
         open: OpenRef { open: OpenId(1), generation: 1 },
@@ -513,12 +530,12 @@ async fn an_abandoned_request_is_cancelled_at_the_peer() {
     };
     let limit = Duration::from_millis(50);
     for _ in 0..20 {
-        let asked = nodes[&1].node.ask(NodeId(2), question.clone(), limit).await;
-        assert_eq!(asked, Err(PeerSilent(NodeId(2))));
+        let asked = nodes[&1].node.request_peer(NodeId(2), question.clone(), limit).await;
+        assert_eq!(asked, Err(NoPeerReply(NodeId(2))));
     }
     let left = || hanging.0.load(Ordering::SeqCst);
     assert!(left() <= 3, "{} are left", left());
-    until("all are given up", || left() == 0).await;
+    wait_until("all are given up", || left() == 0).await;
     for started in nodes.values() {
         started.node.shutdown().await;
     }

@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::kv::{DiskStore, Kv};
-use holdfast_cluster::members::{ChangeStep, MemberChange};
+use holdfast_cluster::kv::{DiskStore, KeyValueStore};
+use holdfast_cluster::members::{MemberChange, MemberChangeStatus};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::raft::{Folder, Founding, Node, Ports, StartError};
+use holdfast_cluster::raft::{
+    BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberPorts, StartError,
+};
 use holdfast_proto::types::NodeId;
 use madsim::net::NetSim;
 use madsim::rand::Rng;
@@ -30,70 +32,72 @@ const FOUNDERS: u64 = 3;
 /// The number of nodes that ever take part.
 const NODES: u64 = 6;
 
-struct Machine {
+struct TestHost {
     node: NodeId,
-    founding: Founding,
+    bootstrap: BootstrapConfig,
     address: String,
     log: SimDisk,
     kv: SimDisk,
     boots: AtomicU64,
-    up: Mutex<Option<Arc<Node>>>,
-    turned_away: Mutex<Option<String>>,
+    up: Mutex<Option<Arc<ClusterMember>>>,
+    rejection: Mutex<Option<String>>,
 }
 
-struct Shared {
-    graveyard: Arc<Graveyard>,
+struct SharedTestState {
+    registry: Arc<FenceRegistry>,
     clock: Arc<TestClock>,
     acked: Mutex<BTreeSet<String>>,
     submitted: AtomicU64,
-    calm: AtomicBool,
+    load_stopped: AtomicBool,
 }
 
-struct World {
-    shared: Arc<Shared>,
-    machines: BTreeMap<u64, (Arc<Machine>, NodeHandle)>,
+struct TestCluster {
+    shared: Arc<SharedTestState>,
+    machines: BTreeMap<u64, (Arc<TestHost>, NodeHandle)>,
     /// Nodes that are off, and when they come back. Removed nodes never do.
     down: BTreeMap<u64, Option<Instant>>,
 }
 
-async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
+async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
     let boot = machine.boots.fetch_add(1, Ordering::Relaxed) + 1;
     let disk = machine.log.boot();
-    let kv: Arc<dyn Kv> = Arc::new(DiskStore::open(machine.kv.boot()).await.expect("a store"));
+    let kv: Arc<dyn KeyValueStore> =
+        Arc::new(DiskStore::open(machine.kv.boot()).await.expect("a store"));
     if boot == 1 {
         let kv = kv.clone();
         let disk = disk.clone();
         let node = machine.node;
-        let founding = &machine.founding;
+        let bootstrap = &machine.bootstrap;
         let made = match node.0 <= FOUNDERS {
-            true => Folder::create(kv, disk, node, founding).await,
-            false => Folder::prepare(kv, disk, node, founding).await,
+            true => DataDirectoryRecord::create(kv, disk, node, bootstrap).await,
+            false => DataDirectoryRecord::create_for_join(kv, disk, node, bootstrap).await,
         };
         made.expect("a folder");
     }
-    let ports = Ports {
+    let ports = MemberPorts {
         disk,
         kv,
         clock: shared.clock.clone(),
         random: Arc::new(TestRandom(Mutex::new(machine.node.0 * 1000 + boot))),
         fencer: Arc::new(TestFencer {
-            graveyard: shared.graveyard.clone(),
-            sees: true,
-            kills: true,
+            registry: shared.registry.clone(),
+            detects_exits: true,
+            may_kill: true,
         }),
         storage: Arc::new(holdfast_cluster::ports::NoStorage),
-        peer_handler: Arc::new(Agreeable),
+        peer_handler: Arc::new(StubPeerHandler),
     };
-    let mut started = match Node::start(config(machine.node, &machine.address, boot), ports).await {
-        Ok(started) => started,
-        Err(StartError::TurnedAway(why)) => return *machine.turned_away.lock() = Some(why),
-        Err(error) => panic!("node {} does not start: {error}", machine.node),
-    };
+    let mut started =
+        match ClusterMember::start(config(machine.node, &machine.address, boot), ports).await {
+            Ok(started) => started,
+            Err(StartError::Rejected(reason)) => return *machine.rejection.lock() = Some(reason),
+            Err(error) => panic!("node {} does not start: {error}", machine.node),
+        };
     *machine.up.lock() = Some(started.node.clone());
     tokio::spawn(async move { while started.effects.recv().await.is_some() {} });
     let node = started.node;
     loop {
-        if !shared.calm.load(Ordering::Relaxed) {
+        if !shared.load_stopped.load(Ordering::Relaxed) {
             let number = shared.submitted.fetch_add(1, Ordering::Relaxed);
             let name = format!("share{number}");
             if let Ok(Outcome::Done) = node.submit(put_share(&name)).await {
@@ -112,25 +116,25 @@ fn millis(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-impl World {
-    fn new(seed: u64) -> World {
+impl TestCluster {
+    fn new(seed: u64) -> TestCluster {
         let founders: BTreeMap<NodeId, String> =
             (1..=FOUNDERS).map(|node| (NodeId(node), address(node))).collect();
-        let shared = Arc::new(Shared {
-            graveyard: Arc::new(Graveyard::default()),
+        let shared = Arc::new(SharedTestState {
+            registry: Arc::new(FenceRegistry::default()),
             clock: Arc::new(TestClock(Instant::now())),
             acked: Mutex::default(),
             submitted: AtomicU64::new(0),
-            calm: AtomicBool::new(false),
+            load_stopped: AtomicBool::new(false),
         });
         let mut machines = BTreeMap::new();
         for node in 1..=NODES {
             let disk =
                 |part: u64| SimDisk::new(seed * 1000 + node * 10 + part, SimLatency::default());
-            let machine = Arc::new(Machine {
+            let machine = Arc::new(TestHost {
                 node: NodeId(node),
                 // A node that joins knows its own address, and need not know others.
-                founding: founding(match node <= FOUNDERS {
+                bootstrap: bootstrap_config(match node <= FOUNDERS {
                     true => founders.clone(),
                     false => BTreeMap::from([(NodeId(node), address(node))]),
                 }),
@@ -139,7 +143,7 @@ impl World {
                 kv: disk(2),
                 boots: AtomicU64::new(0),
                 up: Mutex::new(None),
-                turned_away: Mutex::new(None),
+                rejection: Mutex::new(None),
             });
             let for_boot = machine.clone();
             let shared = shared.clone();
@@ -151,10 +155,10 @@ impl World {
                 .build();
             machines.insert(node, (machine, handle));
         }
-        World { shared, machines, down: BTreeMap::new() }
+        TestCluster { shared, machines, down: BTreeMap::new() }
     }
 
-    fn live(&self) -> Vec<Arc<Node>> {
+    fn live(&self) -> Vec<Arc<ClusterMember>> {
         self.machines.values().filter_map(|(machine, _)| machine.up.lock().clone()).collect()
     }
 
@@ -162,7 +166,7 @@ impl World {
         let (machine, handle) = &self.machines[&node];
         Handle::current().kill(handle.id());
         if let Some(up) = machine.up.lock().take() {
-            self.shared.graveyard.bury(up.life());
+            self.shared.registry.mark_ended(up.incarnation());
         }
         for disk in [&machine.log, &machine.kv] {
             let _ = disk.crash();
@@ -170,18 +174,19 @@ impl World {
         self.down.insert(node, back);
     }
 
-    async fn pass(&mut self, time: Duration) {
+    async fn advance(&mut self, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until {
             sleep(millis(20)).await;
-            let killed = std::mem::take(&mut *self.shared.graveyard.killed.lock());
+            let killed = std::mem::take(&mut *self.shared.registry.killed.lock());
             let fenced = self.live().into_iter().filter(|node| node.node_lease().is_fenced());
-            let ended: Vec<_> = killed.into_iter().chain(fenced.map(|node| node.life())).collect();
-            for life in ended {
-                let up = self.machines[&life.node.0].0.up.lock().clone();
-                let off = self.down.contains_key(&life.node.0);
-                if !off && up.is_none_or(|up| up.life() == life) {
-                    self.stop(life.node.0, Some(Instant::now() + millis(500)));
+            let ended: Vec<_> =
+                killed.into_iter().chain(fenced.map(|node| node.incarnation())).collect();
+            for incarnation in ended {
+                let up = self.machines[&incarnation.node.0].0.up.lock().clone();
+                let off = self.down.contains_key(&incarnation.node.0);
+                if !off && up.is_none_or(|up| up.incarnation() == incarnation) {
+                    self.stop(incarnation.node.0, Some(Instant::now() + millis(500)));
                 }
             }
             let due =
@@ -195,7 +200,7 @@ impl World {
     }
 
     /// Cuts off a node for a while, or its power, or does nothing.
-    async fn disturb(&mut self, spared: &[u64]) {
+    async fn inject_fault(&mut self, spared: &[u64]) {
         let mut rng = madsim::rand::thread_rng();
         let any = rng.gen_range(1..=NODES);
         let id = self.machines[&any].1.id();
@@ -206,17 +211,17 @@ impl World {
             }
             1 => {
                 NetSim::current().clog_node(id);
-                self.pass(millis(rng.gen_range(100..2500))).await;
+                self.advance(millis(rng.gen_range(100..2500))).await;
                 NetSim::current().unclog_node(id);
             }
             2 => {
                 NetSim::current().clog_node_in(id);
-                self.pass(millis(rng.gen_range(100..1500))).await;
+                self.advance(millis(rng.gen_range(100..1500))).await;
                 NetSim::current().unclog_node_in(id);
             }
             _ => {}
         }
-        self.pass(millis(rng.gen_range(50..1500))).await;
+        self.advance(millis(rng.gen_range(50..1500))).await;
     }
 
     /// Repeats a change on random nodes until it is done.
@@ -229,11 +234,11 @@ impl World {
                 Some(node) => node.change_members(change.clone()).await,
                 None => None,
             };
-            if let Some(ChangeStep::Done(_)) = step {
+            if let Some(MemberChangeStatus::Done(_)) = step {
                 return;
             }
             assert!(Instant::now() < deadline, "{change:?} is not done: {step:?}");
-            self.disturb(spared).await;
+            self.inject_fault(spared).await;
         }
     }
 
@@ -243,10 +248,10 @@ impl World {
     }
 
     async fn converge(&mut self, members: &[u64]) {
-        self.shared.calm.store(true, Ordering::Relaxed);
+        self.shared.load_stopped.store(true, Ordering::Relaxed);
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
-            self.pass(millis(500)).await;
+            self.advance(millis(500)).await;
             let nodes = self.live();
             let mut agree = nodes.len() == members.len();
             for node in &nodes {
@@ -254,11 +259,12 @@ impl World {
                 agree &= voters == members && node.members().len() == members.len();
                 agree &= node.read_index().await.is_ok() && node.node_lease().is_connected();
             }
-            let removed = |node: &Arc<Node>| node.state().removed_nodes().count();
+            let removed = |node: &Arc<ClusterMember>| node.state().removed_nodes().count();
             if agree && nodes.windows(2).all(|pair| removed(&pair[0]) == removed(&pair[1])) {
                 return;
             }
-            let seen: Vec<_> = nodes.iter().map(|node| (node.life(), node.members())).collect();
+            let seen: Vec<_> =
+                nodes.iter().map(|node| (node.incarnation(), node.members())).collect();
             assert!(Instant::now() < deadline, "no convergence to {members:?}: {seen:?}");
         }
     }
@@ -272,9 +278,9 @@ fn run(seed: u64) -> u64 {
     let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
     runtime.set_time_limit(Duration::from_secs(900));
     runtime.block_on(async move {
-        let mut world = World::new(seed);
-        let begun = Instant::now();
-        world.pass(Duration::from_secs(3)).await;
+        let mut world = TestCluster::new(seed);
+        let started_at = Instant::now();
+        world.advance(Duration::from_secs(3)).await;
         assert_eq!(world.live().len(), 3, "the founders came up, and nobody else joined");
 
         world.change(add(4), &[]).await;
@@ -288,7 +294,7 @@ fn run(seed: u64) -> u64 {
 
         let nodes = world.live();
         let state = nodes[0].state();
-        state.check().expect("the state holds together");
+        state.check_invariants().expect("the state holds together");
         assert_eq!(state.removed_nodes().map(|node| node.0).collect::<Vec<_>>(), [2, 3]);
         let acked = world.shared.acked.lock().clone();
         assert!(acked.len() > 20, "only {} submits were acknowledged", acked.len());
@@ -296,21 +302,23 @@ fn run(seed: u64) -> u64 {
             assert!(state.share_by_name(name).is_some(), "{name} was acknowledged and is gone");
         }
         match nodes[0].change_members(add(2)).await {
-            Some(ChangeStep::Refused(why)) => assert!(why.contains("was removed"), "{why}"),
+            Some(MemberChangeStatus::Refused(reason)) => {
+                assert!(reason.contains("was removed"), "{reason}")
+            }
             other => panic!("a removed node was taken again: {other:?}"),
         }
         world.down.insert(2, Some(Instant::now()));
-        world.pass(Duration::from_secs(5)).await;
-        let turned_away = world.machines[&2].0.turned_away.lock().clone();
-        assert!(turned_away.is_some_and(|why| why.contains("was removed")), "it was let in");
+        world.advance(Duration::from_secs(5)).await;
+        let rejection = world.machines[&2].0.rejection.lock().clone();
+        assert!(rejection.is_some_and(|reason| reason.contains("was removed")), "it was let in");
 
         let mut hasher = DefaultHasher::new();
-        nodes[0].applied().hash(&mut hasher);
-        begun.elapsed().as_nanos().hash(&mut hasher);
+        nodes[0].applied_index().hash(&mut hasher);
+        started_at.elapsed().as_nanos().hash(&mut hasher);
         println!(
             "seed {seed}: {} acknowledged, {} s simulated, {:016x}",
             acked.len(),
-            begun.elapsed().as_secs(),
+            started_at.elapsed().as_secs(),
             hasher.finish()
         );
         hasher.finish()
@@ -328,7 +336,7 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn members_change_under_load_and_faults() {
-    show_log();
+    init_logging();
     let first = number("SEED", 1);
     for seed in first..first + number("SEEDS", 4) {
         run_fresh(seed);

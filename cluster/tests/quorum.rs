@@ -10,24 +10,24 @@ use holdfast_cluster::disk::sim::SimRandom;
 use quorum_set::{IdVal, QuorumSet, VecProgress};
 
 /// The sets of voters, of which each needs a majority: two sets while members change.
-type Voters = Vec<BTreeSet<u64>>;
+type VoterSets = Vec<BTreeSet<u64>>;
 
 const RUNS: u64 = 400;
 const ACKNOWLEDGEMENTS: u64 = 400;
 
-fn voters(sets: &[&[u64]]) -> Voters {
+fn voters(sets: &[&[u64]]) -> VoterSets {
     sets.iter().map(|set| set.iter().copied().collect()).collect()
 }
 
 /// An implementation that decides how much is committed.
-trait Progress {
-    fn new(voters: Voters) -> Self;
+trait CommitTracker {
+    fn new(voters: VoterSets) -> Self;
     /// Records that a voter has everything up to `index`. Returns what is committed then.
     fn acknowledged(&mut self, voter: u64, index: u64) -> u64;
 }
 
-impl Progress for VecProgress<IdVal<u64, u64>, Voters> {
-    fn new(voters: Voters) -> Self {
+impl CommitTracker for VecProgress<IdVal<u64, u64>, VoterSets> {
+    fn new(voters: VoterSets) -> Self {
         VecProgress::new(voters, [], IdVal::new_default)
     }
 
@@ -37,17 +37,17 @@ impl Progress for VecProgress<IdVal<u64, u64>, Voters> {
 }
 
 /// The algorithm up to version 0.9.24.
-struct Unsorted {
-    voters: Voters,
+struct UnsortedTracker {
+    voters: VoterSets,
     /// How much each voter has. Expected to be sorted in descending order, down to what is committed.
     acknowledged: Vec<(u64, u64)>,
     committed: u64,
 }
 
-impl Progress for Unsorted {
-    fn new(voters: Voters) -> Self {
+impl CommitTracker for UnsortedTracker {
+    fn new(voters: VoterSets) -> Self {
         let acknowledged = voters.ids().map(|voter| (voter, 0)).collect();
-        Unsorted { voters, acknowledged, committed: 0 }
+        UnsortedTracker { voters, acknowledged, committed: 0 }
     }
 
     fn acknowledged(&mut self, voter: u64, index: u64) -> u64 {
@@ -71,7 +71,7 @@ impl Progress for Unsorted {
 }
 
 /// The furthest index that a majority of each set of voters has.
-fn by_definition(voters: &Voters, acknowledged: &BTreeMap<u64, u64>) -> u64 {
+fn by_definition(voters: &VoterSets, acknowledged: &BTreeMap<u64, u64>) -> u64 {
     let has =
         |index: u64| acknowledged.iter().filter(move |(_, at)| **at >= index).map(|(id, _)| id);
     let reached = acknowledged.values().copied().filter(|index| voters.is_quorum(has(*index)));
@@ -79,7 +79,7 @@ fn by_definition(voters: &Voters, acknowledged: &BTreeMap<u64, u64>) -> u64 {
 }
 
 /// In how many runs something was committed that no quorum had.
-fn wrong_runs<P: Progress>(voters: &Voters) -> u64 {
+fn wrong_runs<P: CommitTracker>(voters: &VoterSets) -> u64 {
     let is_wrong = |seed: &u64| {
         let mut random = SimRandom::new(*seed);
         let mut progress = P::new(voters.clone());
@@ -105,7 +105,7 @@ fn nothing_is_committed_without_a_quorum() {
         &[&[1, 2, 3], &[1, 2, 3, 4]],
         &[&[1, 2, 3], &[2, 3, 4]],
     ] {
-        let wrong = wrong_runs::<VecProgress<IdVal<u64, u64>, Voters>>(&voters(sets));
+        let wrong = wrong_runs::<VecProgress<IdVal<u64, u64>, VoterSets>>(&voters(sets));
         assert_eq!(wrong, 0, "with voters {sets:?}");
     }
 }
@@ -113,7 +113,7 @@ fn nothing_is_committed_without_a_quorum() {
 #[test]
 fn an_unsorted_list_is_detected() {
     for sets in [&[&[1, 2, 3, 4][..]][..], &[&[1, 2, 3, 4, 5]], &[&[1, 2, 3], &[2, 3, 4]]] {
-        let wrong = wrong_runs::<Unsorted>(&voters(sets));
+        let wrong = wrong_runs::<UnsortedTracker>(&voters(sets));
         assert!(wrong > RUNS / 2, "only {wrong} of {RUNS} with voters {sets:?}");
     }
 }

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::kv::{DiskStore, Kv};
+use holdfast_cluster::kv::{DiskStore, KeyValueStore};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_cluster::raft::{Folder, Founding, Node, Ports};
+use holdfast_cluster::raft::{BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberPorts};
 use holdfast_proto::types::NodeId;
 use madsim::net::NetSim;
 use madsim::rand::Rng;
@@ -28,65 +28,66 @@ use support::*;
 use tokio::time::{Instant, sleep};
 
 /// One node's machine: what outlives its processes.
-struct Machine {
+struct TestHost {
     node: NodeId,
     address: String,
     log: SimDisk,
     kv: SimDisk,
     boots: AtomicU64,
     /// The node that runs now, once it has joined.
-    up: Mutex<Option<Arc<Node>>>,
+    up: Mutex<Option<Arc<ClusterMember>>>,
 }
 
 /// What all nodes and the driver share.
-struct Shared {
-    founding: Founding,
-    graveyard: Arc<Graveyard>,
+struct SharedTestState {
+    bootstrap: BootstrapConfig,
+    registry: Arc<FenceRegistry>,
     clock: Arc<TestClock>,
     acked: Mutex<BTreeSet<String>>,
     submitted: AtomicU64,
     /// What the fencers can do; drawn from the seed.
-    sees: bool,
-    kills: bool,
-    calm: AtomicU64,
+    detects_exits: bool,
+    may_kill: bool,
+    load_stopped: AtomicU64,
 }
 
-struct World {
-    shared: Arc<Shared>,
-    machines: BTreeMap<u64, (Arc<Machine>, NodeHandle)>,
+struct TestCluster {
+    shared: Arc<SharedTestState>,
+    machines: BTreeMap<u64, (Arc<TestHost>, NodeHandle)>,
     down: BTreeMap<u64, Instant>,
-    left: Vec<NodeLife>,
+    left: Vec<NodeIncarnation>,
 }
 
-async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
+async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
     let boot = machine.boots.fetch_add(1, Ordering::Relaxed) + 1;
     let disk = machine.log.boot();
-    let kv: Arc<dyn Kv> = Arc::new(DiskStore::open(machine.kv.boot()).await.expect("a store"));
+    let kv: Arc<dyn KeyValueStore> =
+        Arc::new(DiskStore::open(machine.kv.boot()).await.expect("a store"));
     if boot == 1 {
-        Folder::create(kv.clone(), disk.clone(), machine.node, &shared.founding)
+        DataDirectoryRecord::create(kv.clone(), disk.clone(), machine.node, &shared.bootstrap)
             .await
             .expect("a folder");
     }
-    let ports = Ports {
+    let ports = MemberPorts {
         disk,
         kv,
         clock: shared.clock.clone(),
         random: Arc::new(TestRandom(Mutex::new(machine.node.0 * 1000 + boot))),
         fencer: Arc::new(TestFencer {
-            graveyard: shared.graveyard.clone(),
-            sees: shared.sees,
-            kills: shared.kills,
+            registry: shared.registry.clone(),
+            detects_exits: shared.detects_exits,
+            may_kill: shared.may_kill,
         }),
         storage: Arc::new(holdfast_cluster::ports::NoStorage),
-        peer_handler: Arc::new(Agreeable),
+        peer_handler: Arc::new(StubPeerHandler),
     };
     let config = config(machine.node, &machine.address, boot);
-    let mut started = Node::start(config, ports).await.expect("a node");
+    let mut started = ClusterMember::start(config, ports).await.expect("a node");
     *machine.up.lock() = Some(started.node.clone());
     tokio::spawn(async move { while started.effects.recv().await.is_some() {} });
     let node = started.node;
     loop {
-        if shared.calm.load(Ordering::Relaxed) == 0 {
+        if shared.load_stopped.load(Ordering::Relaxed) == 0 {
             let number = shared.submitted.fetch_add(1, Ordering::Relaxed);
             let name = format!("share{number}");
             if let Ok(Outcome::Done) = node.submit(put_share(&name)).await {
@@ -97,25 +98,25 @@ async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
     }
 }
 
-impl World {
-    fn new(seed: u64, count: u64) -> World {
+impl TestCluster {
+    fn new(seed: u64, count: u64) -> TestCluster {
         let address = |node: u64| format!("10.0.0.{node}:7000");
         let members = (1..=count).map(|node| (NodeId(node), address(node))).collect();
-        let shared = Arc::new(Shared {
-            founding: founding(members),
-            graveyard: Arc::new(Graveyard::default()),
+        let shared = Arc::new(SharedTestState {
+            bootstrap: bootstrap_config(members),
+            registry: Arc::new(FenceRegistry::default()),
             clock: Arc::new(TestClock(Instant::now())),
             acked: Mutex::default(),
             submitted: AtomicU64::new(0),
-            sees: seed % 2 == 0,
-            kills: seed % 3 != 0,
-            calm: AtomicU64::new(0),
+            detects_exits: seed % 2 == 0,
+            may_kill: seed % 3 != 0,
+            load_stopped: AtomicU64::new(0),
         });
         let mut machines = BTreeMap::new();
         for node in 1..=count {
             let disk =
                 |part: u64| SimDisk::new(seed * 100 + node * 10 + part, SimLatency::default());
-            let machine = Arc::new(Machine {
+            let machine = Arc::new(TestHost {
                 node: NodeId(node),
                 address: address(node),
                 log: disk(1),
@@ -133,10 +134,10 @@ impl World {
                 .build();
             machines.insert(node, (machine, handle));
         }
-        World { shared, machines, down: BTreeMap::new(), left: Vec::new() }
+        TestCluster { shared, machines, down: BTreeMap::new(), left: Vec::new() }
     }
 
-    fn live(&self) -> Vec<Arc<Node>> {
+    fn live(&self) -> Vec<Arc<ClusterMember>> {
         self.machines.values().filter_map(|(machine, _)| machine.up.lock().clone()).collect()
     }
 
@@ -144,7 +145,7 @@ impl World {
         let (machine, handle) = &self.machines[&node];
         Handle::current().kill(handle.id());
         if let Some(up) = machine.up.lock().take() {
-            self.shared.graveyard.bury(up.life());
+            self.shared.registry.mark_ended(up.incarnation());
         }
         for disk in [&machine.log, &machine.kv] {
             match power_cut {
@@ -156,22 +157,23 @@ impl World {
     }
 
     /// Lets time pass. Stops nodes that a fencer has killed, and restarts stopped ones when they are due.
-    async fn pass(&mut self, time: Duration) {
+    async fn advance(&mut self, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until {
             sleep(Duration::from_millis(20)).await;
-            let killed: Vec<NodeLife> = std::mem::take(&mut *self.shared.graveyard.killed.lock());
-            for life in killed {
+            let killed: Vec<NodeIncarnation> =
+                std::mem::take(&mut *self.shared.registry.killed.lock());
+            for incarnation in killed {
                 // None while the node starts: its join is in the log, but the node does not know that yet.
-                let up = self.machines[&life.node.0].0.up.lock().clone();
-                let down = self.down.contains_key(&life.node.0);
-                if !down && up.is_none_or(|up| up.life() == life) {
-                    self.stop(life.node.0, false, Duration::from_millis(500));
+                let up = self.machines[&incarnation.node.0].0.up.lock().clone();
+                let down = self.down.contains_key(&incarnation.node.0);
+                if !down && up.is_none_or(|up| up.incarnation() == incarnation) {
+                    self.stop(incarnation.node.0, false, Duration::from_millis(500));
                 }
             }
             // A node that learns that it was fenced ends itself.
             for node in self.live().into_iter().filter(|node| node.node_lease().is_fenced()) {
-                self.stop(node.life().node.0, false, Duration::from_millis(500));
+                self.stop(node.incarnation().node.0, false, Duration::from_millis(500));
             }
             let due: Vec<u64> = self
                 .down
@@ -195,7 +197,7 @@ impl World {
         None
     }
 
-    async fn fault(&mut self) {
+    async fn inject_fault(&mut self) {
         let mut rng = madsim::rand::thread_rng();
         let millis = |ms: u64| Duration::from_millis(ms);
         let any = rng.gen_range(1..=self.machines.len() as u64);
@@ -205,14 +207,14 @@ impl World {
             3 => {
                 let id = self.machines[&victim].1.id();
                 Handle::current().pause(id);
-                self.pass(millis(rng.gen_range(100..4000))).await;
+                self.advance(millis(rng.gen_range(100..4000))).await;
                 Handle::current().resume(id);
             }
             4 => {
                 let up = self.machines[&victim].0.up.lock().clone();
                 if let Some(up) = up {
                     if up.leave().await.is_ok() {
-                        self.left.push(up.life());
+                        self.left.push(up.incarnation());
                     }
                     up.shutdown().await;
                     self.stop(victim, false, millis(rng.gen_range(100..2000)));
@@ -222,43 +224,43 @@ impl World {
                 let accused = self.machines[&victim].0.up.lock().clone();
                 let accuser = self.machines[&any].0.up.lock().clone();
                 if let (Some(accused), Some(accuser)) = (accused, accuser) {
-                    accuser.report_stuck(accused.life());
+                    accuser.report_stuck(accused.incarnation());
                 }
             }
             0 if !self.down.contains_key(&victim) => {
                 let back = millis(rng.gen_range(100..4000));
                 self.stop(victim, rng.gen_bool(0.7), back);
-                self.pass(millis(rng.gen_range(500..5000))).await;
+                self.advance(millis(rng.gen_range(500..5000))).await;
             }
             1 => {
                 let id = self.machines[&victim].1.id();
                 NetSim::current().clog_node(id);
-                self.pass(millis(rng.gen_range(300..5000))).await;
+                self.advance(millis(rng.gen_range(300..5000))).await;
                 NetSim::current().unclog_node(id);
             }
             _ => {
                 let id = self.machines[&victim].1.id();
                 NetSim::current().clog_node_in(id);
-                self.pass(millis(rng.gen_range(300..3000))).await;
+                self.advance(millis(rng.gen_range(300..3000))).await;
                 NetSim::current().unclog_node_in(id);
             }
         }
-        self.pass(millis(rng.gen_range(200..2000))).await;
+        self.advance(millis(rng.gen_range(200..2000))).await;
     }
 
     /// Checks that within `limit` after the faults all nodes are up and agree.
     async fn converge(&mut self, limit: Duration) {
-        self.shared.calm.store(1, Ordering::Relaxed);
+        self.shared.load_stopped.store(1, Ordering::Relaxed);
         let deadline = Instant::now() + limit;
         loop {
-            self.pass(Duration::from_millis(500)).await;
+            self.advance(Duration::from_millis(500)).await;
             let nodes = self.live();
             let all_up = nodes.len() == self.machines.len();
             let mut agree = all_up;
             for node in &nodes {
                 agree &= node.read_index().await.is_ok();
                 agree &= node.node_lease().is_connected();
-                agree &= node.state().is_current(node.life());
+                agree &= node.state().is_current(node.incarnation());
             }
             if agree && nodes.windows(2).all(|pair| pair[0].state() == pair[1].state()) {
                 return;
@@ -269,11 +271,11 @@ impl World {
                 nodes
                     .iter()
                     .map(|node| (
-                        node.life(),
-                        node.applied(),
+                        node.incarnation(),
+                        node.applied_index(),
                         node.node_lease().is_connected(),
                         node.node_lease().is_fenced(),
-                        node.state().is_current(node.life())
+                        node.state().is_current(node.incarnation())
                     ))
                     .collect::<Vec<_>>()
             );
@@ -286,19 +288,19 @@ fn run(seed: u64, faults: u32) -> u64 {
     let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
     runtime.set_time_limit(Duration::from_secs(600));
     runtime.block_on(async move {
-        let mut world = World::new(seed, 3);
-        let begun = Instant::now();
-        world.pass(Duration::from_secs(3)).await;
+        let mut world = TestCluster::new(seed, 3);
+        let started_at = Instant::now();
+        world.advance(Duration::from_secs(3)).await;
         assert_eq!(world.live().len(), 3, "three nodes came up");
         for _ in 0..faults {
-            world.fault().await;
+            world.inject_fault().await;
         }
         world.converge(Duration::from_secs(40)).await;
         let nodes = world.live();
         let state = nodes[0].state();
-        state.check().expect("the state holds together");
-        for life in &world.left {
-            assert!(state.has_ended(*life), "{life:?} left and is not over");
+        state.check_invariants().expect("the state holds together");
+        for incarnation in &world.left {
+            assert!(state.has_ended(*incarnation), "{incarnation:?} left and is not over");
         }
         let acked = world.shared.acked.lock().clone();
         assert!(acked.len() > 20, "only {} submits were acknowledged", acked.len());
@@ -307,13 +309,13 @@ fn run(seed: u64, faults: u32) -> u64 {
         }
         let mut hasher = DefaultHasher::new();
         format!("{state:?}").hash(&mut hasher);
-        nodes[0].applied().hash(&mut hasher);
-        begun.elapsed().as_nanos().hash(&mut hasher);
+        nodes[0].applied_index().hash(&mut hasher);
+        started_at.elapsed().as_nanos().hash(&mut hasher);
         println!(
             "seed {seed}: {} acknowledged of {}, {} simulated, {:016x}",
             acked.len(),
             world.shared.submitted.load(Ordering::Relaxed),
-            begun.elapsed().as_secs(),
+            started_at.elapsed().as_secs(),
             hasher.finish()
         );
         hasher.finish()
@@ -340,7 +342,7 @@ fn plant() {
 
 #[test]
 fn acknowledged_commands_survive_faults() {
-    show_log();
+    init_logging();
     plant();
     let first = number("SEED", 1);
     for seed in first..first + number("SEEDS", 5) {
@@ -351,14 +353,14 @@ fn acknowledged_commands_survive_faults() {
 /// Without the resignation, followers would trust the ended leader for 500 ms, and stand for election 250 ms later.
 #[test]
 fn a_restarted_leader_has_another_one_elected_at_once() {
-    show_log();
+    init_logging();
     let runtime = Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default());
     runtime.block_on(async move {
-        let mut world = World::new(2, 3);
-        world.pass(Duration::from_secs(3)).await;
+        let mut world = TestCluster::new(2, 3);
+        world.advance(Duration::from_secs(3)).await;
         let ended = world.leader().await.expect("a leader");
         world.stop(ended, false, Duration::ZERO);
-        world.pass(Duration::from_millis(450)).await;
+        world.advance(Duration::from_millis(450)).await;
         let leader = world.leader().await;
         assert!(leader.is_some_and(|leader| leader != ended), "{leader:?} leads after {ended}");
     });
@@ -367,11 +369,11 @@ fn a_restarted_leader_has_another_one_elected_at_once() {
 /// Only one direction between two followers is cut. The leader reaches all nodes, so none is fenced.
 #[test]
 fn a_reply_reaches_its_node_through_a_third_one() {
-    show_log();
+    init_logging();
     let runtime = Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default());
     runtime.block_on(async move {
-        let mut world = World::new(2, 3);
-        world.pass(Duration::from_secs(3)).await;
+        let mut world = TestCluster::new(2, 3);
+        world.advance(Duration::from_secs(3)).await;
         let leader = world.leader().await.expect("a leader");
         let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
         let [asks, answers] = followers[..] else { panic!("two followers") };
@@ -380,12 +382,15 @@ fn a_reply_reaches_its_node_through_a_third_one() {
         let asking = world.machines[&asks].0.up.lock().clone().expect("a node");
         for _ in 0..20 {
             let limit = Duration::from_secs(1);
-            let answer = asking.ask(NodeId(answers), PeerRequest::Retire, limit).await;
+            let answer = asking.request_peer(NodeId(answers), PeerRequest::Retire, limit).await;
             assert_eq!(answer, Ok(PeerReply::Done));
             let direct = PeerRequest::Examine(Default::default());
-            assert!(asking.ask(NodeId(answers), direct, limit).await.is_err(), "it has no detour");
+            assert!(
+                asking.request_peer(NodeId(answers), direct, limit).await.is_err(),
+                "it has no detour"
+            );
         }
-        assert!(world.shared.graveyard.ended.lock().is_empty(), "nobody had to go");
+        assert!(world.shared.registry.ended.lock().is_empty(), "nobody had to go");
     });
 }
 

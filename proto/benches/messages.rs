@@ -19,7 +19,7 @@ use holdfast_proto::msg::{
     CreateRequest, CreateResponse, CreateResponseContexts, Message, ReadResponse, WriteRequest,
 };
 use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel};
-use holdfast_proto::wire::{Encoded, Writer};
+use holdfast_proto::wire::{EncodedMessage, Writer};
 use holdfast_proto::{NtStatus, Opcode};
 
 /// No operation may take longer.
@@ -83,7 +83,7 @@ fn create_response() -> CreateResponse {
     }
 }
 
-fn encode<M: Message>(header: &Header, body: &M) -> Encoded {
+fn encode<M: Message>(header: &Header, body: &M) -> EncodedMessage {
     let mut w = Writer::for_message();
     header.encode(&mut w);
     body.encode(&mut w);

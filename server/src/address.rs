@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::argument_values::{floating_address, node};
+use holdfast_cli::argument_values::{parse_floating_address, parse_node_id};
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 
 use super::fencing::or_null;
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 /// Introduction of `holdfast address --help`.
 pub const LONG_ABOUT: &str = "Manage floating addresses, which move between nodes.\n\n\
@@ -27,7 +27,7 @@ pub enum AddressCommand {
     /// Add a floating address, if nothing in the network uses it yet
     Add {
         /// IPv4 or IPv6 address, without a prefix length
-        #[arg(value_parser = floating_address)]
+        #[arg(value_parser = parse_floating_address)]
         address: String,
         /// Add the address even if another host uses it, it belongs to another network than the interface, or the
         /// network cannot be asked
@@ -47,10 +47,10 @@ pub enum AddressCommand {
     /// Move an address to another node. Its clients reconnect
     Move {
         /// The floating address
-        #[arg(value_parser = floating_address)]
+        #[arg(value_parser = parse_floating_address)]
         address: String,
         /// Number of the new node
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         to: u64,
         #[command(flatten)]
         node: NodeSelector,
@@ -64,7 +64,7 @@ pub enum AddressCommand {
     #[command(aliases = ["delete", "rm"])]
     Remove {
         /// The floating address
-        #[arg(value_parser = floating_address)]
+        #[arg(value_parser = parse_floating_address)]
         address: String,
         #[command(flatten)]
         node: NodeSelector,
@@ -76,32 +76,32 @@ pub fn run(command: AddressCommand) -> CommandResult {
         match command {
             AddressCommand::Add { address, force, node } => {
                 node.connect().await?.add_address(&address, force).await?;
-                done(format_args!("The cluster holds {address}."))
+                print_success(format_args!("The cluster holds {address}."))
             }
             AddressCommand::List { format, node } => {
-                let listed = node.connect().await?.addresses().await?;
-                format.print(&listed, record_of, COLUMNS, |address| {
-                    line_of(address).trim_end().to_owned()
+                let addresses = node.connect().await?.addresses().await?;
+                format.print(&addresses, address_json, COLUMNS, |address| {
+                    format_address(address).trim_end().to_owned()
                 });
                 Ok(())
             }
             AddressCommand::Move { address, to, node } => {
                 node.connect().await?.move_address(&address, to).await?;
-                done(format_args!("{address} goes to node {to}."))
+                print_success(format_args!("{address} goes to node {to}."))
             }
             AddressCommand::Spread { node } => {
                 node.connect().await?.spread_addresses().await?;
-                done("The addresses are spread evenly.")
+                print_success("The addresses are spread evenly.")
             }
             AddressCommand::Remove { address, node } => {
                 node.connect().await?.remove_address(&address).await?;
-                done(format_args!("The cluster does not hold {address} any more."))
+                print_success(format_args!("The cluster does not hold {address} any more."))
             }
         }
     })
 }
 
-const COLUMNS: Columns<'static, pb::Address> = &[
+const COLUMNS: TableColumns<'static, pb::Address> = &[
     ("ADDRESS", |address| address.address.clone()),
     ("NODE", |address| if address.node == 0 { String::new() } else { address.node.to_string() }),
     ("SESSIONS", |address| address.clients.to_string()),
@@ -109,7 +109,7 @@ const COLUMNS: Columns<'static, pb::Address> = &[
 ];
 
 /// An address as JSON. `node` is null if no node has the address.
-pub fn record_of(address: &pb::Address) -> Json {
+pub fn address_json(address: &pb::Address) -> Json {
     Json::Record(vec![
         ("address", address.address.as_str().into()),
         ("node", or_null(address.node)),
@@ -119,11 +119,11 @@ pub fn record_of(address: &pb::Address) -> Json {
 }
 
 /// A line for each address.
-pub fn text(addresses: &[pb::Address]) -> String {
-    addresses.iter().map(line_of).collect()
+pub fn format_addresses(addresses: &[pb::Address]) -> String {
+    addresses.iter().map(format_address).collect()
 }
 
-fn line_of(address: &pb::Address) -> String {
+fn format_address(address: &pb::Address) -> String {
     let holder = match address.node {
         0 => "nobody".to_owned(),
         node => format!("node {node}"),
@@ -131,7 +131,7 @@ fn line_of(address: &pb::Address) -> String {
     let clients = match address.clients {
         0 => String::new(),
         1 => ", 1 session".to_owned(),
-        many => format!(", {many} sessions"),
+        count => format!(", {count} sessions"),
     };
     let detail = if address.detail.is_empty() { "" } else { "; " };
     format!("address {}  {holder}{clients}{detail}{}\n", address.address, address.detail)

@@ -40,14 +40,14 @@ pub async fn run(arguments: AnnounceArguments) -> CommandResult {
     let mut client = node.connect().await?;
     let shares = client.shares().await?;
     let mut backups = Vec::new();
-    for asked in time_machine {
-        let share = shares.iter().find(|share| share.name.eq_ignore_ascii_case(&asked));
-        let share = share.ok_or_else(|| format!("there is no share «{asked}»"))?;
+    for requested in time_machine {
+        let share = shares.iter().find(|share| share.name.eq_ignore_ascii_case(&requested));
+        let share = share.ok_or_else(|| format!("there is no share «{requested}»"))?;
         if share.read_only {
-            return Err(format!("share «{asked}» is read-only: no backup can go there").into());
+            return Err(format!("share «{requested}» is read-only: no backup can go there").into());
         }
         if share.name.contains(',') {
-            return Err(format!("\"{asked}\" cannot be announced: its name has a comma").into());
+            return Err(format!("\"{requested}\" cannot be announced: its name has a comma").into());
         }
         backups.push(share.name.as_str());
     }
@@ -63,16 +63,16 @@ fn service_file(name: &str, host: &str, port: u16, backups: &[&str]) -> String {
     let mut text = format!(
         "<?xml version=\"1.0\" standalone=\"no\"?>\n<!DOCTYPE service-group SYSTEM \"avahi-service.dtd\">\n\
          <service-group>\n  <name>{}</name>\n",
-        escaped(name)
+        escape_xml(name)
     );
     let mut service = |kind: &str, port: u16, records: &[String]| {
-        let host = escaped(host);
+        let host = escape_xml(host);
         let _ = write!(
             text,
             "  <service>\n    <type>{kind}</type>\n    <host-name>{host}</host-name>\n    <port>{port}</port>\n"
         );
         for record in records {
-            let _ = writeln!(text, "    <txt-record>{}</txt-record>", escaped(record));
+            let _ = writeln!(text, "    <txt-record>{}</txt-record>", escape_xml(record));
         }
         text.push_str("  </service>\n");
     };
@@ -88,7 +88,7 @@ fn service_file(name: &str, host: &str, port: u16, backups: &[&str]) -> String {
     text + "</service-group>\n"
 }
 
-fn escaped(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 

@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::audit::AuditKind;
 
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 pub const LONG_ABOUT: &str = "Choose what the nodes write to their audit logs.\n\n\
     Each node writes lines of JSON to audit/audit.jsonl in its data directory. A file has at most 64 MiB; four older \
@@ -22,7 +22,7 @@ pub enum AuditCommand {
         holdfast audit set logons administration\n  \
         holdfast audit set --share projects changes deletions refusals\n  \
         holdfast audit set none")]
-    Set(SetArguments),
+    Set(SetAuditArguments),
     /// Show which events are recorded
     #[command(aliases = ["list", "ls"])]
     Show {
@@ -35,7 +35,7 @@ pub enum AuditCommand {
 
 /// Which events to record.
 #[derive(Args)]
-pub struct SetArguments {
+pub struct SetAuditArguments {
     /// The events. They replace those that were recorded before. Write none to record nothing
     #[arg(required = true, value_name = "EVENTS", value_parser = kind_names())]
     kinds: Vec<String>,
@@ -47,49 +47,52 @@ pub struct SetArguments {
 }
 
 /// Argument for no events.
-const NONE: &str = "none";
+const NO_EVENTS: &str = "none";
 
 fn kind_names() -> Vec<&'static str> {
-    AuditKind::ALL.into_iter().map(AuditKind::name).chain([NONE]).collect()
+    AuditKind::ALL.into_iter().map(AuditKind::name).chain([NO_EVENTS]).collect()
 }
 
 pub fn run(command: AuditCommand) -> CommandResult {
     block_on(async {
         match command {
-            AuditCommand::Set(SetArguments { mut kinds, share, node }) => {
-                if kinds.len() > 1 && kinds.iter().any(|kind| kind == NONE) {
-                    return Err(format!("{NONE} cannot be given together with events").into());
+            AuditCommand::Set(SetAuditArguments { mut kinds, share, node }) => {
+                if kinds.len() > 1 && kinds.iter().any(|kind| kind == NO_EVENTS) {
+                    return Err(format!("{NO_EVENTS} cannot be given together with events").into());
                 }
-                kinds.retain(|kind| kind != NONE);
-                let told = if kinds.is_empty() { NONE.to_owned() } else { kinds.join(", ") };
+                kinds.retain(|kind| kind != NO_EVENTS);
+                let summary =
+                    if kinds.is_empty() { NO_EVENTS.to_owned() } else { kinds.join(", ") };
                 node.connect().await?.set_audit(&share, kinds).await?;
-                done(format_args!("Recorded events: {told}"))
+                print_success(format_args!("Recorded events: {summary}"))
             }
             AuditCommand::Show { format, node } => {
-                let settings = node.connect().await?.audit().await?;
-                format.print(&settings, record_of, COLUMNS, line_of);
+                let settings = node.connect().await?.audit_settings().await?;
+                format.print(&settings, setting_json, COLUMNS, format_setting);
                 Ok(())
             }
         }
     })
 }
 
-const COLUMNS: Columns<'static, pb::AuditSetting> =
-    &[("SHARE", |setting| share_of(setting).to_owned()), ("EVENTS", |setting| kinds_of(setting))];
+const COLUMNS: TableColumns<'static, pb::AuditSetting> = &[
+    ("SHARE", |setting| share_label(setting).to_owned()),
+    ("EVENTS", |setting| format_kinds(setting)),
+];
 
-fn share_of(setting: &pb::AuditSetting) -> &str {
+fn share_label(setting: &pb::AuditSetting) -> &str {
     if setting.share.is_empty() { "(all)" } else { &setting.share }
 }
 
-fn kinds_of(setting: &pb::AuditSetting) -> String {
-    if setting.kinds.is_empty() { NONE.to_owned() } else { setting.kinds.join(", ") }
+fn format_kinds(setting: &pb::AuditSetting) -> String {
+    if setting.kinds.is_empty() { NO_EVENTS.to_owned() } else { setting.kinds.join(", ") }
 }
 
-fn line_of(setting: &pb::AuditSetting) -> String {
-    format!("{}  {}", share_of(setting), kinds_of(setting))
+fn format_setting(setting: &pb::AuditSetting) -> String {
+    format!("{}  {}", share_label(setting), format_kinds(setting))
 }
 
-fn record_of(setting: &pb::AuditSetting) -> Json {
+fn setting_json(setting: &pb::AuditSetting) -> Json {
     let share = if setting.share.is_empty() { Json::Null } else { setting.share.as_str().into() };
     let events = setting.kinds.iter().map(|kind| kind.as_str().into()).collect();
     Json::Record(vec![("share", share), ("events", Json::List(events))])

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{days, new_node};
+use holdfast_cli::argument_values::{parse_days, parse_new_node_id};
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{ConfigFile, done};
+use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{
-    AUTHORITY_DAYS, Authority, CertificateFolder, Described, NODE_DAYS, date, describe,
+    CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, CertificateInfo,
+    NODE_VALIDITY_DAYS, format_date, parse_pem_certificates,
 };
 use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::new_cluster_id;
@@ -19,7 +20,7 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
 
-use super::cluster::parse_id;
+use super::cluster::parse_cluster_id;
 use super::token;
 
 /// Introduction of `holdfast cluster certificates --help`.
@@ -68,10 +69,10 @@ pub enum CertificatesCommand {
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Id of the cluster, if it exists already
-        #[arg(long, value_name = "ID", value_parser = parse_id)]
+        #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
         cluster_id: Option<Guid>,
         #[command(flatten)]
-        good_for: AuthorityDays,
+        good_for: CaValidityArgument,
     },
     /// Issue a new key and certificate for a node
     Issue {
@@ -79,13 +80,13 @@ pub enum CertificatesCommand {
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Number of the node
-        #[arg(long, value_name = "NODE", value_parser = new_node)]
+        #[arg(long, value_name = "NODE", value_parser = parse_new_node_id)]
         node: u64,
         /// Folder for the node's certificates
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
         /// Days until the certificate expires
-        #[arg(long, value_name = "DAYS", default_value_t = NODE_DAYS, value_parser = days)]
+        #[arg(long, value_name = "DAYS", default_value_t = NODE_VALIDITY_DAYS, value_parser = parse_days)]
         days: u32,
     },
     /// Create a token with which a new node can fetch its certificate once
@@ -108,12 +109,12 @@ pub enum CertificatesCommand {
         #[arg(long)]
         finish: bool,
         #[command(flatten)]
-        good_for: AuthorityDays,
+        good_for: CaValidityArgument,
     },
     /// Show a node's certificate and authorities, and when they expire. The exit status is 1 if they are not valid
     Status {
         #[command(flatten)]
-        config: ConfigFile,
+        config: ConfigFileArgument,
         /// Folder of the node's certificates
         #[arg(long, value_name = "DIR", conflicts_with = "config")]
         dir: Option<PathBuf>,
@@ -125,9 +126,9 @@ pub enum CertificatesCommand {
 
 /// How long a new authority is good.
 #[derive(Args)]
-pub struct AuthorityDays {
+pub struct CaValidityArgument {
     /// Days until the authority expires
-    #[arg(long, value_name = "DAYS", default_value_t = AUTHORITY_DAYS, value_parser = days)]
+    #[arg(long, value_name = "DAYS", default_value_t = CA_VALIDITY_DAYS, value_parser = parse_days)]
     days: u32,
 }
 
@@ -135,56 +136,56 @@ pub fn run(command: CertificatesCommand) -> CommandResult {
     match command {
         CertificatesCommand::Init { authority, cluster_id, good_for } => {
             let id = cluster_id.unwrap_or_else(|| new_cluster_id(&HostRandom));
-            Authority::begin(&authority, id, good_for.days, &HostClock)?;
-            done(format_args!(
+            CertificateAuthority::create(&authority, id, good_for.days, &HostClock)?;
+            print_success(format_args!(
                 "Authority of cluster {id}: {}. Its key makes nodes: keep it off them.",
                 authority.display()
             ))
         }
         CertificatesCommand::Issue { authority, node, out, days } => {
-            let authority = Authority::open(&authority)?;
-            let folder = CertificateFolder::at(&out);
-            authority.issue(NodeId(node), &folder, days, &HostClock)?;
-            done(format_args!(
+            let authority = CertificateAuthority::open(&authority)?;
+            let directory = CertificateDirectory::at(&out);
+            authority.issue(NodeId(node), &directory, days, &HostClock)?;
+            print_success(format_args!(
                 "Node {node} of cluster {}: {} and {}",
                 authority.cluster_id(),
-                folder.identity().display(),
-                folder.authorities().display()
+                directory.identity_path().display(),
+                directory.trust_bundle_path().display()
             ))
         }
-        CertificatesCommand::Token(arguments) => token::make(arguments),
+        CertificatesCommand::Token(arguments) => token::create(arguments),
         CertificatesCommand::Trust { authority, out } => {
-            let folder = CertificateFolder::at(&out);
-            Authority::open(&authority)?.trust(&folder)?;
-            done(format_args!("{}", folder.authorities().display()))
+            let directory = CertificateDirectory::at(&out);
+            CertificateAuthority::open(&authority)?.install_trust_bundle(&directory)?;
+            print_success(format_args!("{}", directory.trust_bundle_path().display()))
         }
         CertificatesCommand::Rotate { authority, finish, good_for } => {
             rotate(&authority, finish, good_for.days)
         }
-        CertificatesCommand::Status { config, dir, json } => status(&config, dir, json),
+        CertificatesCommand::Status { config, dir, json } => print_status(&config, dir, json),
     }
 }
 
-fn rotate(folder: &Path, finish: bool, days: u32) -> CommandResult {
-    let authority = Authority::open(folder)?;
+fn rotate(directory: &Path, finish: bool, days: u32) -> CommandResult {
+    let authority = CertificateAuthority::open(directory)?;
     if finish {
-        authority.finish_replacement()?;
-        return done(format_args!(
+        authority.finish_rotation()?;
+        return print_success(format_args!(
             "The new authority alone is to be trusted: {} to every node, as its authorities.pem",
-            authority.trusted().display()
+            authority.trust_bundle_path().display()
         ));
     }
-    let new = authority.replace(days, &HostClock)?;
-    done(format_args!(
+    let new = authority.begin_rotation(days, &HostClock)?;
+    print_success(format_args!(
         "A new authority issues from now on. Before it does: {0} to every node, as its \
          authorities.pem. Then `holdfast cluster certificates issue` for each, and once all have \
          theirs, `holdfast cluster certificates rotate --authority {1} --finish`",
-        new.trusted().display(),
-        folder.display()
+        new.trust_bundle_path().display(),
+        directory.display()
     ))
 }
 
-fn status(config: &ConfigFile, dir: Option<PathBuf>, json: bool) -> CommandResult {
+fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -> CommandResult {
     let config = if dir.is_some() { None } else { Some(config.load()?) };
     let path = match (&config, dir) {
         (_, Some(dir)) => dir,
@@ -195,47 +196,56 @@ fn status(config: &ConfigFile, dir: Option<PathBuf>, json: bool) -> CommandResul
                 .into());
         }
     };
-    let folder = CertificateFolder::at(path);
-    let (identity, authorities) = folder.read()?;
-    let own = describe(identity.as_bytes())?;
-    let trusted = describe(&authorities)?;
+    let directory = CertificateDirectory::at(path);
+    let (identity, authorities) = directory.read()?;
+    let node_certificates = parse_pem_certificates(identity.as_bytes())?;
+    let trusted = parse_pem_certificates(&authorities)?;
     match json {
-        true => println!("{}", json_of(&own, &trusted)),
-        false => print!("{}", text_of(&own, &trusted, HostClock.wall())),
+        true => println!("{}", certificates_json(&node_certificates, &trusted)),
+        false => print!("{}", format_certificates(&node_certificates, &trusted, HostClock.wall())),
     }
-    let name = own.first().and_then(|own| own.names.first()).map_or("", String::as_str);
-    let Some((node, cluster_id)) = bearer(name) else {
+    let name = node_certificates
+        .first()
+        .and_then(|node_certificates| node_certificates.dns_names.first())
+        .map_or("", String::as_str);
+    let Some((node, cluster_id)) = parse_peer_name(name) else {
         return Err(format!("\"{name}\" is not the name of a node").into());
     };
     if let Some(config) = config.filter(|config| config.id != node) {
         return Err(format!("the settings are node {}'s", config.id.0).into());
     }
-    folder.credentials(cluster_id, node)?;
+    directory.credentials(cluster_id, node)?;
     Ok(())
 }
 
-fn text_of(own: &[Described], trusted: &[Described], now: std::time::Duration) -> String {
+fn format_certificates(
+    node_certificates: &[CertificateInfo],
+    trusted: &[CertificateInfo],
+    now: std::time::Duration,
+) -> String {
     let mut text = String::new();
-    for certificate in own {
-        let names = certificate.names.join(", ");
-        text += &format!("node       {names}  {}\n", validity(certificate, now));
+    for certificate in node_certificates {
+        let names = certificate.dns_names.join(", ");
+        text += &format!("node       {names}  {}\n", format_validity(certificate, now));
     }
     for certificate in trusted {
-        text += &format!("authority  {}  {}\n", certificate.serial, validity(certificate, now));
+        text +=
+            &format!("authority  {}  {}\n", certificate.serial, format_validity(certificate, now));
     }
     text
 }
 
 /// A node's certificates and the authorities that it trusts. Times are microseconds since 1970.
-fn json_of(own: &[Described], trusted: &[Described]) -> Json {
-    let list =
-        |certificates: &[Described]| Json::List(certificates.iter().map(record_of).collect());
-    Json::Record(vec![("certificates", list(own)), ("authorities", list(trusted))])
+fn certificates_json(node_certificates: &[CertificateInfo], trusted: &[CertificateInfo]) -> Json {
+    let list = |certificates: &[CertificateInfo]| {
+        Json::List(certificates.iter().map(certificate_json).collect())
+    };
+    Json::Record(vec![("certificates", list(node_certificates)), ("authorities", list(trusted))])
 }
 
-fn record_of(certificate: &Described) -> Json {
+fn certificate_json(certificate: &CertificateInfo) -> Json {
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let names = certificate.names.iter().map(|name| name.as_str().into()).collect();
+    let names = certificate.dns_names.iter().map(|name| name.as_str().into()).collect();
     Json::Record(vec![
         ("serial", certificate.serial.as_str().into()),
         ("names", Json::List(names)),
@@ -245,17 +255,17 @@ fn record_of(certificate: &Described) -> Json {
 }
 
 /// The node and the cluster that the name in a certificate stands for.
-pub(super) fn bearer(name: &str) -> Option<(NodeId, Guid)> {
+pub(super) fn parse_peer_name(name: &str) -> Option<(NodeId, Guid)> {
     let (node, rest) = name.strip_prefix("node-")?.split_once('.')?;
     let cluster = rest.strip_suffix(".holdfast")?;
     Some((NodeId(node.parse().ok()?), cluster.parse().ok()?))
 }
 
-fn validity(certificate: &Described, now: std::time::Duration) -> String {
-    let until = date(certificate.not_after);
+fn format_validity(certificate: &CertificateInfo, now: std::time::Duration) -> String {
+    let until = format_date(certificate.not_after);
     match certificate.not_after.checked_sub(now) {
         None => format!("EXPIRED since {until}"),
-        Some(left) => format!("good until {until}, {} days", left.as_secs() / 86_400),
+        Some(remaining) => format!("good until {until}, {} days", remaining.as_secs() / 86_400),
     }
 }
 
@@ -264,22 +274,24 @@ fn validity(certificate: &Described, now: std::time::Duration) -> String {
 ///
 /// # Errors
 /// The arguments do not fit the settings.
-pub fn for_init(
+pub fn issuer_for_init(
     config: &NodeConfig,
     authority: Option<&Path>,
     cluster_id: Option<Guid>,
-) -> Result<Option<Authority>, Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<Option<CertificateAuthority>, Box<dyn std::error::Error + Send + Sync>> {
     match (&config.certificates, authority) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err("the settings name no folder for certificates: add certificates = \
                                 \"/etc/holdfast/certificates\" to [cluster], or leave --authority \
                                 out"
         .into()),
-        (Some(_), Some(folder)) => {
+        (Some(_), Some(directory)) => {
             let new_id = || new_cluster_id(&HostRandom);
-            Ok(Some(Authority::open_or_begin(folder, cluster_id, new_id, &HostClock)?))
+            Ok(Some(CertificateAuthority::open_or_create(
+                directory, cluster_id, new_id, &HostClock,
+            )?))
         }
-        (Some(folder), None) => {
+        (Some(directory), None) => {
             let Some(id) = cluster_id else {
                 return Err(
                     "the settings name certificates: say --authority with the folder of the \
@@ -288,17 +300,17 @@ pub fn for_init(
                         .into(),
                 );
             };
-            let folder = CertificateFolder::at(folder);
-            if !fs::exists(folder.identity()).unwrap_or(false) {
+            let directory = CertificateDirectory::at(directory);
+            if !fs::exists(directory.identity_path()).unwrap_or(false) {
                 return Err(format!(
                     "{}: there is no certificate yet. Where the authority is, run `holdfast cluster \
                      certificates issue --node {}` and bring its folder here; or say --authority",
-                    folder.identity().display(),
+                    directory.identity_path().display(),
                     config.id.0
                 )
                 .into());
             }
-            folder.credentials(id, config.id)?;
+            directory.credentials(id, config.id)?;
             Ok(None)
         }
     }
@@ -312,9 +324,9 @@ mod tests {
     fn the_name_of_a_certificate_identifies_its_node() {
         let id = Guid([9; 16]);
         let name = holdfast_cluster::raft::peer_name(id, 300);
-        assert_eq!(bearer(&name), Some((NodeId(300), id)));
+        assert_eq!(parse_peer_name(&name), Some((NodeId(300), id)));
         for other in ["", "node-1", "node-x.y.holdfast", "node-1.example.holdfast"] {
-            assert_eq!(bearer(other), None, "{other}");
+            assert_eq!(parse_peer_name(other), None, "{other}");
         }
     }
 }

@@ -3,22 +3,22 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
-use holdfast_cli::argument_values::volume;
-use holdfast_cli::node_selector::{ConfigFile, NodeSelector, done};
+use holdfast_cli::argument_values::parse_volume_id;
+use holdfast_cli::node_selector::{ConfigFileArgument, NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
-use holdfast_host::certificates::{Authority, CertificateFolder, NODE_DAYS};
+use holdfast_host::certificates::{CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS};
 use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::{Beginning, NodeFolder, make_private_folder_like};
+use holdfast_host::data_directory::{DataDirectory, InitMode, create_private_directory_owned_like};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::Guid;
 
 use super::certificates::{self, CertificatesCommand};
-use super::config::founders;
+use super::config::describe_initial_members;
 use super::confirmation::confirm;
 use super::recover::{self, RecoverArguments};
-use super::settings::{self, ExportArguments, ImportArguments};
+use super::settings::{self, ExportSettingsArguments, ImportSettingsArguments};
 use super::token;
 
 /// Commands for a cluster as a whole.
@@ -47,12 +47,12 @@ pub enum ClusterCommand {
     )]
     Init {
         #[command(flatten)]
-        config: ConfigFile,
+        config: ConfigFileArgument,
         /// Id of the cluster, as printed for its first node
-        #[arg(long, value_name = "ID", value_parser = parse_id)]
+        #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
         cluster_id: Option<Guid>,
         /// Name of the cluster for clients, such as FILES or files.example.org. Use the same name for every node
-        #[arg(long, default_value = DEFAULT_NAME, value_parser = parse_name)]
+        #[arg(long, default_value = DEFAULT_NAME, value_parser = parse_cluster_name)]
         name: String,
         /// Folder of the cluster's authority, which issues the node's certificate. It is created if it does not exist
         #[arg(long, value_name = "DIR")]
@@ -82,11 +82,11 @@ pub enum ClusterCommand {
         node: NodeSelector,
     },
     /// Write users, shares, addresses and settings to a file
-    #[command(long_about = settings::EXPORT)]
-    Export(ExportArguments),
+    #[command(long_about = settings::EXPORT_HELP)]
+    Export(ExportSettingsArguments),
     /// Add users, shares, addresses and settings from such a file
-    #[command(long_about = settings::IMPORT)]
-    Import(ImportArguments),
+    #[command(long_about = settings::IMPORT_HELP)]
+    Import(ImportSettingsArguments),
     /// Continue with one node after most nodes are lost for good
     #[command(long_about = recover::LONG_ABOUT)]
     Recover(RecoverArguments),
@@ -107,7 +107,7 @@ pub enum ClusterCommand {
     )]
     AdoptVolume {
         /// Number of the volume in the configuration file of the node
-        #[arg(value_parser = volume)]
+        #[arg(value_parser = parse_volume_id)]
         volume: u64,
         /// Do not ask. This confirms that the right storage is mounted, and that no other cluster uses it
         #[arg(long)]
@@ -127,7 +127,7 @@ pub enum EncryptionRule {
 pub fn run(command: ClusterCommand) -> CommandResult {
     match command {
         ClusterCommand::Init { config, cluster_id, name, authority, join, token } => {
-            block_on(init(config.path()?, cluster_id, name, authority, Ways { join, token }))
+            block_on(init(config.path()?, cluster_id, name, authority, InitOptions { join, token }))
         }
         ClusterCommand::Certificates(command) => certificates::run(command),
         ClusterCommand::Recover(arguments) => block_on(recover::run(arguments)),
@@ -139,7 +139,7 @@ pub fn run(command: ClusterCommand) -> CommandResult {
         ClusterCommand::Set { encryption, accept_unencrypted, node } => block_on(async {
             let required = encryption == EncryptionRule::Required;
             node.connect().await?.set_encryption(required, accept_unencrypted).await?;
-            done(format_args!(
+            print_success(format_args!(
                 "New sessions must {}{}.",
                 if required { "be encrypted" } else { "encrypt where their shares ask for it" },
                 if accept_unencrypted { ", if their clients can" } else { "" }
@@ -160,7 +160,7 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
         )
         .into());
     };
-    let question = format!(
+    let prompt = format!(
         "This gives volume {volume} a new mark, for the cluster of node {}.\n\n\
          What the node has found: {}\n\
          What stops: every node that knows the volume by another mark, of this cluster or of another one.\n\n\
@@ -168,13 +168,15 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
          still serves clients, files are destroyed.",
         status.node, missing.why
     );
-    confirm(&question, is_confirmed)?;
+    confirm(&prompt, is_confirmed)?;
     client.adopt_volume(volume).await?;
-    done(format_args!("Volume {volume} is this cluster's now: its nodes go on by themselves."))
+    print_success(format_args!(
+        "Volume {volume} is this cluster's now: its nodes go on by themselves."
+    ))
 }
 
 /// How a node's folder is created.
-struct Ways {
+struct InitOptions {
     /// The cluster exists already.
     join: bool,
     /// The node's certificate is fetched by a token.
@@ -186,45 +188,51 @@ async fn init(
     cluster_id: Option<Guid>,
     name: String,
     authority: Option<PathBuf>,
-    ways: Ways,
+    options: InitOptions,
 ) -> CommandResult {
     let config = NodeConfig::load(&file)?;
-    if !ways.join {
+    if !options.join {
         // Checked before a token is used up or an authority is created.
-        let known = known_by(cluster_id, authority.as_deref(), ways.token);
-        must_not_begin_a_second(&config, known)?;
+        let existing_cluster =
+            existing_cluster_argument(cluster_id, authority.as_deref(), options.token);
+        ensure_no_second_cluster(&config, existing_cluster)?;
     }
-    make_certificate_folder(&config)?;
-    let cluster_id = match ways.token {
-        true => Some(token::fetch(&config).await?),
+    make_certificate_directory(&config)?;
+    let cluster_id = match options.token {
+        true => Some(token::fetch_certificate(&config).await?),
         false => cluster_id,
     };
-    let issuer = certificates::for_init(&config, authority.as_deref(), cluster_id)?;
-    let known = cluster_id.or(issuer.as_ref().map(|issuer| issuer.cluster_id()));
-    if ways.join && known.is_none() {
+    let issuer = certificates::issuer_for_init(&config, authority.as_deref(), cluster_id)?;
+    let existing_cluster = cluster_id.or(issuer.as_ref().map(|issuer| issuer.cluster_id()));
+    if options.join && existing_cluster.is_none() {
         return Err(
             "which cluster is the node to join? --cluster-id says it (`holdfast status` on \
                     one of its nodes shows it); --authority and --token know it, too"
                 .into(),
         );
     }
-    let id = known.unwrap_or_else(|| new_cluster_id(&HostRandom));
-    let beginning = if ways.join { Beginning::Joins } else { Beginning::Founds };
-    NodeFolder::at(&config.folder).begin(&config, id, &name, beginning).await?;
-    println!("Node {} of cluster {id}: {}", config.id.0, config.folder.display());
-    if let (Some(issuer), Some(folder)) = (&issuer, &config.certificates) {
-        issuer.issue(config.id, &CertificateFolder::at(folder), NODE_DAYS, &HostClock)?;
-        println!("Its certificate: {}", folder.display());
+    let id = existing_cluster.unwrap_or_else(|| new_cluster_id(&HostRandom));
+    let mode = if options.join { InitMode::Join } else { InitMode::Bootstrap };
+    DataDirectory::at(&config.data_directory).initialize(&config, id, &name, mode).await?;
+    println!("Node {} of cluster {id}: {}", config.id.0, config.data_directory.display());
+    if let (Some(issuer), Some(directory)) = (&issuer, &config.certificates) {
+        issuer.issue(
+            config.id,
+            &CertificateDirectory::at(directory),
+            NODE_VALIDITY_DAYS,
+            &HostClock,
+        )?;
+        println!("Its certificate: {}", directory.display());
     }
-    if !ways.join {
-        println!("The cluster begins with {}", founders(&config));
+    if !options.join {
+        println!("The cluster begins with {}", describe_initial_members(&config));
     }
-    if !ways.join && cluster_id.is_none() && config.peers.len() > 1 {
+    if !options.join && cluster_id.is_none() && config.peers.len() > 1 {
         println!("For each of the others, with its own settings file:");
-        println!("  {}", command_for_others(id, &name, authority.as_deref()));
+        println!("  {}", init_command_for_peers(id, &name, authority.as_deref()));
     }
     println!("Then: holdfast serve --config {}", file.display());
-    if ways.join {
+    if options.join {
         println!(
             "And on a node of the cluster: holdfast node add {} --address {} --config FILE",
             config.id.0, config.peer_listen
@@ -235,18 +243,18 @@ async fn init(
 
 /// Creates the folder for certificates with the owner of the node's folder. A node that runs as
 /// this user must be able to read them.
-fn make_certificate_folder(config: &NodeConfig) -> CommandResult {
-    let Some(folder) = &config.certificates else { return Ok(()) };
-    let above = folder.parent().is_some_and(Path::is_dir);
-    if above && config.folder.is_dir() {
-        make_private_folder_like(folder, &config.folder)
-            .map_err(|error| format!("{}: {error}", folder.display()))?;
+fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
+    let Some(directory) = &config.certificates else { return Ok(()) };
+    let parent_exists = directory.parent().is_some_and(Path::is_dir);
+    if parent_exists && config.data_directory.is_dir() {
+        create_private_directory_owned_like(directory, &config.data_directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
     }
     Ok(())
 }
 
 /// The argument that refers to an existing cluster. None if a new cluster is to begin.
-fn known_by(
+fn existing_cluster_argument(
     cluster_id: Option<Guid>,
     authority: Option<&Path>,
     token: bool,
@@ -257,16 +265,17 @@ fn known_by(
     if token {
         return Some("--token");
     }
-    let there = authority.is_some_and(|folder| Authority::open(folder).is_ok());
-    there.then_some("an authority that is there already")
+    let ca_exists =
+        authority.is_some_and(|directory| CertificateAuthority::open(directory).is_ok());
+    ca_exists.then_some("an authority that is there already")
 }
 
 /// Refuses to begin a second cluster by mistake. A single node has a quorum by itself. It would
 /// serve the same storage as the existing cluster, and neither would know of the other's locks.
-fn must_not_begin_a_second(config: &NodeConfig, known: Option<&str>) -> Result<(), String> {
-    match known {
-        Some(known) if config.peers.len() == 1 => Err(format!(
-            "{known} means a cluster of other nodes, and the settings name node {} alone, which would \
+fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> Result<(), String> {
+    match argument {
+        Some(argument) if config.peers.len() == 1 => Err(format!(
+            "{argument} means a cluster of other nodes, and the settings name node {} alone, which would \
              begin a second one on the same storage. If the cluster is there already, add --join; if \
              it is still to begin, list all of its nodes as [[cluster.peer]]. A cluster of this node \
              alone begins with an id, or an authority, of its own",
@@ -277,16 +286,16 @@ fn must_not_begin_a_second(config: &NodeConfig, known: Option<&str>) -> Result<(
 }
 
 /// The command that creates the folders of the other nodes of a new cluster.
-fn command_for_others(id: Guid, name: &str, authority: Option<&Path>) -> String {
-    let which = match authority {
+fn init_command_for_peers(id: Guid, name: &str, authority: Option<&Path>) -> String {
+    let cluster_argument = match authority {
         None => format!("--cluster-id {id}"),
-        Some(folder) => format!("--authority {}", folder.display()),
+        Some(directory) => format!("--authority {}", directory.display()),
     };
     let name = if name == DEFAULT_NAME { String::new() } else { format!(" --name {name}") };
-    format!("holdfast cluster init --config FILE {which}{name}")
+    format!("holdfast cluster init --config FILE {cluster_argument}{name}")
 }
 
-pub(super) fn parse_id(text: &str) -> Result<Guid, String> {
+pub(super) fn parse_cluster_id(text: &str) -> Result<Guid, String> {
     text.parse().map_err(|_| {
         "not a cluster's id; it looks like 01234567-89ab-4cde-8f01-23456789abcd".to_owned()
     })
@@ -294,10 +303,10 @@ pub(super) fn parse_id(text: &str) -> Result<Guid, String> {
 
 /// Checks a cluster's name. The part before the first dot is the NetBIOS name, and the whole is the
 /// DNS name.
-fn parse_name(text: &str) -> Result<String, String> {
-    let label_fits = |label: &str, longest: usize| {
+fn parse_cluster_name(text: &str) -> Result<String, String> {
+    let label_fits = |label: &str, length_max: usize| {
         let letter = |c: char| c.is_ascii_alphanumeric() || c == '-';
-        !label.is_empty() && label.len() <= longest && label.chars().all(letter)
+        !label.is_empty() && label.len() <= length_max && label.chars().all(letter)
     };
     let mut labels = text.split('.');
     let netbios_fits = labels.next().is_some_and(|label| label_fits(label, 15));
@@ -320,9 +329,9 @@ mod tests {
     const CLUSTER: Guid = Guid([7; 16]);
 
     /// Settings of node 4 that list no other node, in a folder of their own.
-    fn settings(scratch: &TempDir, folder: &str, certificates: &str) -> PathBuf {
-        let file = scratch.path().join(folder).join("node.toml");
-        fs::create_dir(scratch.path().join(folder)).unwrap();
+    fn write_config(scratch: &TempDir, directory: &str, certificates: &str) -> PathBuf {
+        let file = scratch.path().join(directory).join("node.toml");
+        fs::create_dir(scratch.path().join(directory)).unwrap();
         let text = format!(
             "[node]\nid = 4\nfolder = \"node\"\n[cluster]\nlisten = \"127.0.0.4:1\"\n{certificates}\n\
              [[cluster.peer]]\nid = 4\naddress = \"127.0.0.4:1\"\n[[volume]]\nid = 1\npath = \"v\"\n"
@@ -331,7 +340,7 @@ mod tests {
         file
     }
 
-    async fn begin(
+    async fn try_init(
         file: &Path,
         id: Option<Guid>,
         authority: Option<&Path>,
@@ -339,32 +348,32 @@ mod tests {
     ) -> Result<(), String> {
         let name = DEFAULT_NAME.to_owned();
         let authority = authority.map(Path::to_owned);
-        let done = init(file.to_owned(), id, name, authority, Ways { join, token: false });
+        let done = init(file.to_owned(), id, name, authority, InitOptions { join, token: false });
         done.await.map_err(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn a_second_node_must_join_instead_of_beginning_the_cluster_again() {
         let scratch = TempDir::new().unwrap();
-        let file = settings(&scratch, "plain", "");
-        let refused = begin(&file, Some(CLUSTER), None, false).await.unwrap_err();
+        let file = write_config(&scratch, "plain", "");
+        let refused = try_init(&file, Some(CLUSTER), None, false).await.unwrap_err();
         assert!(refused.contains("add --join"), "{refused}");
         assert!(!file.with_file_name("node").exists(), "nothing was begun");
-        begin(&file, Some(CLUSTER), None, true).await.unwrap();
+        try_init(&file, Some(CLUSTER), None, true).await.unwrap();
 
         let authority = scratch.path().join("authority");
         let certificates = "certificates = \"certificates\"";
-        let first = settings(&scratch, "first", certificates);
-        begin(&first, None, Some(&authority), false).await.unwrap();
-        let second = settings(&scratch, "second", certificates);
-        let refused = begin(&second, None, Some(&authority), false).await.unwrap_err();
+        let first = write_config(&scratch, "first", certificates);
+        try_init(&first, None, Some(&authority), false).await.unwrap();
+        let second = write_config(&scratch, "second", certificates);
+        let refused = try_init(&second, None, Some(&authority), false).await.unwrap_err();
         assert!(refused.starts_with("an authority that is there already"), "{refused}");
-        begin(&second, None, Some(&authority), true).await.unwrap();
+        try_init(&second, None, Some(&authority), true).await.unwrap();
     }
 
     #[test]
     fn the_command_for_other_nodes_repeats_the_cluster_name() {
-        let command = |name, authority| command_for_others(CLUSTER, name, authority);
+        let command = |name, authority| init_command_for_peers(CLUSTER, name, authority);
         let plain = format!("holdfast cluster init --config FILE --cluster-id {CLUSTER}");
         assert_eq!(command(DEFAULT_NAME, None), plain);
         assert_eq!(command("FILES", None), format!("{plain} --name FILES"));

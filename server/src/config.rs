@@ -5,9 +5,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use holdfast_cli::node_selector::{ConfigFile, done};
+use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cli::{CommandResult, block_on};
-use holdfast_host::certificates::CertificateFolder;
+use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, NodeFencer};
 
@@ -17,18 +17,18 @@ pub enum ConfigCommand {
     /// Check a configuration file. Prints line, setting and remedy of every problem
     #[command(
         after_help = "`holdfast config check --help` shows a complete configuration file.",
-        after_long_help = EXAMPLE
+        after_long_help = EXAMPLE_CONFIG
     )]
     Check {
         /// Configuration file
         #[arg(value_name = "FILE", conflicts_with = "config")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        config: ConfigFile,
+        config: ConfigFileArgument,
     },
 }
 
-const EXAMPLE: &str = r#"A configuration file:
+const EXAMPLE_CONFIG: &str = r#"A configuration file:
 
   [node]
   id = 1                           # 1 or higher; each node has its own
@@ -140,13 +140,13 @@ Environment of the fence command:
 
 The unfence command gets HOLDFAST_NODE, HOLDFAST_NODE_NAME and HOLDFAST_PEER_ADDRESS of its own host, HOLDFAST_VOLUME and HOLDFAST_TIMEOUT_SECONDS."#;
 
-fn listed(addresses: &[SocketAddr]) -> String {
+fn format_addresses(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// The nodes with which a cluster begins according to these settings. Nodes do not compare their
 /// lists: an administrator has to.
-pub(super) fn founders(config: &NodeConfig) -> String {
+pub(super) fn describe_initial_members(config: &NodeConfig) -> String {
     let nodes: Vec<String> = config.peers.keys().map(|node| node.0.to_string()).collect();
     match nodes.len() {
         1 => "this node alone".to_owned(),
@@ -168,7 +168,7 @@ pub fn run(command: ConfigCommand) -> CommandResult {
             return Err(format!("{}: the fence cannot work: {problems}", file.display()).into());
         }
     }
-    done(format_args!("{}: {}", file.display(), text(&config)))
+    print_success(format_args!("{}: {}", file.display(), format_summary(&config)))
 }
 
 fn is_for_this_host(config: &NodeConfig) -> bool {
@@ -194,7 +194,8 @@ fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
             path.display()
         ));
     }
-    let identity = config.certificates.as_ref().map(|at| CertificateFolder::at(at).identity());
+    let identity =
+        config.certificates.as_ref().map(|at| CertificateDirectory::at(at).identity_path());
     if let Some(identity) = identity.filter(|identity| !identity.exists()) {
         missing.push(format!(
             "cluster.certificates: there is no {} yet. `holdfast cluster init --authority DIR` creates it",
@@ -212,10 +213,10 @@ fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
     missing
 }
 
-fn text(config: &NodeConfig) -> String {
+fn format_summary(config: &NodeConfig) -> String {
     let clients = match config.is_arbiter() {
         true => "an arbiter, for no clients".to_owned(),
-        false => format!("for clients on {}", listed(&config.smb_listen)),
+        false => format!("for clients on {}", format_addresses(&config.smb_listen)),
     };
     let joins = match config.peers.len() {
         1 => ", unless `holdfast cluster init --join` has it join one that is there",
@@ -230,7 +231,7 @@ fn text(config: &NodeConfig) -> String {
     format!(
         "node {}, {clients}: good\nThe cluster begins with {}{joins}{faults}",
         config.id.0,
-        founders(config)
+        describe_initial_members(config)
     )
 }
 
@@ -241,17 +242,17 @@ mod tests {
     #[test]
     fn the_check_lists_the_nodes_that_begin_the_cluster() {
         let peer = |id: u8| format!("[[cluster.peer]]\nid = {id}\naddress = \"127.0.0.{id}:1\"\n");
-        let told = |peers: &str| {
+        let summary = |peers: &str| {
             let text = format!(
                 "[node]\nid = 1\nfolder = \"n\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n{peers}\
                  [[volume]]\nid = 1\npath = \"v\"\n"
             );
-            super::text(&NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap())
+            super::format_summary(&NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap())
         };
-        let alone = told(&peer(1));
+        let alone = summary(&peer(1));
         assert!(alone.starts_with("node 1, for clients on 0.0.0.0:445: good\n"), "{alone}");
         assert!(alone.contains("begins with this node alone, unless"), "{alone}");
-        let several = told(&(peer(1) + &peer(2)));
+        let several = summary(&(peer(1) + &peer(2)));
         assert!(several.contains("begins with nodes 1, 2; the settings of each"), "{several}");
     }
 
@@ -265,10 +266,16 @@ mod tests {
             );
             missing_on_this_host(&NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap())
         };
-        let told = missing("127.0.0.1:1");
-        assert_eq!(told.len(), 3, "{told:#?}");
-        assert!(told[0].starts_with("volume 2: there is no folder /nowhere/v"), "{told:#?}");
-        assert!(told[1].contains("/nowhere/c/node.pem") && told[2].contains("none0"), "{told:#?}");
+        let warnings = missing("127.0.0.1:1");
+        assert_eq!(warnings.len(), 3, "{warnings:#?}");
+        assert!(
+            warnings[0].starts_with("volume 2: there is no folder /nowhere/v"),
+            "{warnings:#?}"
+        );
+        assert!(
+            warnings[1].contains("/nowhere/c/node.pem") && warnings[2].contains("none0"),
+            "{warnings:#?}"
+        );
         assert_eq!(missing("192.0.2.1:1"), [""; 0], "it is another host's");
     }
 }

@@ -12,14 +12,14 @@ const YES: &str = "yes";
 ///
 /// # Errors
 /// The answer is not "yes", or there is no terminal to ask at.
-pub fn confirm(question: &str, is_confirmed: bool) -> Result<(), String> {
+pub fn confirm(prompt: &str, is_confirmed: bool) -> Result<(), String> {
     if is_confirmed {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        return Err(format!("{question}\nNothing was done. To confirm this, add --yes"));
+        return Err(format!("{prompt}\nNothing was done. To confirm this, add --yes"));
     }
-    eprint!("{question}\nType \"{YES}\" to go on: ");
+    eprint!("{prompt}\nType \"{YES}\" to go on: ");
     io::stderr().flush().map_err(|error| error.to_string())?;
     let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
     let answer = answer.map_err(|error| format!("nothing was done: {error}"))?;

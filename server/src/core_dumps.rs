@@ -13,10 +13,10 @@ use rustix::process::{
 ///
 /// # Errors
 /// The operating system's.
-pub fn forbid() -> io::Result<()> {
+pub fn disable() -> io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), ..getrlimit(Resource::Core) })?;
     // A program that collects dumps is started whatever the limit is.
-    match hides_processes(&fs::read_to_string("/proc/self/mountinfo")?) {
+    match proc_has_hidepid(&fs::read_to_string("/proc/self/mountinfo")?) {
         // `/proc` would hide a process that cannot be dumped from the other nodes of this host,
         // which have to see it end. So dumps are allowed, but contain no memory.
         true => fs::write("/proc/self/coredump_filter", "0"),
@@ -26,12 +26,12 @@ pub fn forbid() -> io::Result<()> {
 
 /// True if `/proc` shows a process only to users who may trace it. A process that cannot be dumped
 /// cannot be traced, either.
-fn hides_processes(mounts: &str) -> bool {
-    let of_proc =
+fn proc_has_hidepid(mounts: &str) -> bool {
+    let proc_mounts =
         mounts.lines().filter(|line| line.contains(" /proc ") && line.contains(" - proc "));
-    let mut options = of_proc.flat_map(|line| line.split([' ', ',']));
+    let mut options = proc_mounts.flat_map(|line| line.split([' ', ',']));
     options.any(
-        |option| matches!(option.strip_prefix("hidepid="), Some(how) if how != "0" && how != "off"),
+        |option| matches!(option.strip_prefix("hidepid="), Some(value) if value != "0" && value != "off"),
     )
 }
 
@@ -42,9 +42,9 @@ mod tests {
     #[test]
     fn hidden_processes_are_detected_from_the_mount_options() {
         let proc = "23 28 0:22 / /proc rw,nosuid,nodev,noexec,relatime shared:14 - proc proc rw";
-        assert!(!hides_processes(proc));
-        assert!(!hides_processes(&format!("{proc},hidepid=off")));
-        assert!(hides_processes(&format!("{proc},gid=4,hidepid=invisible")));
-        assert!(hides_processes(&format!("{proc},hidepid=2")));
+        assert!(!proc_has_hidepid(proc));
+        assert!(!proc_has_hidepid(&format!("{proc},hidepid=off")));
+        assert!(proc_has_hidepid(&format!("{proc},gid=4,hidepid=invisible")));
+        assert!(proc_has_hidepid(&format!("{proc},hidepid=2")));
     }
 }

@@ -9,11 +9,13 @@ use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
 use holdfast_chaos::dev;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::ConfigFile;
+use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::NodeFolder;
-use holdfast_node::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
+use holdfast_host::data_directory::DataDirectory;
+use holdfast_node::doctor::{
+    DoctorFinding, Severity, cephfs_fence, domain, host, reachability, worst_severity,
+};
 use tokio::time::sleep;
 
 use progress::ProgressPrinter;
@@ -21,7 +23,7 @@ use progress::ProgressPrinter;
 /// How often the node is asked what its examination is doing.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Stands for no timeout: an examination takes as long as the storage does.
-const EXAMINATION_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
+const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const EXIT_NOT_EXAMINED: u8 = 3;
 
 pub const LONG_ABOUT: &str = "Test clocks, disks, the network, and whether nodes see the same storage.\n\n\
@@ -44,7 +46,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
 #[derive(Args)]
 pub struct DoctorArguments {
     #[command(flatten)]
-    config: ConfigFile,
+    config: ConfigFileArgument,
     /// Print a JSON object, for programs
     #[arg(long)]
     json: bool,
@@ -55,12 +57,12 @@ pub struct DoctorArguments {
 
 /// Runs the command, and returns an exit status of [`AFTER_HELP`].
 pub fn run(arguments: &DoctorArguments) -> ExitCode {
-    match judge(arguments) {
+    match run_checks(arguments) {
         Ok((config, findings)) => {
             if arguments.json {
-                println!("{}", json(&config, &findings));
+                println!("{}", report_json(&config, &findings));
             } else {
-                print!("{}", text(&config, &findings));
+                print!("{}", format_report(&config, &findings));
             }
             ExitCode::from(exit_status(&findings))
         }
@@ -71,19 +73,22 @@ pub fn run(arguments: &DoctorArguments) -> ExitCode {
     }
 }
 
-fn exit_status(findings: &[Finding]) -> u8 {
-    match verdict(findings) {
-        Level::Ok | Level::Warn => 0,
-        Level::Fail => 1,
-        Level::Unknown => EXIT_NOT_EXAMINED,
+fn exit_status(findings: &[DoctorFinding]) -> u8 {
+    match worst_severity(findings) {
+        Severity::Ok | Severity::Warn => 0,
+        Severity::Fail => 1,
+        Severity::Unknown => EXIT_NOT_EXAMINED,
     }
 }
 
-type Judged = (NodeConfig, Vec<Finding>);
+type DoctorReport = (NodeConfig, Vec<DoctorFinding>);
 
-fn judge(arguments: &DoctorArguments) -> Result<Judged, Box<dyn std::error::Error + Send + Sync>> {
+fn run_checks(
+    arguments: &DoctorArguments,
+) -> Result<DoctorReport, Box<dyn std::error::Error + Send + Sync>> {
     let config = arguments.config.load()?;
-    let trials = arguments.trials || config.folder.parent().is_some_and(dev::is_dev_folder);
+    let trials =
+        arguments.trials || config.data_directory.parent().is_some_and(dev::is_dev_directory);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let progress = ProgressPrinter::start("disks and volumes of this host")?;
     let findings = runtime.block_on(async {
@@ -96,46 +101,49 @@ fn judge(arguments: &DoctorArguments) -> Result<Judged, Box<dyn std::error::Erro
 }
 
 /// Examines what needs a running node on this host.
-async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec<Finding> {
-    let folder = NodeFolder::at(&config.folder);
-    let wait = host::answer_wait(config);
-    match AdminClient::connect_for(&folder, wait).await {
-        Ok(mut client) => match with_node(&mut client, config, progress).await {
+async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec<DoctorFinding> {
+    let directory = DataDirectory::at(&config.data_directory);
+    let reply_timeout = host::reply_timeout(config);
+    match AdminClient::connect_with_timeout(&directory, reply_timeout).await {
+        Ok(mut client) => match examine_through_node(&mut client, config, progress).await {
             Ok(findings) => findings,
             Err(error) => vec![
-                Finding::ok("cluster", format!("node {} gave no answer", config.id.0))
+                DoctorFinding::ok("cluster", format!("node {} gave no answer", config.id.0))
                     .fail(error.to_string(), "look at `holdfast status` and the node's log"),
             ],
         },
         // The node may be running, but this user may not ask it.
-        Err(error @ AdminError::Foreign { .. }) => {
-            vec![Finding::ok("cluster", format!("node {} was not asked", config.id.0)).unknown(
-                format!("what needs other nodes was not examined: {error}"),
-                "run this as that user, or as root",
-            )]
+        Err(error @ AdminError::PermissionDenied { .. }) => {
+            vec![
+                DoctorFinding::ok("cluster", format!("node {} was not asked", config.id.0))
+                    .unknown(
+                        format!("what needs other nodes was not examined: {error}"),
+                        "run this as that user, or as root",
+                    ),
+            ]
         }
-        Err(error) => without_node(config, &error).await,
+        Err(error) => examine_without_node(config, &error).await,
     }
 }
 
-async fn with_node(
+async fn examine_through_node(
     client: &mut AdminClient,
     config: &NodeConfig,
     progress: &ProgressPrinter,
-) -> Result<Vec<Finding>, AdminError> {
+) -> Result<Vec<DoctorFinding>, AdminError> {
     progress.set("connections to the other nodes");
     let mut findings = client.examine_peers().await?;
     for volume in config.volumes.keys() {
         findings.extend(examine_volume(client, config, volume.0, progress).await?);
     }
     progress.set("domain");
-    let mut findings: Vec<Finding> = findings.into_iter().map(finding_from_wire).collect();
+    let mut findings: Vec<DoctorFinding> = findings.into_iter().map(finding_from_wire).collect();
     // A node of an older version knows no domains.
-    if let Ok(domain) = client.domain().await
+    if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()
     {
-        findings.extend(domain::judge_account(&domain.realm, &domain.troubles));
-        findings.push(domain::judge_clock(&domain::probe(&domain.realm, &HostClock).await));
+        findings.extend(domain::evaluate_account(&domain.realm, &domain.troubles));
+        findings.push(domain::evaluate_clock(&domain::probe(&domain.realm, &HostClock).await));
     }
     Ok(findings)
 }
@@ -147,10 +155,10 @@ async fn examine_volume(
     volume: u64,
     progress: &ProgressPrinter,
 ) -> Result<Vec<pb::Finding>, AdminError> {
-    let folder = NodeFolder::at(&config.folder);
-    let mut examiner = AdminClient::connect_for(&folder, EXAMINATION_WAIT).await?;
+    let directory = DataDirectory::at(&config.data_directory);
+    let mut examiner = AdminClient::connect_with_timeout(&directory, EXAMINATION_TIMEOUT).await?;
     progress.set(&format!("volume {volume}"));
-    let follow = async {
+    let poll_progress = async {
         loop {
             sleep(PROGRESS_POLL_INTERVAL).await;
             match client.examination_activity(volume).await {
@@ -163,71 +171,72 @@ async fn examine_volume(
     tokio::select! {
         biased;
         findings = examiner.examine_volume(volume) => findings,
-        error = follow => Err(error),
+        error = poll_progress => Err(error),
     }
 }
 
-async fn without_node(config: &NodeConfig, error: &AdminError) -> Vec<Finding> {
-    let finding = Finding::ok("cluster", format!("node {} does not run here", config.id.0));
+async fn examine_without_node(config: &NodeConfig, error: &AdminError) -> Vec<DoctorFinding> {
+    let finding = DoctorFinding::ok("cluster", format!("node {} does not run here", config.id.0));
     let reason = format!("what needs other nodes was not examined: {error}");
     let remedy = "start it, and run this again";
     // Before the first start, the command tests a host for which there is no cluster yet.
-    let has_run = !NodeFolder::at(&config.folder).log_written().is_zero();
+    let has_run = !DataDirectory::at(&config.data_directory).log_modified_at().is_zero();
     let mut findings = vec![match has_run {
         true => finding.unknown(reason, remedy),
         false => finding.warn(reason, remedy),
     }];
     for (node, address) in config.peers.iter().filter(|(node, _)| **node != config.id) {
-        findings.push(reach::judge(&reach::probe(*node, *address).await));
+        findings.push(reachability::evaluate(&reachability::probe(*node, *address).await));
     }
     findings
 }
 
-fn word(level: Level) -> &'static str {
+fn level_label(level: Severity) -> &'static str {
     match level {
-        Level::Ok => "ok",
-        Level::Warn => "warn",
-        Level::Unknown => "UNKNOWN",
-        Level::Fail => "FAIL",
+        Severity::Ok => "ok",
+        Severity::Warn => "warn",
+        Severity::Unknown => "UNKNOWN",
+        Severity::Fail => "FAIL",
     }
 }
 
 /// Formats the findings: a line for each check, with reason and remedy below it. A remedy that
 /// applies to several checks is printed once.
-fn text(config: &NodeConfig, findings: &[Finding]) -> String {
+fn format_report(config: &NodeConfig, findings: &[DoctorFinding]) -> String {
     let width = findings.iter().map(|finding| finding.check.chars().count()).max().unwrap_or(0);
-    let level_width = findings.iter().map(|finding| word(finding.level).len()).fold(4, usize::max);
+    let level_width =
+        findings.iter().map(|finding| level_label(finding.level).len()).fold(4, usize::max);
     let mut text = format!("{} (node {})\n", config.name, config.id.0);
-    let mut told: Vec<&str> = Vec::new();
+    let mut printed_remedies: Vec<&str> = Vec::new();
     for finding in findings {
-        let Finding { check, level, figure, reason, remedy } = finding;
-        text += &format!("{:<level_width$}  {check:<width$}  {figure}\n", word(*level));
+        let DoctorFinding { check, level, figure, reason, remedy } = finding;
+        text += &format!("{:<level_width$}  {check:<width$}  {figure}\n", level_label(*level));
         if !reason.is_empty() {
             text += &format!("      {reason}\n");
         }
-        if !remedy.is_empty() && !told.contains(&remedy.as_str()) {
+        if !remedy.is_empty() && !printed_remedies.contains(&remedy.as_str()) {
             text += &format!("      → {remedy}\n");
-            told.push(remedy);
+            printed_remedies.push(remedy);
         }
     }
-    text + &summary(findings)
+    text + &format_summary(findings)
 }
 
-fn summary(findings: &[Finding]) -> String {
+fn format_summary(findings: &[DoctorFinding]) -> String {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    let unknown = match count(Level::Unknown) {
+    let unknown = match count(Severity::Unknown) {
         0 => String::new(),
         checks => format!(", {checks} UNKNOWN: the examination is incomplete"),
     };
-    let [ok, warn, fail] = [Level::Ok, Level::Warn, Level::Fail].map(count);
+    let [ok, warn, fail] = [Severity::Ok, Severity::Warn, Severity::Fail].map(count);
     format!("{ok} ok, {warn} warn, {fail} FAIL{unknown}\n")
 }
 
-fn json(config: &NodeConfig, findings: &[Finding]) -> Json {
-    let one = |finding: &Finding| {
+fn report_json(config: &NodeConfig, findings: &[DoctorFinding]) -> Json {
+    let finding_json = |finding: &DoctorFinding| {
         Json::Record(vec![
             ("check", finding.check.as_str().into()),
-            ("verdict", word(finding.level).into()),
+            ("verdict", level_label(finding.level).into()),
             ("figure", finding.figure.as_str().into()),
             ("reason", finding.reason.as_str().into()),
             ("remedy", finding.remedy.as_str().into()),
@@ -236,8 +245,8 @@ fn json(config: &NodeConfig, findings: &[Finding]) -> Json {
     Json::Record(vec![
         ("node", config.id.0.into()),
         ("name", config.name.as_str().into()),
-        ("verdict", word(verdict(findings)).into()),
-        ("checks", Json::List(findings.iter().map(one).collect())),
+        ("verdict", level_label(worst_severity(findings)).into()),
+        ("checks", Json::List(findings.iter().map(finding_json).collect())),
     ])
 }
 
@@ -256,16 +265,16 @@ mod tests {
 
     #[test]
     fn what_was_not_examined_is_no_pass() {
-        let data = Finding::ok("volume 1: data", "0 of 0 correct");
+        let data = DoctorFinding::ok("volume 1: data", "0 of 0 correct");
         let mut findings = vec![data.clone().warn("slow", "wait")];
         assert_eq!(exit_status(&findings), 0);
         findings.push(data.clone().unknown("not examined", "run this again"));
         assert_eq!(exit_status(&findings), 3);
-        let shown = text(&config(), &findings);
-        assert!(shown.contains("\nUNKNOWN  volume 1: data"), "{shown}");
-        assert!(shown.ends_with("0 FAIL, 1 UNKNOWN: the examination is incomplete\n"), "{shown}");
-        let shown = json(&config(), &findings).to_string();
-        assert!(shown.contains("\"node3\", \"verdict\": \"UNKNOWN\""), "{shown}");
+        let output = format_report(&config(), &findings);
+        assert!(output.contains("\nUNKNOWN  volume 1: data"), "{output}");
+        assert!(output.ends_with("0 FAIL, 1 UNKNOWN: the examination is incomplete\n"), "{output}");
+        let output = report_json(&config(), &findings).to_string();
+        assert!(output.contains("\"node3\", \"verdict\": \"UNKNOWN\""), "{output}");
         findings.push(data.fail("stale", "mount it again"));
         assert_eq!(exit_status(&findings), 1);
     }
@@ -273,20 +282,20 @@ mod tests {
     #[test]
     fn the_report_shows_figure_reason_and_remedy() {
         let findings = [
-            Finding::ok("boot clock", "up 5 s"),
-            Finding::ok("log: sync", "median 2 ms").fail("too fast", "see to it"),
-            Finding::ok("volume 1: sync", "median 2 ms").warn("also", "see to it"),
+            DoctorFinding::ok("boot clock", "up 5 s"),
+            DoctorFinding::ok("log: sync", "median 2 ms").fail("too fast", "see to it"),
+            DoctorFinding::ok("volume 1: sync", "median 2 ms").warn("also", "see to it"),
         ];
         assert_eq!(
-            text(&config(), &findings),
+            format_report(&config(), &findings),
             "node3 (node 3)\n\
              ok    boot clock      up 5 s\n\
              FAIL  log: sync       median 2 ms\n      too fast\n      → see to it\n\
              warn  volume 1: sync  median 2 ms\n      also\n\
              1 ok, 1 warn, 1 FAIL\n"
         );
-        let shown = json(&config(), &findings).to_string();
-        assert!(shown.starts_with("{\"node\": 3, \"name\": \"node3\", \"verdict\": \"FAIL\""));
-        assert!(shown.contains("{\"check\": \"log: sync\", \"verdict\": \"FAIL\""), "{shown}");
+        let output = report_json(&config(), &findings).to_string();
+        assert!(output.starts_with("{\"node\": 3, \"name\": \"node3\", \"verdict\": \"FAIL\""));
+        assert!(output.contains("{\"check\": \"log: sync\", \"verdict\": \"FAIL\""), "{output}");
     }
 }

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::yes_or_no;
+use holdfast_cli::argument_values::parse_yes_or_no;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, password};
-use holdfast_cluster::ports::Random;
+use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use tokio::time::Instant;
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
-const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);
+const KEYTAB_ACTIVATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two looks at the membership.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -70,7 +70,7 @@ pub enum DomainCommand {
         file: PathBuf,
         /// Let users of the realm log on as the users of the cluster that have the same names. For MIT Kerberos, whose
         /// users have no SIDs. Do not use it for a Windows domain
-        #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = yes_or_no)]
+        #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_yes_or_no)]
         map_names: Option<bool>,
         /// Drop the keys that the file lacks at once, instead of a week later. For keys that somebody may have stolen
         #[arg(long)]
@@ -139,44 +139,48 @@ pub fn run(command: DomainCommand) -> CommandResult {
                 node,
             } => {
                 let mut client = node.connect().await?;
-                let cluster = client.status().await?.cluster_name;
-                let account = Account {
+                let cluster_name = client.status().await?.cluster_name;
+                let account = ComputerAccount {
                     domain,
                     user,
                     ou,
                     names: name,
-                    cluster,
+                    cluster_name,
                     take_over: take_over_account,
                 };
-                let keytab = account.join(&client.domain().await?)?;
+                let keytab = account.join(&client.domain_status().await?)?;
                 let request = pb::PutKeytabRequest { keytab, maps_names: None, drop_old_keys };
-                hand_over(&mut client, request).await
+                upload_keytab(&mut client, request).await
             }
             DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
                 let keytab = holdfast_input::read_file(&file, SizeLimit::KEYTAB)
                     .map_err(|error| format!("{}: {error}", file.display()))?;
                 let request = pb::PutKeytabRequest { keytab, maps_names: map_names, drop_old_keys };
-                hand_over(&mut node.connect().await?, request).await
+                upload_keytab(&mut node.connect().await?, request).await
             }
             DomainCommand::Set { ntlm, administrators, node } => {
                 let mut client = node.connect().await?;
-                client.set_domain_rules(rules(ntlm, administrators)?).await?;
-                done("Changed. It applies from the next logon.")
+                client.set_domain_rules(rules_request(ntlm, administrators)?).await?;
+                print_success("Changed. It applies from the next logon.")
             }
             DomainCommand::Status { json, node } => {
-                let status = node.connect().await?.domain().await?;
-                done(if json { record_of(&status).to_string() } else { text_of(&status) })
+                let status = node.connect().await?.domain_status().await?;
+                print_success(if json {
+                    status_json(&status).to_string()
+                } else {
+                    format_status(&status)
+                })
             }
             DomainCommand::Leave { node } => {
                 node.connect().await?.leave_domain().await?;
-                done("The cluster is in no domain any more.")
+                print_success("The cluster is in no domain any more.")
             }
         }
     })
 }
 
 /// Hands a keytab over, and reports the membership. The nodes need a moment until they use the keys.
-async fn hand_over(client: &mut AdminClient, request: pb::PutKeytabRequest) -> CommandResult {
+async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) -> CommandResult {
     let drop_old_keys = request.drop_old_keys;
     client.put_keytab(request).await?;
     // A node of an older version ignores the option, and does not report this field.
@@ -187,16 +191,20 @@ async fn hand_over(client: &mut AdminClient, request: pb::PutKeytabRequest) -> C
                 .into(),
         );
     }
-    let deadline = Instant::now() + KEYTAB_USED_WAIT;
-    let mut status = client.domain().await?;
+    let deadline = Instant::now() + KEYTAB_ACTIVATION_TIMEOUT;
+    let mut status = client.domain_status().await?;
     while !status.troubles.is_empty() && Instant::now() < deadline {
         tokio::time::sleep(STATUS_POLL_INTERVAL).await;
-        status = client.domain().await?;
+        status = client.domain_status().await?;
     }
-    done(format_args!("The cluster is a member of {}.\n{}", status.realm, text_of(&status)))
+    print_success(format_args!(
+        "The cluster is a member of {}.\n{}",
+        status.realm,
+        format_status(&status)
+    ))
 }
 
-fn rules(
+fn rules_request(
     ntlm: Option<NtlmChoice>,
     administrators: Vec<String>,
 ) -> Result<pb::SetDomainRulesRequest, String> {
@@ -215,33 +223,33 @@ fn rules(
 }
 
 /// The account that adcli is to create.
-struct Account {
+struct ComputerAccount {
     domain: String,
     user: String,
     ou: Option<String>,
     names: Vec<String>,
     /// Name of the cluster.
-    cluster: String,
+    cluster_name: String,
     /// An account that exists may be used, even if the cluster does not have its keys.
     take_over: bool,
 }
 
-impl Account {
+impl ComputerAccount {
     /// Creates the account, or changes its password. Returns the keytab.
     fn join(
         &self,
-        before: &pb::DomainStatus,
+        current: &pb::DomainStatus,
     ) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
-        if !before.realm.is_empty() && !before.realm.eq_ignore_ascii_case(&self.domain) {
+        if !current.realm.is_empty() && !current.realm.eq_ignore_ascii_case(&self.domain) {
             return Err(format!(
                 "the cluster is a member of {}: run `holdfast domain leave` first",
-                before.realm
+                current.realm
             )
             .into());
         }
         let password = password::read(&self.user)?;
         let name = format!("{}$", self.computer_name());
-        let is_own = before.account.eq_ignore_ascii_case(&name) && !before.keys_refused;
+        let is_own = current.account.eq_ignore_ascii_case(&name) && !current.keys_refused;
         if !is_own && !self.take_over && self.exists(&password)? {
             return Err(format!(
                 "the domain has an account {name} already, and this cluster does not have its keys; nothing was \
@@ -250,8 +258,8 @@ impl Account {
             )
             .into());
         }
-        let folder = PrivateFolder::new()?;
-        let keytab = folder.0.join("keytab");
+        let directory = PrivateTempDirectory::new()?;
+        let keytab = directory.0.join("keytab");
         let mut join = self.adcli("join");
         join.args(self.join_arguments(&keytab));
         if !run_with_password(&mut join, &password)?.status.success() {
@@ -274,13 +282,13 @@ impl Account {
     }
 
     fn computer_name(&self) -> String {
-        self.cluster.split('.').next().unwrap_or_default().to_uppercase()
+        self.cluster_name.split('.').next().unwrap_or_default().to_uppercase()
     }
 
     fn host_name(&self) -> String {
-        match self.cluster.contains('.') {
-            true => self.cluster.to_lowercase(),
-            false => format!("{}.{}", self.cluster, self.domain).to_lowercase(),
+        match self.cluster_name.contains('.') {
+            true => self.cluster_name.to_lowercase(),
+            false => format!("{}.{}", self.cluster_name, self.domain).to_lowercase(),
         }
     }
 
@@ -319,21 +327,21 @@ fn run_with_password(adcli: &mut Command, password: &str) -> Result<Output, Stri
 }
 
 /// A folder for secrets that only this user can read. It is removed in the end.
-struct PrivateFolder(PathBuf);
+struct PrivateTempDirectory(PathBuf);
 
-impl PrivateFolder {
-    fn new() -> std::io::Result<PrivateFolder> {
+impl PrivateTempDirectory {
+    fn new() -> std::io::Result<PrivateTempDirectory> {
         let mut random = [0; 8];
         HostRandom.fill(&mut random);
         let name = format!("holdfast-{:016x}", u64::from_le_bytes(random));
         let path = std::env::temp_dir().join(name);
         // This fails if another user has created it.
         DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(PrivateFolder(path))
+        Ok(PrivateTempDirectory(path))
     }
 }
 
-impl Drop for PrivateFolder {
+impl Drop for PrivateTempDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
             eprintln!("holdfast: remove {}, which has keys: {error}", self.0.display());
@@ -341,7 +349,7 @@ impl Drop for PrivateFolder {
     }
 }
 
-fn rule_name(status: &pb::DomainStatus) -> &'static str {
+fn ntlm_rule_name(status: &pb::DomainStatus) -> &'static str {
     match status.ntlm() {
         pb::NtlmRule::ClusterUsers => NtlmChoice::NAMES[0],
         pb::NtlmRule::AllUsers => NtlmChoice::NAMES[1],
@@ -349,7 +357,7 @@ fn rule_name(status: &pb::DomainStatus) -> &'static str {
     }
 }
 
-fn text_of(status: &pb::DomainStatus) -> String {
+fn format_status(status: &pb::DomainStatus) -> String {
     const DAY: u64 = 24 * 60 * 60;
     if status.realm.is_empty() {
         return "The cluster is in no domain.".to_owned();
@@ -360,7 +368,7 @@ fn text_of(status: &pb::DomainStatus) -> String {
     };
     let key = |key: &pb::DomainKey| {
         let old = if key.aes { "" } else { ", without AES" };
-        let expiry = key.expires_in_seconds.map(|left| left.div_ceil(DAY));
+        let expiry = key.expires_in_seconds.map(|remaining| remaining.div_ceil(DAY));
         let expiry = expiry.map(|days| format!(", expires in {days} days")).unwrap_or_default();
         // Samba writes -1 if it does not know the version.
         let version = key.version as i32;
@@ -373,7 +381,7 @@ fn text_of(status: &pb::DomainStatus) -> String {
         format!("account         {account}"),
         format!("names           {}", or_none(&status.names)),
         format!("keys            {}", or_none(&keys)),
-        format!("NTLM            {}", rule_name(status)),
+        format!("NTLM            {}", ntlm_rule_name(status)),
     ];
     if !status.administrators.is_empty() {
         lines.push(format!("administrators  {}", status.administrators.join(", ")));
@@ -386,7 +394,7 @@ fn text_of(status: &pb::DomainStatus) -> String {
 }
 
 /// The status as JSON. `realm` is null if the cluster is in no domain.
-fn record_of(status: &pb::DomainStatus) -> Json {
+fn status_json(status: &pb::DomainStatus) -> Json {
     let texts =
         |list: &[String]| Json::List(list.iter().map(|text| text.as_str().into()).collect());
     let text_or_null = |text: &str| if text.is_empty() { Json::Null } else { text.into() };
@@ -403,7 +411,7 @@ fn record_of(status: &pb::DomainStatus) -> Json {
         ("account", text_or_null(&status.account)),
         ("names", texts(&status.names)),
         ("keys", Json::List(status.keys.iter().map(key).collect())),
-        ("ntlm", rule_name(status).into()),
+        ("ntlm", ntlm_rule_name(status).into()),
         ("administrators", texts(&status.administrators)),
         ("map_names", status.maps_names.into()),
         ("troubles", texts(&status.troubles)),

@@ -7,61 +7,62 @@ use holdfast_cli::json::Json;
 use holdfast_proto::types::{DateTime, FileTime};
 
 /// A line for each proof, and for each incarnation without one.
-pub fn text(status: &pb::StatusReply, shows: impl Fn(u64) -> bool) -> String {
-    let proofs = status.fencings.iter().filter(|fencing| shows(fencing.node)).map(certificate);
-    let failures = status.fencing_failures.iter().filter(|failure| shows(failure.node));
-    proofs.chain(failures.map(failure)).collect()
+pub fn format_fencings(status: &pb::StatusReply, is_selected: impl Fn(u64) -> bool) -> String {
+    let proofs =
+        status.fencings.iter().filter(|fencing| is_selected(fencing.node)).map(format_proof);
+    let failures = status.fencing_failures.iter().filter(|failure| is_selected(failure.node));
+    proofs.chain(failures.map(format_failure)).collect()
 }
 
-fn certificate(fencing: &pb::Fencing) -> String {
-    let asked = fencing.asked_micros;
-    let how = match (fencing.means(), &fencing.command) {
+fn format_proof(fencing: &pb::Fencing) -> String {
+    let requested_at = fencing.asked_micros;
+    let method = match (fencing.means(), &fencing.command) {
         (Means::Command, Some(run)) => format!(
             "{}by command {}, run {} started {}, ended {}, exit status {}",
-            from(run.volume),
+            volume_prefix(run.volume),
             run.program,
             run.attempt,
-            after(asked, run.started_micros),
-            after(asked, run.ended_micros),
+            format_offset(requested_at, run.started_micros),
+            format_offset(requested_at, run.ended_micros),
             run.exit_status
         ),
         (Means::HostRebooted, _) => "its host has booted since".to_owned(),
         (Means::Watchdog, _) => "waited until its watchdog device must have reset it".to_owned(),
         _ => format!(
             "killed {}, exit seen {}, lock dropped {}",
-            after(asked, fencing.killed_micros),
-            after(asked, fencing.exited_micros),
-            after(asked, fencing.lock_dropped_micros)
+            format_offset(requested_at, fencing.killed_micros),
+            format_offset(requested_at, fencing.exited_micros),
+            format_offset(requested_at, fencing.lock_dropped_micros)
         ),
     };
     format!(
-        "fencing  node {} incarnation {} pid {}: asked at {}, {how}\n",
+        "fencing  node {} incarnation {} pid {}: asked at {}, {method}\n",
         fencing.node,
         fencing.incarnation,
         fencing.pid,
-        moment(asked)
+        format_timestamp(requested_at)
     )
 }
 
-fn failure(failure: &pb::FencingFailure) -> String {
+fn format_failure(failure: &pb::FencingFailure) -> String {
     format!(
         "no proof node {} incarnation {}: {}tried {} times, last at {}: {}\n",
         failure.node,
         failure.incarnation,
-        from(failure.volume),
+        volume_prefix(failure.volume),
         failure.attempts,
-        moment(failure.last_micros),
+        format_timestamp(failure.last_micros),
         failure.why
     )
 }
 
 /// Names the volume, if the fencing is about a single one.
-fn from(volume: u64) -> String {
+fn volume_prefix(volume: u64) -> String {
     if volume == 0 { String::new() } else { format!("volume {volume}, ") }
 }
 
 /// Formats microseconds since 1970 as the log does: RFC 3339, in UTC.
-fn moment(micros: u64) -> String {
+fn format_timestamp(micros: u64) -> String {
     let seconds = i64::try_from(micros / 1_000_000).unwrap_or(i64::MAX);
     let DateTime { year, month, day, hour, minute, second } =
         DateTime::of(FileTime::from_unix(seconds, 0));
@@ -69,15 +70,15 @@ fn moment(micros: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{fraction:06}Z")
 }
 
-fn after(asked: u64, micros: u64) -> String {
-    match micros.checked_sub(asked) {
-        Some(after) => format!("+{:.3} ms", after as f64 / 1000.0),
+fn format_offset(requested_at: u64, micros: u64) -> String {
+    match micros.checked_sub(requested_at) {
+        Some(offset) => format!("+{:.3} ms", offset as f64 / 1000.0),
         None => "-".to_owned(),
     }
 }
 
 /// A proof as JSON. Times are microseconds since 1970, or null for a step that did not happen.
-pub fn certificate_json(fencing: &pb::Fencing) -> Json {
+pub fn proof_json(fencing: &pb::Fencing) -> Json {
     let means = match fencing.means() {
         Means::Process => "process",
         Means::HostRebooted => "host_rebooted",
@@ -141,7 +142,7 @@ mod tests {
             ..pb::Fencing::default()
         };
         assert_eq!(
-            certificate(&fencing),
+            format_proof(&fencing),
             "fencing  node 1 incarnation 7 pid 42: asked at 1970-01-01T00:00:05.000001Z, killed +0.100 ms, \
              exit seen +2.000 ms, lock dropped +3.000 ms\n"
         );
@@ -166,7 +167,7 @@ mod tests {
         };
         fencing.set_means(Means::Command);
         assert_eq!(
-            certificate(&fencing),
+            format_proof(&fencing),
             "fencing  node 2 incarnation 9 pid 43: asked at 1970-01-01T00:00:06.000000Z, volume 4, by command /sbin/cut-off, \
              run 3 started +0.000 ms, ended +250.000 ms, exit status 0\n"
         );
@@ -179,7 +180,7 @@ mod tests {
             volume: 0,
         };
         assert_eq!(
-            failure(&failed),
+            format_failure(&failed),
             "no proof node 2 incarnation 9: tried 2 times, last at 2027-01-15T08:00:00.250000Z: exit status 1\n"
         );
     }

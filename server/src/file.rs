@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::{AccessMask, FoldedName, ShareAccess};
 
 use super::file_paths;
-use super::file_use::{self, WhyArguments};
-use super::listing::{Columns, ListFormat};
+use super::file_use::{self, FileWhyArguments};
+use super::listing::{ListFormat, TableColumns};
 
 /// Commands for open files.
 #[derive(Subcommand)]
@@ -39,7 +39,7 @@ pub enum FileCommand {
         node: NodeSelector,
     },
     /// Explain why a file keeps clients waiting: who holds it, what they cache, and who waits
-    Why(WhyArguments),
+    Why(FileWhyArguments),
     /// Close open files. Data that their clients have not written yet is lost
     #[command(
         long_about = "Close open files, whichever node serves them, and even while their clients are away.\n\n\
@@ -60,11 +60,11 @@ pub fn run(command: FileCommand) -> CommandResult {
         match command {
             FileCommand::List { path, user, format, node } => {
                 let mut client = node.connect().await?;
-                let paths = paths(&mut client, &path, &node).await?;
-                let files = files_at(&mut client, &paths, &user).await?;
-                format.print(&files, record_of, COLUMNS, line_of);
+                let paths = resolve_paths(&mut client, &path, &node).await?;
+                let files = list_files_under(&mut client, &paths, &user).await?;
+                format.print(&files, open_file_json, COLUMNS, format_open_file);
                 if files.is_empty() && !format.is_json() {
-                    eprintln!("{}", explain_none(&mut client, &paths, &user).await?);
+                    eprintln!("{}", explain_empty_list(&mut client, &paths, &user).await?);
                 }
                 Ok(())
             }
@@ -83,7 +83,7 @@ pub fn run(command: FileCommand) -> CommandResult {
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The paths that the administrator means, as the node knows them.
-pub async fn paths(
+pub async fn resolve_paths(
     client: &mut AdminClient,
     path: &str,
     node: &NodeSelector,
@@ -91,11 +91,11 @@ pub async fn paths(
     if path.is_empty() {
         return Ok(vec![String::new()]);
     }
-    Ok(file_paths::in_shares(path, &client.shares().await?, &node.volumes()?))
+    Ok(file_paths::to_share_paths(path, &client.shares().await?, &node.volumes()?))
 }
 
 /// The open files at and below all of the paths, by number.
-async fn files_at(
+async fn list_files_under(
     client: &mut AdminClient,
     paths: &[String],
     user: &str,
@@ -108,13 +108,13 @@ async fn files_at(
 }
 
 /// Explains why a list of open files is empty.
-async fn explain_none(
+async fn explain_empty_list(
     client: &mut AdminClient,
     paths: &[String],
     user: &str,
 ) -> Result<String, Error> {
-    let is_known = |names: &[String], wanted: &str| {
-        names.iter().any(|name| FoldedName::new(name) == FoldedName::new(wanted))
+    let is_known = |names: &[String], requested: &str| {
+        names.iter().any(|name| FoldedName::new(name) == FoldedName::new(requested))
     };
     let users: Vec<String> = client.users().await?.into_iter().map(|user| user.name).collect();
     // Users of a domain are in no list.
@@ -122,7 +122,7 @@ async fn explain_none(
         return Ok(format!("there is no user \"{user}\"; `holdfast user list` lists them"));
     }
     let shares: Vec<String> = client.shares().await?.into_iter().map(|share| share.name).collect();
-    let share = paths.first().map(|path| file_paths::share_of(path));
+    let share = paths.first().map(|path| file_paths::share_component(path));
     Ok(match share {
         None => "no share leads there; `holdfast share list` lists them".to_owned(),
         Some("") => "nothing is open".to_owned(),
@@ -137,113 +137,114 @@ async fn explain_none(
 async fn close(client: &mut AdminClient, file: &str, node: &NodeSelector) -> Result<(), Error> {
     if let Ok(id) = file.parse() {
         client.close_file(id).await?;
-        return done(format_args!("{id} is closed."));
+        return print_success(format_args!("{id} is closed."));
     }
-    let paths = paths(client, file, node).await?;
-    let files = files_at(client, &paths, "").await?;
-    let (at, below): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| is_at(file, &paths));
-    if at.is_empty() {
+    let paths = resolve_paths(client, file, node).await?;
+    let files = list_files_under(client, &paths, "").await?;
+    let (exact, below): (Vec<_>, Vec<_>) =
+        files.into_iter().partition(|file| is_at_any_path(file, &paths));
+    if exact.is_empty() {
         return Err(match below.len() {
-            0 => explain_none(client, &paths, "").await?,
-            many => format!(
-                "\"{file}\" itself is not open, but {many} below it: `holdfast file list` shows their numbers"
+            0 => explain_empty_list(client, &paths, "").await?,
+            count => format!(
+                "\"{file}\" itself is not open, but {count} below it: `holdfast file list` shows their numbers"
             ),
         }
         .into());
     }
-    for file in at {
+    for file in exact {
         client.close_file(file.id).await?;
-        done(format_args!("{} is closed: {}", file.id, file.path))?;
+        print_success(format_args!("{} is closed: {}", file.id, file.path))?;
     }
     Ok(())
 }
 
 /// True if a file, or one of its streams, is open at one of the paths.
-fn is_at(file: &pb::OpenFile, paths: &[String]) -> bool {
+fn is_at_any_path(file: &pb::OpenFile, paths: &[String]) -> bool {
     let (open, _) = file.path.split_once(':').unwrap_or((&file.path, ""));
     paths.iter().any(|path| FoldedName::new(path) == FoldedName::new(open))
 }
 
-const COLUMNS: Columns<'static, pb::OpenFile> = &[
+const COLUMNS: TableColumns<'static, pb::OpenFile> = &[
     ("NUMBER", |file| file.id.to_string()),
-    ("SERVED BY", server_of),
+    ("SERVED BY", format_serving_node),
     ("USER", |file| file.user.clone()),
     ("CLIENT", |file| file.client.clone()),
-    ("ACCESS", |file| letters(|right| has(file, right))),
-    ("DENIES", |file| letters(|right| !shares(file, right))),
+    ("ACCESS", |file| right_letters(|right| has_right(file, right))),
+    ("DENIES", |file| right_letters(|right| !shares_right(file, right))),
     ("LOCKS", |file| file.locks.to_string()),
     ("PATH", |file| file.path.clone()),
 ];
 
 /// The node that serves the file, or how long it waits for its client.
-pub fn server_of(file: &pb::OpenFile) -> String {
+pub fn format_serving_node(file: &pb::OpenFile) -> String {
     match file.node {
         0 => format!("client away, waits {} s", file.waits_millis.div_ceil(1000)),
         node => format!("node {node}"),
     }
 }
 
-fn line_of(file: &pb::OpenFile) -> String {
-    let server = server_of(file);
-    let denied = letters(|right| !shares(file, right));
+fn format_open_file(file: &pb::OpenFile) -> String {
+    let server = format_serving_node(file);
+    let denied = right_letters(|right| !shares_right(file, right));
     let denied = if denied.is_empty() { denied } else { format!("  denies {denied}") };
     let locks = match file.locks {
         0 => String::new(),
         1 => "  1 lock".to_owned(),
-        many => format!("  {many} locks"),
+        count => format!("  {count} locks"),
     };
-    let access = letters_of_access(file);
+    let access = format_access(file);
     format!("{}  {server}  {}  {access}{denied}{locks}  {}", file.id, file.user, file.path)
 }
 
 /// An open as JSON. `node` is null if no node serves the open. Times are in milliseconds.
-pub fn record_of(file: &pb::OpenFile) -> Json {
-    let away = file.node == 0;
+pub fn open_file_json(file: &pb::OpenFile) -> Json {
+    let is_disconnected = file.node == 0;
     Json::Record(vec![
         ("id", file.id.into()),
         ("path", file.path.as_str().into()),
         ("user", file.user.as_str().into()),
-        ("node", if away { Json::Null } else { file.node.into() }),
-        ("waits_millis", if away { file.waits_millis.into() } else { Json::Null }),
-        ("access", letters(|right| has(file, right)).as_str().into()),
-        ("denies", letters(|right| !shares(file, right)).as_str().into()),
+        ("node", if is_disconnected { Json::Null } else { file.node.into() }),
+        ("waits_millis", if is_disconnected { file.waits_millis.into() } else { Json::Null }),
+        ("access", right_letters(|right| has_right(file, right)).as_str().into()),
+        ("denies", right_letters(|right| !shares_right(file, right)).as_str().into()),
         ("locks", file.locks.into()),
         ("client", file.client.as_str().into()),
     ])
 }
 
 /// What the client may do, as letters. A hyphen stands for nothing.
-pub fn letters_of_access(file: &pb::OpenFile) -> String {
-    let access = letters(|right| has(file, right));
+pub fn format_access(file: &pb::OpenFile) -> String {
+    let access = right_letters(|right| has_right(file, right));
     if access.is_empty() { "-".to_owned() } else { access }
 }
 
 /// Rights that an open has, or shares with others.
 #[derive(Clone, Copy)]
-enum Right {
+enum FileRight {
     Read,
     Write,
     Delete,
 }
 
-fn letters(is: impl Fn(Right) -> bool) -> String {
-    let all = [(Right::Read, 'r'), (Right::Write, 'w'), (Right::Delete, 'd')];
-    all.into_iter().filter(|(right, _)| is(*right)).map(|(_, letter)| letter).collect()
+fn right_letters(includes: impl Fn(FileRight) -> bool) -> String {
+    let all = [(FileRight::Read, 'r'), (FileRight::Write, 'w'), (FileRight::Delete, 'd')];
+    all.into_iter().filter(|(right, _)| includes(*right)).map(|(_, letter)| letter).collect()
 }
 
-fn has(file: &pb::OpenFile, right: Right) -> bool {
+fn has_right(file: &pb::OpenFile, right: FileRight) -> bool {
     AccessMask(file.access).intersects(match right {
-        Right::Read => AccessMask::READ_DATA | AccessMask::EXECUTE,
-        Right::Write => AccessMask::WRITE_DATA | AccessMask::APPEND_DATA,
-        Right::Delete => AccessMask::DELETE,
+        FileRight::Read => AccessMask::READ_DATA | AccessMask::EXECUTE,
+        FileRight::Write => AccessMask::WRITE_DATA | AccessMask::APPEND_DATA,
+        FileRight::Delete => AccessMask::DELETE,
     })
 }
 
-fn shares(file: &pb::OpenFile, right: Right) -> bool {
+fn shares_right(file: &pb::OpenFile, right: FileRight) -> bool {
     ShareAccess(file.share_access).contains(match right {
-        Right::Read => ShareAccess::READ,
-        Right::Write => ShareAccess::WRITE,
-        Right::Delete => ShareAccess::DELETE,
+        FileRight::Read => ShareAccess::READ,
+        FileRight::Write => ShareAccess::WRITE,
+        FileRight::Delete => ShareAccess::DELETE,
     })
 }
 
@@ -266,10 +267,10 @@ mod tests {
             ..pb::OpenFile::default()
         };
         assert_eq!(
-            line_of(&file),
+            format_open_file(&file),
             "12  node 2  jane  rw  denies wd  1 lock  data/reports/May.xlsx"
         );
-        let away = pb::OpenFile {
+        let is_disconnected = pb::OpenFile {
             node: 0,
             waits_millis: 34_100,
             access: 0x0010_0080,
@@ -277,6 +278,9 @@ mod tests {
             locks: 0,
             ..file
         };
-        assert_eq!(line_of(&away), "12  client away, waits 35 s  jane  -  data/reports/May.xlsx");
+        assert_eq!(
+            format_open_file(&is_disconnected),
+            "12  client away, waits 35 s  jane  -  data/reports/May.xlsx"
+        );
     }
 }

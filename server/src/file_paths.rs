@@ -11,16 +11,16 @@ use holdfast_proto::types::{FoldedName, VolumeId};
 ///
 /// Accepted are `share/path`, `share\path`, `\\host\share\path`, `smb://host/share/path`, and
 /// paths on this host if they lie in one of `volumes`.
-pub fn in_shares(
+pub fn to_share_paths(
     text: &str,
     shares: &[pb::Share],
     volumes: &BTreeMap<VolumeId, PathBuf>,
 ) -> Vec<String> {
     let found =
         volumes.iter().find_map(|(id, root)| Some((id, Path::new(text).strip_prefix(root).ok()?)));
-    if let Some((volume, inner)) = found {
+    if let Some((volume, relative_path)) = found {
         let shares = shares.iter().filter(|share| share.volume == volume.0);
-        return shares.filter_map(|share| below_share(share, inner)).collect();
+        return shares.filter_map(|share| path_through_share(share, relative_path)).collect();
     }
     let path = text.replace('\\', "/");
     let path = path.strip_prefix("smb:").unwrap_or(&path);
@@ -35,25 +35,25 @@ pub fn in_shares(
     }
     let path = path.trim_matches('/');
     // A shell turns "\\host\share" into \host\share.
-    let lost_backslash = text.starts_with('\\') && !is_share(share_of(path));
+    let lost_backslash = text.starts_with('\\') && !is_share(share_component(path));
     match after_host(path) {
-        rest if lost_backslash && is_share(share_of(&rest)) => vec![rest],
+        rest if lost_backslash && is_share(share_component(&rest)) => vec![rest],
         _ => vec![path.to_owned()],
     }
 }
 
 /// The share of a path in the form of `holdfast file list`.
-pub fn share_of(path: &str) -> &str {
+pub fn share_component(path: &str) -> &str {
     path.split('/').next().unwrap_or_default()
 }
 
 /// The path by which a share leads to a folder or file of its volume. None if it does not.
-fn below_share(share: &pb::Share, inner: &Path) -> Option<String> {
+fn path_through_share(share: &pb::Share, relative_path: &Path) -> Option<String> {
     let root = Path::new(&share.path);
-    match inner.strip_prefix(root) {
+    match relative_path.strip_prefix(root) {
         Ok(rest) if rest.as_os_str().is_empty() => Some(share.name.clone()),
         Ok(rest) => Some(format!("{}/{}", share.name, rest.display())),
-        Err(_) => root.starts_with(inner).then(|| share.name.clone()),
+        Err(_) => root.starts_with(relative_path).then(|| share.name.clone()),
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
         };
         let shares = [share("all", ""), share("plans", "office/plans")];
         let volumes = BTreeMap::from([(VolumeId(1), PathBuf::from("/srv/holdfast"))]);
-        let found = |text: &str| in_shares(text, &shares, &volumes);
+        let found = |text: &str| to_share_paths(text, &shares, &volumes);
         for same in [
             "plans/a/b",
             "/plans/a/b/",
@@ -87,6 +87,6 @@ mod tests {
         assert_eq!(found("/srv/holdfast/office/plans/a"), ["all/office/plans/a", "plans/a"]);
         assert_eq!(found("/srv/holdfast/office"), ["all/office", "plans"]);
         assert_eq!(found("/srv/holdfast"), ["all", "plans"]);
-        assert_eq!(in_shares("/srv/holdfast/x", &shares[1..], &volumes), [""; 0]);
+        assert_eq!(to_share_paths("/srv/holdfast/x", &shares[1..], &volumes), [""; 0]);
     }
 }

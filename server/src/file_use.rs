@@ -6,11 +6,11 @@ use holdfast_cli::CommandResult;
 use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::NodeSelector;
 
-use super::file::{letters_of_access, paths, server_of};
+use super::file::{format_access, format_serving_node, resolve_paths};
 
 /// Which file to explain.
 #[derive(Args)]
-pub struct WhyArguments {
+pub struct FileWhyArguments {
     /// The file, in the same forms as for `holdfast file list`
     path: String,
     /// Print a JSON list, for programs
@@ -20,24 +20,24 @@ pub struct WhyArguments {
     node: NodeSelector,
 }
 
-pub async fn run(arguments: WhyArguments) -> CommandResult {
-    let WhyArguments { path, json, node } = arguments;
+pub async fn run(arguments: FileWhyArguments) -> CommandResult {
+    let FileWhyArguments { path, json, node } = arguments;
     let mut client = node.connect().await?;
     let mut files = Vec::new();
-    for path in paths(&mut client, &path, &node).await? {
+    for path in resolve_paths(&mut client, &path, &node).await? {
         files.extend(client.explain_file(&path).await?);
     }
     if json {
-        println!("{}", Json::List(files.iter().map(record_of).collect()));
+        println!("{}", Json::List(files.iter().map(file_use_json).collect()));
     } else if files.is_empty() {
         println!("Nobody has {path} open, and nobody waits for it.");
     } else {
-        files.iter().for_each(|file| print!("{}", text(file)));
+        files.iter().for_each(|file| print!("{}", format_file_use(file)));
     }
     Ok(())
 }
 
-fn text(file: &pb::FileUse) -> String {
+fn format_file_use(file: &pb::FileUse) -> String {
     let mut text = format!("{}\n", file.path);
     for holder in &file.holders {
         let Some(open) = &holder.open else { continue };
@@ -46,9 +46,9 @@ fn text(file: &pb::FileUse) -> String {
             "  open {} by {}{client}, {}, access {}{}\n",
             open.id,
             open.user,
-            server_of(open),
-            letters_of_access(open),
-            caches(holder)
+            format_serving_node(open),
+            format_access(open),
+            format_caching(holder)
         );
     }
     if file.changing {
@@ -61,17 +61,17 @@ fn text(file: &pb::FileUse) -> String {
         );
     }
     for waiter in &file.waiters {
-        let left = match waiter.left_millis {
+        let remaining = match waiter.left_millis {
             0 => "until the client gives up".to_owned(),
-            left => format!("for at most {} s", left.div_ceil(1000)),
+            remaining => format!("for at most {} s", remaining.div_ceil(1000)),
         };
-        text += &format!("  WAITS  on node {}: {}, {left}\n", waiter.node, waiter.what);
+        text += &format!("  WAITS  on node {}: {}, {remaining}\n", waiter.node, waiter.what);
     }
     text
 }
 
 /// What the client caches, and what it was asked to give up.
-fn caches(holder: &pb::FileHolder) -> String {
+fn format_caching(holder: &pb::FileHolder) -> String {
     let nothing_or = |letters: &str| match letters {
         "" => "nothing".to_owned(),
         letters => letters.to_owned(),
@@ -80,30 +80,32 @@ fn caches(holder: &pb::FileHolder) -> String {
         "" => String::new(),
         caches => format!(", caches {caches}"),
     };
-    if let Some(asked) = &holder.r#break {
-        text += &format!("; asked to keep {}", nothing_or(&asked.keeps));
-        text += &match asked.sent {
-            true => format!(", and has {} s left to answer", asked.left_millis.div_ceil(1000)),
+    if let Some(lease_break) = &holder.r#break {
+        text += &format!("; asked to keep {}", nothing_or(&lease_break.keeps));
+        text += &match lease_break.sent {
+            true => {
+                format!(", and has {} s left to answer", lease_break.left_millis.div_ceil(1000))
+            }
             false => ", and not notified yet".to_owned(),
         };
     }
     text
 }
 
-fn record_of(file: &pb::FileUse) -> Json {
+fn file_use_json(file: &pb::FileUse) -> Json {
     let holder = |holder: &pb::FileHolder| {
         let open = holder.open.clone().unwrap_or_default();
-        let asked = holder.r#break.as_ref().map_or(Json::Null, |asked| {
+        let lease_break = holder.r#break.as_ref().map_or(Json::Null, |lease_break| {
             Json::Record(vec![
-                ("keeps", asked.keeps.as_str().into()),
-                ("sent", asked.sent.into()),
-                ("left_millis", asked.left_millis.into()),
+                ("keeps", lease_break.keeps.as_str().into()),
+                ("sent", lease_break.sent.into()),
+                ("left_millis", lease_break.left_millis.into()),
             ])
         });
         Json::Record(vec![
-            ("open", super::file::record_of(&open)),
+            ("open", super::file::open_file_json(&open)),
             ("caches", holder.caches.as_str().into()),
-            ("break", asked),
+            ("break", lease_break),
         ])
     };
     let waiter = |waiter: &pb::FileWaiter| {
@@ -136,9 +138,13 @@ mod tests {
             access: 1,
             ..pb::OpenFile::default()
         };
-        let asked = pb::LeaseBreak { keeps: "RH".to_owned(), sent: true, left_millis: 33_100 };
-        let holder =
-            pb::FileHolder { open: Some(open), caches: "RWH".to_owned(), r#break: Some(asked) };
+        let lease_break =
+            pb::LeaseBreak { keeps: "RH".to_owned(), sent: true, left_millis: 33_100 };
+        let holder = pb::FileHolder {
+            open: Some(open),
+            caches: "RWH".to_owned(),
+            r#break: Some(lease_break),
+        };
         let waiter =
             pb::FileWaiter { node: 1, what: "jim opens it".to_owned(), left_millis: 34_000 };
         let file = pb::FileUse {
@@ -148,7 +154,7 @@ mod tests {
             ..pb::FileUse::default()
         };
         assert_eq!(
-            text(&file),
+            format_file_use(&file),
             "data/plan\n  open 12 by jane at 192.0.2.7, node 2, access r, caches RWH; asked to keep RH, and has 34 s \
              left to answer\n  WAITS  on node 1: jim opens it, for at most 34 s\n"
         );

@@ -3,11 +3,11 @@
 use clap::Subcommand;
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::FoldedName;
 
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 /// Commands for groups.
 #[derive(Subcommand)]
@@ -59,15 +59,15 @@ pub fn run(command: GroupCommand) -> CommandResult {
         match command {
             GroupCommand::Add { name, node } => {
                 node.connect().await?.add_group(&name).await?;
-                done(format_args!("Group \"{name}\" is added."))
+                print_success(format_args!("Group \"{name}\" is added."))
             }
             GroupCommand::Remove { name, node } => {
                 node.connect().await?.remove_group(&name).await?;
-                done(format_args!("Group \"{name}\" is removed."))
+                print_success(format_args!("Group \"{name}\" is removed."))
             }
             GroupCommand::List { format, node } => {
                 let groups = node.connect().await?.groups().await?;
-                format.print(&groups, record_of, COLUMNS, line_of);
+                format.print(&groups, group_json, COLUMNS, format_group);
                 Ok(())
             }
             GroupCommand::Members { name, add: added, remove: removed, format, node } => {
@@ -76,13 +76,13 @@ pub fn run(command: GroupCommand) -> CommandResult {
                     let group = name.clone();
                     client.change_group(pb::ChangeGroupRequest { group, added, removed }).await?;
                 }
-                let wanted = FoldedName::new(&name);
+                let requested = FoldedName::new(&name);
                 let mut groups = client.groups().await?.into_iter();
-                let group = groups.find(|group| FoldedName::new(&group.name) == wanted);
+                let group = groups.find(|group| FoldedName::new(&group.name) == requested);
                 let group = group.ok_or_else(|| {
                     format!("there is no group «{name}»; `holdfast group list` lists them")
                 })?;
-                let columns: Columns<'_, String> = &[("NAME", String::clone)];
+                let columns: TableColumns<'_, String> = &[("NAME", String::clone)];
                 format.print(&group.members, |name| name.as_str().into(), columns, String::clone);
                 Ok(())
             }
@@ -90,17 +90,17 @@ pub fn run(command: GroupCommand) -> CommandResult {
     })
 }
 
-const COLUMNS: Columns<'static, pb::Group> = &[
+const COLUMNS: TableColumns<'static, pb::Group> = &[
     ("NAME", |group| group.name.clone()),
     ("SID", |group| group.sid.clone()),
     ("USERS", |group| group.members.len().to_string()),
 ];
 
-fn line_of(group: &pb::Group) -> String {
+fn format_group(group: &pb::Group) -> String {
     format!("{}  {}  {} users", group.name, group.sid, group.members.len())
 }
 
-fn record_of(group: &pb::Group) -> Json {
+fn group_json(group: &pb::Group) -> Json {
     let members = group.members.iter().map(|name| name.as_str().into()).collect();
     Json::Record(vec![
         ("name", group.name.as_str().into()),

@@ -8,17 +8,17 @@ use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::block_on;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::certificates::{ENDS_SOON, date};
+use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::clock::HostClock;
 
 use super::status_warnings::reported_troubles;
 
 /// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.
-const DOMAIN_CHECK_WAIT: Duration = Duration::from_secs(6);
+const DOMAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// State of a node and its cluster. The numbers are the exit status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Health {
+enum HealthState {
     Good = 0,
     /// The node works, but an administrator should act.
     NeedsAttention = 1,
@@ -26,81 +26,83 @@ enum Health {
     Down = 2,
 }
 
-/// Prints one line about the node and its cluster. The exit status is the [`Health`].
+/// Prints one line about the node and its cluster. The exit status is the [`HealthState`].
 pub fn run(node: &NodeSelector) -> ExitCode {
-    let judged = block_on(async {
+    let result = block_on(async {
         let mut client = node.connect().await?;
         let status = client.status().await?;
-        let (health, findings) = judge(&status, HostClock.wall());
-        if health == Health::Down || status.arbiter || !status.in_domain {
+        let (health, findings) = assess(&status, HostClock.wall());
+        if health == HealthState::Down || status.arbiter || !status.in_domain {
             return Ok((health, findings));
         }
         let troubles = domain_troubles(&mut client).await;
         Ok(match health {
             _ if troubles.is_empty() => (health, findings),
-            Health::Good => (Health::NeedsAttention, troubles),
+            HealthState::Good => (HealthState::NeedsAttention, troubles),
             _ => (health, [findings, troubles].concat()),
         })
     });
-    let (health, findings) = judged.unwrap_or_else(|error| (Health::Down, vec![error.to_string()]));
-    println!("{}", line(health, &findings));
+    let (health, findings) =
+        result.unwrap_or_else(|error| (HealthState::Down, vec![error.to_string()]));
+    println!("{}", format_check_line(health, &findings));
     ExitCode::from(health as u8)
 }
 
 /// What keeps users of the domain from logging on to the node.
 async fn domain_troubles(client: &mut AdminClient) -> Vec<String> {
-    let troubles = match tokio::time::timeout(DOMAIN_CHECK_WAIT, client.domain()).await {
+    let troubles = match tokio::time::timeout(DOMAIN_CHECK_TIMEOUT, client.domain_status()).await {
         Ok(Ok(domain)) => domain.troubles,
         Ok(Err(error)) => vec![error.to_string()],
         Err(_) => vec![format!(
             "not checked within {} s: see `holdfast domain status`",
-            DOMAIN_CHECK_WAIT.as_secs()
+            DOMAIN_CHECK_TIMEOUT.as_secs()
         )],
     };
     troubles.iter().map(|trouble| format!("domain: {trouble}")).collect()
 }
 
-fn line(health: Health, findings: &[String]) -> String {
-    let word = match health {
-        Health::Good => "OK",
-        Health::NeedsAttention => "WARNING",
-        Health::Down => "CRITICAL",
+fn format_check_line(health: HealthState, findings: &[String]) -> String {
+    let label = match health {
+        HealthState::Good => "OK",
+        HealthState::NeedsAttention => "WARNING",
+        HealthState::Down => "CRITICAL",
     };
-    format!("{word}: {}", findings.join("; ").replace('\n', "; "))
+    format!("{label}: {}", findings.join("; ").replace('\n', "; "))
 }
 
 /// Judges a node by its status. `now` is the time since 1970.
-fn judge(status: &pb::StatusReply, now: Duration) -> (Health, Vec<String>) {
-    let down = reason_down(status);
-    let mut findings = troubles(status, now);
+fn assess(status: &pb::StatusReply, now: Duration) -> (HealthState, Vec<String>) {
+    let down = down_reason(status);
+    let mut findings = collect_warnings(status, now);
     let health = match (&down, findings.is_empty()) {
-        (Some(_), _) => Health::Down,
-        (None, false) => Health::NeedsAttention,
-        (None, true) => Health::Good,
+        (Some(_), _) => HealthState::Down,
+        (None, false) => HealthState::NeedsAttention,
+        (None, true) => HealthState::Good,
     };
     findings.splice(0..0, down);
     if findings.is_empty() {
-        let does = if status.arbiter { "votes" } else { "serves clients" };
-        findings.push(format!("node {} {does}, and no trouble is known", status.node));
+        let activity = if status.arbiter { "votes" } else { "serves clients" };
+        findings.push(format!("node {} {activity}, and no trouble is known", status.node));
     }
     (health, findings)
 }
 
 /// Whether a node does its work, and one sentence about it. `now` is the time since 1970.
-pub fn sentence(status: &pb::StatusReply, now: Duration) -> (bool, String) {
+pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
     let node = status.node;
-    let does = if status.arbiter { "Votes" } else { "Serves clients" };
-    match judge(status, now) {
-        (Health::Down, findings) => (false, findings.join("; ")),
-        (Health::NeedsAttention, findings) => {
-            (true, format!("{does} as node {node}, but needs attention: {}", findings.join("; ")))
-        }
-        (Health::Good, _) => (true, format!("{does} as node {node}")),
+    let activity = if status.arbiter { "Votes" } else { "Serves clients" };
+    match assess(status, now) {
+        (HealthState::Down, findings) => (false, findings.join("; ")),
+        (HealthState::NeedsAttention, findings) => (
+            true,
+            format!("{activity} as node {node}, but needs attention: {}", findings.join("; ")),
+        ),
+        (HealthState::Good, _) => (true, format!("{activity} as node {node}")),
     }
 }
 
 /// Why the node serves no clients, or has no quorum. None if it does its work.
-fn reason_down(status: &pb::StatusReply) -> Option<String> {
+fn down_reason(status: &pb::StatusReply) -> Option<String> {
     let node = status.node;
     if let Some(missing) = status.missing_volumes.first() {
         return Some(format!("node {node} waits for volume {}: {}", missing.volume, missing.why));
@@ -112,8 +114,9 @@ fn reason_down(status: &pb::StatusReply) -> Option<String> {
         return Some(format!("node {node} waits for `holdfast node add {node}`"));
     }
     if !status.unreached.is_empty() {
-        let silent: Vec<String> = status.unreached.iter().map(|it| it.node.to_string()).collect();
-        return Some(format!("no quorum: node {node} does not reach {}", silent.join(", ")));
+        let unreachable: Vec<String> =
+            status.unreached.iter().map(|it| it.node.to_string()).collect();
+        return Some(format!("no quorum: node {node} does not reach {}", unreachable.join(", ")));
     }
     let joined = status.incarnation != 0 || status.arbiter;
     if !joined || (status.arbiter && status.leader == 0) {
@@ -127,7 +130,7 @@ fn reason_down(status: &pb::StatusReply) -> Option<String> {
 }
 
 /// What an administrator should look after, on all nodes as far as the answering node knows.
-fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
+fn collect_warnings(status: &pb::StatusReply, now: Duration) -> Vec<String> {
     let mut troubles = Vec::new();
     if !status.log_trouble.is_empty() {
         troubles.push(format!("log: {}", status.log_trouble));
@@ -135,13 +138,15 @@ fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
     if !status.listen_trouble.is_empty() {
         troubles.push(format!("clients cannot connect to {}", status.listen_trouble));
     }
-    let ends = [
+    let expiries = [
         ("certificate of this node", status.certificate_until_micros),
         ("authority of the certificates", status.authority_until_micros),
     ];
-    for (what, until) in ends.map(|(what, until)| (what, Duration::from_micros(until))) {
-        if !until.is_zero() && until < now + ENDS_SOON {
-            troubles.push(format!("{what}: valid until {}", date(until)));
+    for (what, valid_until) in
+        expiries.map(|(what, valid_until)| (what, Duration::from_micros(valid_until)))
+    {
+        if !valid_until.is_zero() && valid_until < now + EXPIRY_WARNING_PERIOD {
+            troubles.push(format!("{what}: valid until {}", format_date(valid_until)));
         }
     }
     troubles.extend(super::status::volume_troubles(status).map(|it| format!("volume {it}")));
@@ -150,7 +155,7 @@ fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
     }));
     troubles.extend(status.nodes.iter().filter_map(|node| {
         let is_itself = node.id == status.node;
-        trouble_of(node).filter(|_| !is_itself).map(|what| format!("node {} {what}", node.id))
+        node_warning(node).filter(|_| !is_itself).map(|what| format!("node {} {what}", node.id))
     }));
     troubles
         .extend(reported_troubles(status).map(|(node, trouble)| format!("node {node}: {trouble}")));
@@ -164,7 +169,7 @@ fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
     troubles
 }
 
-fn trouble_of(node: &pb::Node) -> Option<&'static str> {
+fn node_warning(node: &pb::Node) -> Option<&'static str> {
     match (node.role.as_str(), node.standing()) {
         // An arbiter never joins, so its absence is only known without a quorum.
         ("arbiter" | "removed", _) => None,
@@ -200,7 +205,7 @@ mod tests {
 
     #[test]
     fn troubles_of_every_node_need_attention() {
-        assert_eq!(judge(&serving(), NOW).0, Health::Good);
+        assert_eq!(assess(&serving(), NOW).0, HealthState::Good);
         type Change = fn(&mut pb::StatusReply);
         let cases: [(&str, Change); 7] = [
             ("node 2 does not run", |status| status.nodes[1].set_standing(Standing::Fenced)),
@@ -216,34 +221,34 @@ mod tests {
             }),
             ("node 2 runs an older program", |status| status.outdated_nodes = vec![2]),
         ];
-        for (told, change) in cases {
+        for (expected, change) in cases {
             let mut status = serving();
             change(&mut status);
-            let (health, findings) = judge(&status, NOW);
-            assert_eq!(health, Health::NeedsAttention, "{told}");
-            assert!(line(health, &findings).starts_with("WARNING: "), "{findings:?}");
-            assert!(findings.join(" ").contains(told), "no {told} in {findings:?}");
+            let (health, findings) = assess(&status, NOW);
+            assert_eq!(health, HealthState::NeedsAttention, "{expected}");
+            assert!(format_check_line(health, &findings).starts_with("WARNING: "), "{findings:?}");
+            assert!(findings.join(" ").contains(expected), "no {expected} in {findings:?}");
         }
         let mut removed = serving();
         removed.nodes.push(pb::Node { role: "removed".to_owned(), ..node(3, Standing::Left) });
         removed.nodes.push(pb::Node { role: "arbiter".to_owned(), ..node(4, Standing::Unknown) });
-        assert_eq!(judge(&removed, NOW).0, Health::Good);
+        assert_eq!(assess(&removed, NOW).0, HealthState::Good);
     }
 
     #[test]
     fn a_node_that_does_not_serve_or_has_no_quorum_is_down() {
         let unreached = vec![pb::Unreached { node: 2, ..pb::Unreached::default() }];
-        for (told, status) in [
+        for (expected, status) in [
             ("serves no clients", pb::StatusReply { serving: false, ..serving() }),
             ("is drained", pb::StatusReply { serving: false, withdrawn: true, ..serving() }),
             ("no quorum: node 1 does not reach 2", pb::StatusReply { unreached, ..serving() }),
             ("finds no leader", pb::StatusReply { node: 1, ..pb::StatusReply::default() }),
             ("waits for its storage", pb::StatusReply { waits_for_storage: true, ..serving() }),
         ] {
-            let (health, findings) = judge(&status, NOW);
-            assert_eq!(health, Health::Down, "{told}");
-            assert!(findings[0].contains(told), "no {told} in {findings:?}");
+            let (health, findings) = assess(&status, NOW);
+            assert_eq!(health, HealthState::Down, "{expected}");
+            assert!(findings[0].contains(expected), "no {expected} in {findings:?}");
         }
-        assert_eq!(line(Health::Down, &["a\nb".to_owned()]), "CRITICAL: a; b");
+        assert_eq!(format_check_line(HealthState::Down, &["a\nb".to_owned()]), "CRITICAL: a; b");
     }
 }

@@ -8,13 +8,13 @@ mod cluster;
 mod config;
 mod confirmation;
 mod core_dumps;
+mod directory_access;
 mod doctor;
 mod domain;
 mod fencing;
 mod file;
 mod file_paths;
 mod file_use;
-mod folder_access;
 mod group;
 mod health;
 mod listing;
@@ -23,7 +23,7 @@ mod members;
 mod mount_helper;
 mod node;
 mod packaging;
-mod progress_wait;
+mod progress_poller;
 mod recover;
 pub mod serve;
 mod session;
@@ -33,19 +33,19 @@ mod share_access;
 mod status;
 mod status_warnings;
 mod token;
+#[cfg(test)]
+mod usage_errors_tests;
 mod usage_hints;
 mod user;
 mod user_import;
 mod verify;
 mod why;
-#[cfg(test)]
-mod wrong_usages_tests;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use holdfast_host::broken_pipe::end_with_the_reader;
+use holdfast_host::broken_pipe::exit_on_broken_pipe;
 
 #[derive(Parser)]
 #[command(
@@ -62,13 +62,13 @@ use holdfast_host::broken_pipe::end_with_the_reader;
         2. Create the data directory of each node with `holdfast cluster init`.\n  \
         3. Start each node with `holdfast serve`."
 )]
-struct Arguments {
+struct CommandLine {
     #[command(subcommand)]
-    command: Command,
+    command: TopLevelCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum TopLevelCommand {
     /// Start a whole cluster on this machine, to try Holdfast
     #[command(long_about = holdfast_chaos::dev::LONG_ABOUT)]
     Dev(holdfast_chaos::dev::DevArguments),
@@ -118,7 +118,7 @@ enum Command {
     Session(session::SessionCommand),
     /// Tell which rule lets a user use a file, or keeps the user from it
     #[command(long_about = why::LONG_ABOUT)]
-    Why(why::WhyArguments),
+    Why(why::AccessWhyArguments),
     /// Choose what the nodes write to their audit logs
     #[command(subcommand, long_about = audit::LONG_ABOUT)]
     Audit(audit::AuditCommand),
@@ -154,58 +154,60 @@ enum Command {
 /// not understand its arguments. `serve` may end with 3 for systemd.
 pub fn main() -> ExitCode {
     // Done before there is a secret in memory.
-    if let Err(error) = core_dumps::forbid() {
+    if let Err(error) = core_dumps::disable() {
         eprintln!("holdfast: a crash may leave a core dump, which would hold keys: {error}");
     }
-    let command = match parse(std::env::args_os()) {
+    let command = match parse_command_line(std::env::args_os()) {
         Ok(arguments) => arguments.command,
         Err(error) => error.exit(),
     };
     // These clean up before they end.
     let cleans_up = matches!(
         command,
-        Command::Dev(_)
-            | Command::Chaos(_)
-            | Command::Serve(_)
-            | Command::Bench(_)
-            | Command::Verify(_)
+        TopLevelCommand::Dev(_)
+            | TopLevelCommand::Chaos(_)
+            | TopLevelCommand::Serve(_)
+            | TopLevelCommand::Bench(_)
+            | TopLevelCommand::Verify(_)
     );
     if !cleans_up {
-        end_with_the_reader();
+        exit_on_broken_pipe();
     }
-    let done = match command {
-        Command::Dev(arguments) => holdfast_chaos::dev::run(arguments),
-        Command::Chaos(arguments) => holdfast_chaos::run(arguments),
-        Command::Serve(arguments) => serve::run(arguments),
-        Command::MountHelper(arguments) => mount_helper::run(&arguments),
-        Command::FreezeProcess(arguments) => serve::freeze_process(&arguments),
-        Command::Cluster(command) => cluster::run(command),
-        Command::Config(command) => config::run(command),
-        Command::User(command) => user::run(command),
-        Command::Group(command) => group::run(command),
-        Command::Share(command) => share::run(command),
-        Command::ImportMacMetadata(arguments) => mac_metadata::run(arguments),
-        Command::Domain(command) => domain::run(command),
-        Command::File(command) => file::run(command),
-        Command::Session(command) => session::run(command),
-        Command::Why(arguments) => why::run(&arguments),
-        Command::Audit(command) => audit::run(command),
-        Command::Address(command) => address::run(command),
-        Command::Node(command) => node::run(command),
-        Command::Bench(arguments) => holdfast_bench::run(arguments),
-        Command::Completions(arguments) => {
-            packaging::print_completions(&arguments, Arguments::command())
+    let result = match command {
+        TopLevelCommand::Dev(arguments) => holdfast_chaos::dev::run(arguments),
+        TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
+        TopLevelCommand::Serve(arguments) => serve::run(arguments),
+        TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
+        TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
+        TopLevelCommand::Cluster(command) => cluster::run(command),
+        TopLevelCommand::Config(command) => config::run(command),
+        TopLevelCommand::User(command) => user::run(command),
+        TopLevelCommand::Group(command) => group::run(command),
+        TopLevelCommand::Share(command) => share::run(command),
+        TopLevelCommand::ImportMacMetadata(arguments) => mac_metadata::run(arguments),
+        TopLevelCommand::Domain(command) => domain::run(command),
+        TopLevelCommand::File(command) => file::run(command),
+        TopLevelCommand::Session(command) => session::run(command),
+        TopLevelCommand::Why(arguments) => why::run(&arguments),
+        TopLevelCommand::Audit(command) => audit::run(command),
+        TopLevelCommand::Address(command) => address::run(command),
+        TopLevelCommand::Node(command) => node::run(command),
+        TopLevelCommand::Bench(arguments) => holdfast_bench::run(arguments),
+        TopLevelCommand::Completions(arguments) => {
+            packaging::print_completions(&arguments, CommandLine::command())
         }
-        Command::ManPages(arguments) => {
-            packaging::write_man_pages(&arguments, Arguments::command())
+        TopLevelCommand::ManPages(arguments) => {
+            packaging::write_man_pages(&arguments, CommandLine::command())
         }
         // The exit status of these depends on what they find.
-        Command::Status(arguments) if arguments.check => return health::run(&arguments.node),
-        Command::Status(arguments) => status::run(arguments),
-        Command::Doctor(arguments) => return doctor::run(&arguments),
-        Command::Verify(arguments) => return verify::run(&arguments),
+        TopLevelCommand::Status(arguments) if arguments.check => {
+            return health::run(&arguments.node);
+        }
+        TopLevelCommand::Status(arguments) => status::run(arguments),
+        TopLevelCommand::Doctor(arguments) => return doctor::run(&arguments),
+        TopLevelCommand::Verify(arguments) => return verify::run(&arguments),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast: {error}");
@@ -215,10 +217,12 @@ pub fn main() -> ExitCode {
 }
 
 /// Parses a command line, which begins with the name of the program.
-fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let words = usage_hints::reordered(words.into_iter().collect());
-    Arguments::try_parse_from(&words)
-        .map_err(|error| usage_hints::with_remedy(error, &Arguments::command(), &words))
+fn parse_command_line(
+    arguments_os: impl IntoIterator<Item = OsString>,
+) -> Result<CommandLine, clap::Error> {
+    let arguments_os = usage_hints::reorder_arguments(arguments_os.into_iter().collect());
+    CommandLine::try_parse_from(&arguments_os)
+        .map_err(|error| usage_hints::add_hint(error, &CommandLine::command(), &arguments_os))
 }
 
 #[cfg(test)]
@@ -227,7 +231,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
+        CommandLine::command().debug_assert();
     }
 
     #[test]
@@ -237,8 +241,8 @@ mod tests {
             &["holdfast", "user", "add", "jane", "x", "--node-dir", "d"][..],
             &["holdfast", "bench", "//s/x", "--user", "jane", "--password", "x"][..],
         ] {
-            assert!(Arguments::try_parse_from(line).is_err(), "{line:?}");
+            assert!(CommandLine::try_parse_from(line).is_err(), "{line:?}");
         }
-        assert!(Arguments::try_parse_from(["holdfast", "dev", "--password", "x"]).is_ok());
+        assert!(CommandLine::try_parse_from(["holdfast", "dev", "--password", "x"]).is_ok());
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_cli::json::Json;
 
 /// Headings of a table, each with a function that returns the cell of an item.
-pub type Columns<'c, T> = &'c [(&'static str, fn(&T) -> String)];
+pub type TableColumns<'c, T> = &'c [(&'static str, fn(&T) -> String)];
 
 /// How to print a list.
 #[derive(Args)]
@@ -28,33 +28,34 @@ impl ListFormat {
         &self,
         items: &[T],
         json: impl Fn(&T) -> Json,
-        columns: Columns<'_, T>,
+        columns: TableColumns<'_, T>,
         line: impl Fn(&T) -> String,
     ) {
         if self.json {
             println!("{}", Json::List(items.iter().map(json).collect()));
         } else if io::stdout().is_terminal() {
-            print!("{}", table(items, columns));
+            print!("{}", format_table(items, columns));
         } else {
-            items.iter().for_each(|item| println!("{}", printable(&line(item))));
+            items.iter().for_each(|item| println!("{}", replace_control_characters(&line(item))));
         }
     }
 }
 
 /// Replaces control characters, which would act on the terminal or break the line. Comments and file names can have
 /// them.
-pub(super) fn printable(text: &str) -> String {
+pub(super) fn replace_control_characters(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
 /// A table with headings. Empty cells contain a hyphen. Empty if there are no items.
-fn table<T>(items: &[T], columns: Columns<'_, T>) -> String {
+fn format_table<T>(items: &[T], columns: TableColumns<'_, T>) -> String {
     if items.is_empty() {
         return String::new();
     }
     let mut rows =
         vec![columns.iter().map(|(heading, _)| (*heading).to_owned()).collect::<Vec<_>>()];
-    let cells = |item| columns.iter().map(|(_, cell)| printable(&cell(item))).collect();
+    let cells =
+        |item| columns.iter().map(|(_, cell)| replace_control_characters(&cell(item))).collect();
     rows.extend(items.iter().map(cells));
     for cell in rows.iter_mut().flatten().filter(|cell| cell.is_empty()) {
         cell.push('-');
@@ -77,12 +78,15 @@ mod tests {
 
     #[test]
     fn columns_are_aligned_below_their_headings() {
-        let columns: Columns<'_, (u64, &str)> =
+        let columns: TableColumns<'_, (u64, &str)> =
             &[("NODE", |item| item.0.to_string()), ("NAME", |item| item.1.to_owned())];
-        assert_eq!(table(&[(1, "files"), (12, "")], columns), "NODE  NAME\n1     files\n12    -\n");
-        assert_eq!(table(&[], columns), "");
         assert_eq!(
-            table(&[(1, "a\u{1b}[31m\n")], columns).lines().nth(1),
+            format_table(&[(1, "files"), (12, "")], columns),
+            "NODE  NAME\n1     files\n12    -\n"
+        );
+        assert_eq!(format_table(&[], columns), "");
+        assert_eq!(
+            format_table(&[(1, "a\u{1b}[31m\n")], columns).lines().nth(1),
             Some("1     a\u{fffd}[31m\u{fffd}")
         );
     }

@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_cli::node_selector::done;
+use holdfast_cli::node_selector::print_success;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::LocalVolume;
-use holdfast_vfs::mac_metadata::go_through;
-use holdfast_vfs::{Issuer, Vfs, VolumePath};
+use holdfast_vfs::mac_metadata::scan;
+use holdfast_vfs::{IoIssuer, Vfs, VolumePath};
 
 pub const LONG_ABOUT: &str = "Take over tags and resource forks that Samba stored for Macs.\n\n\
     By default, Samba keeps the Finder's tags in an extended attribute, and resource forks in files whose names begin \
@@ -35,9 +35,9 @@ pub fn run(arguments: MacMetadataArguments) -> CommandResult {
     block_on(async {
         // Only nodes need the volume's number.
         let volume = LocalVolume::open(&arguments.volume, VolumeId(0))?;
-        let by = Issuer::default();
-        let root = volume.root(by, &VolumePath::parse(&arguments.path)?).await?;
-        let report = go_through(&volume, by, root, !arguments.dry_run, u64::MAX).await?;
+        let issuer = IoIssuer::default();
+        let root = volume.share_root(issuer, &VolumePath::parse(&arguments.path)?).await?;
+        let report = scan(&volume, issuer, root, !arguments.dry_run, u64::MAX).await?;
         for (path, error) in &report.failed {
             eprintln!("{path}: {error}");
         }
@@ -47,9 +47,9 @@ pub fn run(arguments: MacMetadataArguments) -> CommandResult {
             return Err(format!("{found} files are done, {failed} are not").into());
         }
         let found = report.found;
-        let all = report.looked_at;
-        done(match arguments.dry_run {
-            true => format!("{found} of {all} files have tags or resource forks for Macs."),
+        let examined = report.examined;
+        print_success(match arguments.dry_run {
+            true => format!("{found} of {examined} files have tags or resource forks for Macs."),
             false => format!("Tags and resource forks of {found} files were taken over."),
         })
     })

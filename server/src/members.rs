@@ -6,12 +6,14 @@ use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::change_members_request::Change;
 use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{new_node, node, node_address, seconds};
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::argument_values::{
+    parse_new_node_id, parse_node_address, parse_node_id, parse_seconds,
+};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 
-use super::progress_wait::ProgressWait;
+use crate::progress_poller::ProgressPoller;
 
-pub const ADD: &str = "Add a new node to the running cluster.\n\n\
+pub const ADD_HELP: &str = "Add a new node to the running cluster.\n\n\
     First create the data directory of the new node with `holdfast cluster init --join`, and start it with \
     `holdfast serve`. It waits there until you add it. The new node first receives the state of the cluster, and then \
     votes. Clients notice nothing. If this command is interrupted, run it again: it continues.\n\n\
@@ -25,13 +27,13 @@ pub const ADD_EXAMPLE: &str = "Example, for a node 4:\n  \
     `holdfast status` shows the cluster's id. With certificates, pass --authority or --token to `holdfast cluster \
     init` instead of the id.";
 
-pub const REMOVE: &str = "Remove a node from the cluster for good.\n\n\
+pub const REMOVE_HELP: &str = "Remove a node from the cluster for good.\n\n\
     The node must no longer serve clients: drain it (`holdfast node drain`), stop it with SIGTERM, or, if it is lost, \
     fence it (`holdfast node fence`). A drained node ends itself when it is removed. The remaining nodes must have a \
     quorum. The number of a removed node is never used again, and a node with its old data directory cannot return.\n\n\
     This command also cancels the addition of a node that does not arrive.";
 
-pub const REPLACE: &str = "Replace a node by a new one, in one step.\n\n\
+pub const REPLACE_HELP: &str = "Replace a node by a new one, in one step.\n\n\
     Use this if the disk or the host of a node was lost, or is to be exchanged. Create and start the new node, with a \
     new number, as `holdfast node add --help` describes. It first receives the state of the cluster. Then it votes \
     instead of the old node, so that the cluster never needs more nodes than before.\n\n\
@@ -39,87 +41,87 @@ pub const REPLACE: &str = "Replace a node by a new one, in one step.\n\n\
 
 /// The node to add.
 #[derive(Args)]
-pub struct AddArguments {
+pub struct AddNodeArguments {
     /// Number of the new node. No other node of this cluster may ever have had it
-    #[arg(value_name = "NODE", value_parser = new_node)]
+    #[arg(value_name = "NODE", value_parser = parse_new_node_id)]
     number: u64,
     /// Address at which the other nodes reach the new one: cluster.listen in its configuration file
-    #[arg(long, value_name = "IP:PORT", value_parser = node_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_node_address)]
     address: SocketAddr,
     #[command(flatten)]
-    common: Common,
+    common: MemberChangeOptions,
 }
 
 /// The node to remove.
 #[derive(Args)]
-pub struct RemoveArguments {
+pub struct RemoveNodeArguments {
     /// Number of the node
-    #[arg(value_name = "NODE", value_parser = node)]
+    #[arg(value_name = "NODE", value_parser = parse_node_id)]
     number: u64,
     #[command(flatten)]
-    common: Common,
+    common: MemberChangeOptions,
 }
 
 /// The node to replace, and the new one.
 #[derive(Args)]
-pub struct ReplaceArguments {
+pub struct ReplaceNodeArguments {
     /// Number of the old node
-    #[arg(value_name = "OLD", value_parser = node)]
+    #[arg(value_name = "OLD", value_parser = parse_node_id)]
     old: u64,
     /// Number of the new node. No other node of this cluster may ever have had it
-    #[arg(value_name = "NEW", value_parser = new_node)]
+    #[arg(value_name = "NEW", value_parser = parse_new_node_id)]
     new: u64,
     /// Address at which the other nodes reach the new one: cluster.listen in its configuration file
-    #[arg(long, value_name = "IP:PORT", value_parser = node_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_node_address)]
     address: SocketAddr,
     #[command(flatten)]
-    common: Common,
+    common: MemberChangeOptions,
 }
 
 #[derive(Args)]
-struct Common {
+struct MemberChangeOptions {
     /// Seconds to wait until the change is complete
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = parse_seconds)]
     wait: u64,
     #[command(flatten)]
     node: NodeSelector,
 }
 
-pub async fn add(arguments: AddArguments) -> CommandResult {
-    let AddArguments { number, address, common } = arguments;
+pub async fn add(arguments: AddNodeArguments) -> CommandResult {
+    let AddNodeArguments { number, address, common } = arguments;
     let address = address.to_string();
-    see_through(Change::Add(pb::AddMember { node: number, address }), common).await
+    run_to_completion(Change::Add(pb::AddMember { node: number, address }), common).await
 }
 
-pub async fn remove(arguments: RemoveArguments) -> CommandResult {
-    let RemoveArguments { number, common } = arguments;
-    see_through(Change::Remove(pb::RemoveMember { node: number }), common).await
+pub async fn remove(arguments: RemoveNodeArguments) -> CommandResult {
+    let RemoveNodeArguments { number, common } = arguments;
+    run_to_completion(Change::Remove(pb::RemoveMember { node: number }), common).await
 }
 
-pub async fn replace(arguments: ReplaceArguments) -> CommandResult {
-    let ReplaceArguments { old, new, address, common } = arguments;
+pub async fn replace(arguments: ReplaceNodeArguments) -> CommandResult {
+    let ReplaceNodeArguments { old, new, address, common } = arguments;
     let address = address.to_string();
-    see_through(Change::Replace(pb::ReplaceMember { old, new, address }), common).await
+    run_to_completion(Change::Replace(pb::ReplaceMember { old, new, address }), common).await
 }
 
-async fn see_through(change: Change, common: Common) -> CommandResult {
-    let Common { wait, node } = common;
+async fn run_to_completion(change: Change, common: MemberChangeOptions) -> CommandResult {
+    let MemberChangeOptions { wait, node } = common;
     let mut client = node.connect().await?;
-    let mut patience = ProgressWait::begin(wait);
+    let mut progress = ProgressPoller::start(wait);
     loop {
         let request = pb::ChangeMembersRequest { change: Some(change.clone()) };
         let reply = client.change_members(request).await?;
         if reply.done {
-            let took = patience.passed().as_secs_f64();
-            return done(format_args!("{}, after {took:.2} s", reply.text));
+            let elapsed = progress.elapsed().as_secs_f64();
+            return print_success(format_args!("{}, after {elapsed:.2} s", reply.text));
         }
-        if patience.is_over() {
+        if progress.has_timed_out() {
             return Err(format!(
                 "not done after {wait} s ({}); repeat the command to go on with it",
                 reply.text
             )
             .into());
         }
-        patience.wait(&reply.text).await;
+        progress.pause(&reply.text).await;
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use holdfast_cli::node_selector::{ConfigFile, done};
+use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::unfence;
-use holdfast_host::mounts::{self, MountTable, RemountRequest, Unmount};
+use holdfast_host::mounts::{self, MountTable, RemountRequest, UnmountMode};
 use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
@@ -25,21 +25,21 @@ pub const LONG_ABOUT: &str = "Mount volumes anew after this host was fenced.\n\n
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after a step has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub struct MountHelperArguments {
     #[command(flatten)]
-    config: ConfigFile,
+    config: ConfigFileArgument,
 }
 
 pub fn run(arguments: &MountHelperArguments) -> CommandResult {
-    let file = arguments.config.path()?;
-    let config = NodeConfig::load(&file)?;
+    let config_path = arguments.config.path()?;
+    let config = NodeConfig::load(&config_path)?;
     let volumes: Vec<VolumeId> =
-        config.volumes.keys().copied().filter(|id| is_served(&config, *id)).collect();
+        config.volumes.keys().copied().filter(|id| needs_remount_helper(&config, *id)).collect();
     if volumes.is_empty() {
-        return done(format_args!(
+        return print_success(format_args!(
             "no volume has [fence.cephfs] or an unfence_command: nothing to do"
         ));
     }
@@ -48,40 +48,47 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
     }
     log_to_stderr();
     block_on(async {
-        join_all(volumes.iter().map(|volume| serve_requests(&file, &config.folder, *volume))).await;
+        join_all(
+            volumes
+                .iter()
+                .map(|volume| serve_requests(&config_path, &config.data_directory, *volume)),
+        )
+        .await;
         Ok(())
     })
 }
 
-fn is_served(config: &NodeConfig, volume: VolumeId) -> bool {
+fn needs_remount_helper(config: &NodeConfig, volume: VolumeId) -> bool {
     config.fence.cephfs(volume).is_some() || config.fence.unfence_command(volume).is_some()
 }
 
 /// Never returns.
-async fn serve_requests(file: &Path, data_directory: &Path, volume: VolumeId) {
+async fn serve_requests(config_path: &Path, data_directory: &Path, volume: VolumeId) {
     let request = RemountRequest::new(data_directory, volume);
     loop {
-        match serve_request(file, &request, volume).await {
+        match serve_request(config_path, &request, volume).await {
             Ok(()) => sleep(POLL_INTERVAL).await,
-            Err(why) => {
-                tracing::error!("volume {} is not mounted anew yet: {why}", volume.0);
-                sleep(RETRY_PAUSE).await;
+            Err(reason) => {
+                tracing::error!("volume {} is not mounted anew yet: {reason}", volume.0);
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 async fn serve_request(
-    file: &Path,
+    config_path: &Path,
     request: &RemountRequest,
     volume: VolumeId,
 ) -> Result<(), String> {
-    if !request.begin()? {
+    if !request.claim()? {
         return Ok(());
     }
     // An administrator may have corrected the file since the last attempt.
-    let config = NodeConfig::load(file).map_err(|error| error.to_string())?;
-    if let Some(path) = config.volumes.get(&volume).filter(|_| is_served(&config, volume)) {
+    let config = NodeConfig::load(config_path).map_err(|error| error.to_string())?;
+    if let Some(path) =
+        config.volumes.get(&volume).filter(|_| needs_remount_helper(&config, volume))
+    {
         remount(&config, volume, path).await?;
     }
     request.finish()
@@ -91,9 +98,9 @@ async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> Result<(
     MountTable::check_fstab(path)?;
     tracing::info!(path = %path.display(), "mounting volume {} anew", volume.0);
     match config.fence.unfence_command(volume) {
-        None => mounts::unmount(path, Unmount::Detach).await?,
+        None => mounts::unmount(path, UnmountMode::Detach).await?,
         Some(command) => {
-            mounts::unmount(path, Unmount::Completely).await?;
+            mounts::unmount(path, UnmountMode::Complete).await?;
             unfence(command, config, volume).await?;
         }
     }

@@ -2,16 +2,16 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::{node, seconds};
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 
 use super::confirmation::confirm;
 use super::fencing;
 use super::listing::ListFormat;
-use super::members::{self, AddArguments, RemoveArguments, ReplaceArguments};
-use super::progress_wait::ProgressWait;
-use super::status::{NODE_COLUMNS, NodeFilter, line_of, node_json};
+use super::members::{self, AddNodeArguments, RemoveNodeArguments, ReplaceNodeArguments};
+use super::status::{NODE_COLUMNS, NodeFilter, format_node, node_json};
+use crate::progress_poller::ProgressPoller;
 
 /// Commands for nodes.
 #[derive(Subcommand)]
@@ -20,7 +20,7 @@ pub enum NodeCommand {
     #[command(aliases = ["list", "show", "ls"])]
     Status {
         /// Show only this node
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         number: Option<u64>,
         #[command(flatten)]
         format: ListFormat,
@@ -42,18 +42,18 @@ pub enum NodeCommand {
         A node that ends because of SIGTERM is drained first.")]
     Drain(DrainArguments),
     /// Add a new node to the cluster
-    #[command(long_about = members::ADD, after_help = members::ADD_EXAMPLE)]
-    Add(AddArguments),
+    #[command(long_about = members::ADD_HELP, after_help = members::ADD_EXAMPLE)]
+    Add(AddNodeArguments),
     /// Remove a node from the cluster for good
-    #[command(long_about = members::REMOVE)]
-    Remove(RemoveArguments),
+    #[command(long_about = members::REMOVE_HELP)]
+    Remove(RemoveNodeArguments),
     /// Replace a node by a new one
-    #[command(long_about = members::REPLACE)]
-    Replace(ReplaceArguments),
+    #[command(long_about = members::REPLACE_HELP)]
+    Replace(ReplaceNodeArguments),
     /// Put a drained node back into service
     Resume {
         /// Number of the node
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         number: u64,
         #[command(flatten)]
         node: NodeSelector,
@@ -64,7 +64,7 @@ pub enum NodeCommand {
 #[derive(Args)]
 pub struct FenceArguments {
     /// Number of the node
-    #[arg(value_name = "NODE", value_parser = node)]
+    #[arg(value_name = "NODE", value_parser = parse_node_id)]
     number: u64,
     /// Do not ask. This confirms that the node may be ended, whatever it is doing
     #[arg(long)]
@@ -77,7 +77,7 @@ pub struct FenceArguments {
     #[arg(long, alias = "confirmed")]
     confirm_off: bool,
     /// Seconds to wait for the proof that the node can no longer write
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = parse_seconds)]
     wait: u64,
     #[command(flatten)]
     node: NodeSelector,
@@ -87,13 +87,13 @@ pub struct FenceArguments {
 #[derive(Args)]
 pub struct DrainArguments {
     /// Number of the node
-    #[arg(value_name = "NODE", value_parser = node)]
+    #[arg(value_name = "NODE", value_parser = parse_node_id)]
     number: u64,
     /// Drain the node even if no other node serves clients
     #[arg(long)]
     force: bool,
     /// Seconds to wait until the node serves no client
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = parse_seconds)]
     wait: u64,
     #[command(flatten)]
     node: NodeSelector,
@@ -105,16 +105,16 @@ pub fn run(command: NodeCommand) -> CommandResult {
             NodeCommand::Status { number, format, node } => {
                 let status = node.connect().await?.status().await?;
                 let filter = NodeFilter(number);
-                if status.nodes.iter().all(|node| !filter.shows(node.id)) {
+                if status.nodes.iter().all(|node| !filter.matches(node.id)) {
                     return Err("there is no such node".into());
                 }
                 let nodes: Vec<pb::Node> =
-                    status.nodes.iter().filter(|node| filter.shows(node.id)).cloned().collect();
+                    status.nodes.iter().filter(|node| filter.matches(node.id)).cloned().collect();
                 format.print(&nodes, node_json, NODE_COLUMNS, |node| {
-                    line_of(node).trim_end().to_owned()
+                    format_node(node).trim_end().to_owned()
                 });
                 if !format.is_json() {
-                    print!("{}", fencing::text(&status, |node| filter.shows(node)));
+                    print!("{}", fencing::format_fencings(&status, |node| filter.matches(node)));
                 }
                 Ok(())
             }
@@ -125,7 +125,7 @@ pub fn run(command: NodeCommand) -> CommandResult {
             NodeCommand::Drain(arguments) => drain(arguments).await,
             NodeCommand::Resume { number, node } => {
                 node.connect().await?.resume_node(number).await?;
-                done(format_args!("node {number} serves clients again"))
+                print_success(format_args!("node {number} serves clients again"))
             }
         }
     })
@@ -136,14 +136,14 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
     let mut client = node.connect().await?;
     if !yes {
         let status = client.status().await?;
-        let known = status.nodes.iter().find(|node| node.id == number);
-        let known = known.ok_or("there is no such node: `holdfast node status` lists them")?;
-        confirm(&if confirmed { is_off(known) } else { may_end(known) }, false)?;
+        let target = status.nodes.iter().find(|node| node.id == number);
+        let target = target.ok_or("there is no such node: `holdfast node status` lists them")?;
+        confirm(&if confirmed { confirm_off_prompt(target) } else { fence_prompt(target) }, false)?;
     }
     let mut request = pb::FenceNodeRequest { node: number, incarnation: 0, force, confirmed };
     let first = client.fence_node(request).await?;
     if first.ended {
-        return done(format_args!(
+        return print_success(format_args!(
             "node {number} (incarnation {}) does not live: {}",
             first.incarnation, first.detail
         ));
@@ -153,91 +153,91 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
     // that reason.
     request.force = true;
     println!("node {number} (incarnation {}) is to be fenced", first.incarnation);
-    let mut patience = ProgressWait::begin(wait);
+    let mut progress = ProgressPoller::start(wait);
     loop {
         let reply = client.fence_node(request).await?;
         if reply.ended {
-            return done(format_args!(
+            return print_success(format_args!(
                 "node {number} (incarnation {}) can touch no storage any more, after {:.2} s: {}",
                 reply.incarnation,
-                patience.passed().as_secs_f64(),
+                progress.elapsed().as_secs_f64(),
                 reply.detail
             ));
         }
-        let tried = |failure: &pb::FencingFailure| {
+        let attempts = |failure: &pb::FencingFailure| {
             format!("; tried {} times here: {}", failure.attempts, failure.why)
         };
-        let tried: String = reply.failures.iter().map(tried).collect();
-        let so_far = format!("{}{tried}", reply.detail);
-        if patience.is_over() {
+        let attempts: String = reply.failures.iter().map(attempts).collect();
+        let state_text = format!("{}{attempts}", reply.detail);
+        if progress.has_timed_out() {
             return Err(format!(
-                "no proof that node {number} can touch no storage after {wait} s ({so_far}); what \
+                "no proof that node {number} can touch no storage after {wait} s ({state_text}); what \
                  it holds open waits. `holdfast status` on the other nodes says what they tried"
             )
             .into());
         }
-        patience.wait(&so_far).await;
+        progress.pause(&state_text).await;
     }
 }
 
 async fn drain(arguments: DrainArguments) -> CommandResult {
     let DrainArguments { number, force, wait, node } = arguments;
     let mut client = node.connect().await?;
-    let mut patience = ProgressWait::begin(wait);
+    let mut progress = ProgressPoller::start(wait);
     loop {
-        let left = drain_once(&mut client, number, force).await?;
-        if left.drained {
-            return done(format_args!(
+        let reply = drain_once(&mut client, number, force).await?;
+        if reply.drained {
+            return print_success(format_args!(
                 "node {number} serves nobody any more, after {:.2} s; `holdfast node resume \
                  {number}` or a restart puts it back into service",
-                patience.passed().as_secs_f64()
+                progress.elapsed().as_secs_f64()
             ));
         }
-        let so_far = format!(
+        let state_text = format!(
             "{} and {} left",
-            counted(left.sessions, "session"),
-            counted(left.opens, "open file")
+            pluralize(reply.sessions, "session"),
+            pluralize(reply.opens, "open file")
         );
-        if patience.is_over() {
+        if progress.has_timed_out() {
             return Err(format!(
-                "node {number} is not drained after {wait} s: {so_far}. It goes on draining; \
+                "node {number} is not drained after {wait} s: {state_text}. It goes on draining; \
                  `holdfast node resume {number}` takes it back"
             )
             .into());
         }
-        patience.wait(&so_far).await;
+        progress.pause(&state_text).await;
     }
 }
 
 /// A number of things, such as "1 session" or "2 sessions".
-fn counted(number: u64, thing: &str) -> String {
-    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+fn pluralize(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// The question whether a node may be ended.
-fn may_end(node: &pb::Node) -> String {
+fn fence_prompt(node: &pb::Node) -> String {
     format!(
         "This ends {}, or cuts it off from the storage, whatever it does now. It has {} and {} open. The clients \
          continue on other nodes.",
-        described(node),
-        counted(node.sessions, "session"),
-        counted(node.opens, "file"),
+        describe_node(node),
+        pluralize(node.sessions, "session"),
+        pluralize(node.opens, "file"),
     )
 }
 
 /// The question whether a node can no longer write. The answer counts as a proof.
-fn is_off(node: &pb::Node) -> String {
+fn confirm_off_prompt(node: &pb::Node) -> String {
     format!(
         "Is the host of {} switched off, or cut off from the storage?\n\
          If you confirm that, other nodes take over the {} that it has open, and nothing else is checked.\n\
          DANGER: if the host still runs, it overwrites what clients save from now on. Those files are destroyed.\n\
          Go to the host, or ask its power controller. That it does not answer is not enough.",
-        described(node),
-        counted(node.opens, "file"),
+        describe_node(node),
+        pluralize(node.opens, "file"),
     )
 }
 
-fn described(node: &pb::Node) -> String {
+fn describe_node(node: &pb::Node) -> String {
     format!("node {} (\"{}\" at {})", node.id, node.name, node.peer_address)
 }
 

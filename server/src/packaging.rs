@@ -37,10 +37,10 @@ pub fn print_completions(arguments: &CompletionsArguments, mut program: Command)
 
 /// Writes a manual page for each command.
 pub fn write_man_pages(arguments: &ManPagesArguments, program: Command) -> CommandResult {
-    let folder = &arguments.folder;
-    fs::create_dir_all(folder)
-        .and_then(|()| clap_mangen::generate_to(program, folder))
-        .map_err(|error| format!("{}: {error}", folder.display()).into())
+    let directory = &arguments.folder;
+    fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(program, directory))
+        .map_err(|error| format!("{}: {error}", directory.display()).into())
 }
 
 #[cfg(test)]
@@ -49,19 +49,19 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::Arguments;
+    use crate::CommandLine;
 
     #[test]
     fn every_command_has_a_manual_page() {
         let scratch = TempDir::new().unwrap();
-        let folder = scratch.path().join("man1");
-        let program = Arguments::command;
-        write_man_pages(&ManPagesArguments { folder: folder.clone() }, program()).unwrap();
+        let directory = scratch.path().join("man1");
+        let program = CommandLine::command;
+        write_man_pages(&ManPagesArguments { folder: directory.clone() }, program()).unwrap();
         for command in program().get_subcommands().filter(|command| !command.is_hide_set()) {
-            let page = folder.join(format!("holdfast-{}.1", command.get_name()));
+            let page = directory.join(format!("holdfast-{}.1", command.get_name()));
             assert!(page.exists(), "{}", page.display());
         }
-        let page = fs::read_to_string(folder.join("holdfast-cluster-init.1")).unwrap();
+        let page = fs::read_to_string(directory.join("holdfast-cluster-init.1")).unwrap();
         assert!(page.contains("Create the data directory"), "{page}");
     }
 }

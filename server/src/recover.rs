@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_admin::{Act, ActOutcome, Actor, ago, moment};
+use holdfast_admin::{ActionOutcome, AdminAction, AuditActor, format_age, format_timestamp};
 use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::{ConfigFile, done};
-use holdfast_cluster::ports::{Clock, Random};
-use holdfast_cluster::raft::Survivor;
+use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
+use holdfast_cluster::ports::{Clock, RandomSource};
+use holdfast_cluster::raft::SurvivingNode;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
 use holdfast_host::audit::{self, AuditKind};
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::{FolderLock, NodeFolder, hand_over};
+use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_directory_owner};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
-use holdfast_vfs::local::VolumeMark;
+use holdfast_vfs::local::VolumeIdFile;
 
 use super::confirmation::confirm;
 
@@ -33,7 +33,7 @@ pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost f
 #[derive(Args)]
 pub struct RecoverArguments {
     #[command(flatten)]
-    config: ConfigFile,
+    config: ConfigFileArgument,
     /// Do not ask. This confirms that no other node of the cluster runs
     #[arg(long)]
     yes: bool,
@@ -42,18 +42,18 @@ pub struct RecoverArguments {
 pub async fn run(arguments: RecoverArguments) -> CommandResult {
     let file = arguments.config.path()?;
     let config = NodeConfig::load(&file)?;
-    let folder = NodeFolder::at(&config.folder);
-    folder.must_have_begun()?;
-    let _lock = FolderLock::take(&folder)?;
-    let written = folder.log_written();
-    let stores = folder.open_stores().await?;
-    folder.check_members(&config, &stores).await?;
-    let survivor = Survivor::open(stores.kv, stores.disk).await?;
-    let recovered = recover(&config, survivor, written, arguments.yes).await;
+    let directory = DataDirectory::at(&config.data_directory);
+    directory.check_initialized()?;
+    let _lock = DataDirectoryLock::acquire(&directory)?;
+    let last_log_write = directory.log_modified_at();
+    let stores = directory.open_stores().await?;
+    directory.check_members(&config, &stores).await?;
+    let survivor = SurvivingNode::open(stores.kv, stores.disk).await?;
+    let recovered = recover(&config, survivor, last_log_write, arguments.yes).await;
     // Root may have written files for a node that runs as another user.
-    hand_over(folder.path())?;
+    chown_to_directory_owner(directory.path())?;
     recovered?;
-    done(format_args!(
+    print_success(format_args!(
         "Node {} is the only member of its cluster now. Start it:\n  holdfast serve --config {}\n\
          Then add new nodes: see `holdfast node add --help`.",
         config.id.0,
@@ -63,65 +63,71 @@ pub async fn run(arguments: RecoverArguments) -> CommandResult {
 
 async fn recover(
     config: &NodeConfig,
-    survivor: Survivor,
-    written: Duration,
+    survivor: SurvivingNode,
+    last_log_write: Duration,
     is_confirmed: bool,
 ) -> CommandResult {
-    let others = survivor.others();
+    let others = survivor.other_nodes();
     if others.is_empty() {
         survivor.close().await?;
-        return Err(RecoveryError::Alone(config.id).into());
+        return Err(RecoveryError::OnlyMember(config.id).into());
     }
-    let marks = marks(config, &survivor)?;
-    confirm(&question(&survivor, &others, written), is_confirmed)?;
+    let id_files = read_volume_id_files(config, &survivor)?;
+    confirm(&recovery_prompt(&survivor, &others, last_log_write), is_confirmed)?;
     if AuditKind::Administration.is_enabled(survivor.state()) {
         let removed: Vec<String> = others.keys().map(|node| format!("node {}", node.0)).collect();
-        let act = Act::new("recover cluster", config.id.0.to_string()).target(removed.join(", "));
-        let record = act.record(&Actor::of_this_process(), ActOutcome::Begun, HostClock.wall());
-        audit::append(&config.folder.join(audit::DIRECTORY), &record);
+        let action =
+            AdminAction::new("recover cluster", config.id.0.to_string()).target(removed.join(", "));
+        let record = action.to_audit_record(
+            &AuditActor::current_process(),
+            ActionOutcome::Started,
+            HostClock.wall(),
+        );
+        audit::append(&config.data_directory.join(audit::DIRECTORY), &record);
     }
-    let mut renewed = BTreeMap::new();
-    for (volume, mut mark) in marks {
-        HostRandom.fill(&mut mark.mark.0);
+    let mut new_ids = BTreeMap::new();
+    for (volume, mut id_file) in id_files {
+        HostRandom.fill(&mut id_file.random_id.0);
         let path = &config.volumes[&volume];
-        mark.replace(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        renewed.insert(volume, mark.mark);
+        id_file.replace(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        new_ids.insert(volume, id_file.random_id);
     }
-    Ok(survivor.take_over(&renewed, &HostRandom).await?)
+    Ok(survivor.take_over(&new_ids, &HostRandom).await?)
 }
 
 /// Reads the marks of all volumes, which must be mounted.
-fn marks(
+fn read_volume_id_files(
     config: &NodeConfig,
-    survivor: &Survivor,
-) -> Result<BTreeMap<VolumeId, VolumeMark>, String> {
+    survivor: &SurvivingNode,
+) -> Result<BTreeMap<VolumeId, VolumeIdFile>, String> {
     let cluster_id = survivor.state().cluster().map(|cluster| cluster.cluster_id);
-    let mut marks = BTreeMap::new();
+    let mut id_files = BTreeMap::new();
     for (volume, path) in &config.volumes {
-        let Some(known) = survivor.state().volume_mark(*volume) else { continue };
+        let Some(recorded) = survivor.state().volume_guid(*volume) else { continue };
         let found =
-            VolumeMark::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            VolumeIdFile::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
         // An interrupted recovery has written another mark of the same cluster.
-        let is_ours =
-            |mark: &VolumeMark| Some(mark.cluster) == cluster_id && mark.volume == *volume;
-        let mark = found.filter(is_ours).ok_or_else(|| {
+        let is_ours = |id_file: &VolumeIdFile| {
+            Some(id_file.cluster) == cluster_id && id_file.volume == *volume
+        };
+        let id_file = found.filter(is_ours).ok_or_else(|| {
             format!(
                 "{} is not volume {} of this cluster, whose mark is {}: is it mounted?",
                 path.display(),
                 volume.0,
-                Guid::to_string(&known)
+                Guid::to_string(&recorded)
             )
         })?;
-        marks.insert(*volume, mark);
+        id_files.insert(*volume, id_file);
     }
-    Ok(marks)
+    Ok(id_files)
 }
 
 /// Says what may be lost, and which nodes must not run.
-fn question(
-    survivor: &Survivor,
+fn recovery_prompt(
+    survivor: &SurvivingNode,
     others: &BTreeMap<NodeId, Option<String>>,
-    written: Duration,
+    last_log_write: Duration,
 ) -> String {
     let name = |(node, address): (&NodeId, &Option<String>)| match address {
         Some(address) => format!("node {} at {address}", node.0),
@@ -138,8 +144,8 @@ fn question(
          What ends for good: {}.\n\n\
          Are the hosts of these nodes switched off? If one of them still serves clients, files are destroyed.",
         survivor.last(),
-        moment(written),
-        ago(HostClock.wall().saturating_sub(written)),
+        format_timestamp(last_log_write),
+        format_age(HostClock.wall().saturating_sub(last_log_write)),
         state.users().count(),
         state.shares().count(),
         state.open_count(),

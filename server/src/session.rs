@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::argument_values::{node, session};
+use holdfast_cli::argument_values::{parse_node_id, parse_session_id};
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 /// Commands for sessions.
 #[derive(Subcommand)]
@@ -27,7 +27,7 @@ pub enum SessionCommand {
     )]
     Close {
         /// Numbers from `holdfast session list`
-        #[arg(required = true, value_name = "NUMBER", value_parser = session)]
+        #[arg(required = true, value_name = "NUMBER", value_parser = parse_session_id)]
         sessions: Vec<u64>,
         #[command(flatten)]
         node: NodeSelector,
@@ -40,10 +40,10 @@ pub enum SessionCommand {
     )]
     Move {
         /// Numbers from `holdfast session list`
-        #[arg(required = true, value_name = "NUMBER", value_parser = session)]
+        #[arg(required = true, value_name = "NUMBER", value_parser = parse_session_id)]
         sessions: Vec<u64>,
         /// Number of the node that the client is to use
-        #[arg(long, value_name = "NODE", value_parser = node)]
+        #[arg(long, value_name = "NODE", value_parser = parse_node_id)]
         to: u64,
         #[command(flatten)]
         node: NodeSelector,
@@ -55,14 +55,14 @@ pub fn run(command: SessionCommand) -> CommandResult {
         match command {
             SessionCommand::List { format, node } => {
                 let sessions = node.connect().await?.sessions().await?;
-                format.print(&sessions, record_of, COLUMNS, line_of);
+                format.print(&sessions, session_json, COLUMNS, format_session);
                 Ok(())
             }
             SessionCommand::Move { sessions, to, node } => {
                 let mut client = node.connect().await?;
                 for session in sessions {
                     client.move_session(session, to).await?;
-                    done(format_args!(
+                    print_success(format_args!(
                         "The client of session {session} was asked to use node {to}."
                     ))?;
                 }
@@ -72,7 +72,7 @@ pub fn run(command: SessionCommand) -> CommandResult {
                 let mut client = node.connect().await?;
                 for session in sessions {
                     client.close_session(session).await?;
-                    done(format_args!("Session {session} is closed."))?;
+                    print_success(format_args!("Session {session} is closed."))?;
                 }
                 Ok(())
             }
@@ -80,48 +80,48 @@ pub fn run(command: SessionCommand) -> CommandResult {
     })
 }
 
-const COLUMNS: Columns<'static, pb::Session> = &[
+const COLUMNS: TableColumns<'static, pb::Session> = &[
     ("NUMBER", |session| session.id.to_string()),
     ("USER", |session| session.user.clone()),
     ("CLIENT", |session| session.address.clone()),
     ("NODE", |session| session.node.to_string()),
-    ("SMB", |session| dialect(session.dialect)),
+    ("SMB", |session| format_dialect(session.dialect)),
     ("OPEN FILES", |session| session.opens.to_string()),
-    ("WITNESS", |session| witness(session).map(|node| node.to_string()).unwrap_or_default()),
+    ("WITNESS", |session| witness_node(session).map(|node| node.to_string()).unwrap_or_default()),
 ];
 
-fn line_of(session: &pb::Session) -> String {
+fn format_session(session: &pb::Session) -> String {
     let address = if session.address.is_empty() { "-" } else { &session.address };
-    let witness = witness(session).map(|node| format!("  witness {node}")).unwrap_or_default();
+    let witness = witness_node(session).map(|node| format!("  witness {node}")).unwrap_or_default();
     format!(
         "{}  {}  {address}  node {}  SMB {}  opens {}{witness}",
         session.id,
         session.user,
         session.node,
-        dialect(session.dialect),
+        format_dialect(session.dialect),
         session.opens
     )
 }
 
-fn record_of(session: &pb::Session) -> Json {
+fn session_json(session: &pb::Session) -> Json {
     Json::Record(vec![
         ("id", session.id.into()),
         ("user", session.user.as_str().into()),
         ("client", session.address.as_str().into()),
         ("node", session.node.into()),
-        ("dialect", dialect(session.dialect).as_str().into()),
+        ("dialect", format_dialect(session.dialect).as_str().into()),
         ("opens", session.opens.into()),
-        ("witness", witness(session).map_or(Json::Null, Json::from)),
+        ("witness", witness_node(session).map_or(Json::Null, Json::from)),
     ])
 }
 
 /// The node with which the client has registered.
-fn witness(session: &pb::Session) -> Option<u64> {
+fn witness_node(session: &pb::Session) -> Option<u64> {
     Some(session.witness).filter(|node| *node != 0)
 }
 
 /// A dialect as people write it: 0x0311 is 3.1.1.
-fn dialect(revision: u32) -> String {
+fn format_dialect(revision: u32) -> String {
     let major = revision >> 8;
     let minor = revision >> 4 & 0xf;
     let patch = revision & 0xf;
@@ -146,9 +146,12 @@ mod tests {
             opens: 3,
             witness: 0,
         };
-        assert_eq!(line_of(&session), "7  jane  192.0.2.7  node 2  SMB 3.1.1  opens 3");
-        let known = line_of(&pb::Session { witness: 1, ..session });
+        assert_eq!(format_session(&session), "7  jane  192.0.2.7  node 2  SMB 3.1.1  opens 3");
+        let known = format_session(&pb::Session { witness: 1, ..session });
         assert!(known.ends_with("opens 3  witness 1"), "{known}");
-        assert_eq!([dialect(0x0202), dialect(0x0210), dialect(0x0300)], ["2.0.2", "2.1", "3.0"]);
+        assert_eq!(
+            [format_dialect(0x0202), format_dialect(0x0210), format_dialect(0x0300)],
+            ["2.0.2", "2.1", "3.0"]
+        );
     }
 }

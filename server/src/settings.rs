@@ -6,25 +6,25 @@ use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::import_step::Kind;
 use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::{NodeSelector, done};
-use holdfast_host::folder::write_whole;
+use holdfast_cli::node_selector::{NodeSelector, print_success};
+use holdfast_host::data_directory::write_atomically;
 use holdfast_input::SizeLimit;
 
 use super::confirmation::confirm;
 
-pub const EXPORT: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
+pub const EXPORT_HELP: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
     `holdfast cluster import` reads it.\n\n\
     This works without a quorum, too, as long as a node of the cluster runs on this host.";
 
-pub const IMPORT: &str = "Add users, shares, floating addresses and settings from a file of `holdfast cluster export`.\n\n\
+pub const IMPORT_HELP: &str = "Add users, shares, floating addresses and settings from a file of `holdfast cluster export`.\n\n\
     The command first shows what it will do, and asks. What exists already stays as it is, unless you add --replace. \
     Users keep their passwords, and their SIDs in access control lists. If anything in the file is wrong, nothing is \
     changed. You can repeat the command. The file has at most 60 MiB.";
 
 /// Where to write the settings.
 #[derive(Args)]
-pub struct ExportArguments {
+pub struct ExportSettingsArguments {
     /// File to write. An old one is replaced
     file: PathBuf,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub struct ExportArguments {
 
 /// Which settings to add, and how.
 #[derive(Args)]
-pub struct ImportArguments {
+pub struct ImportSettingsArguments {
     /// File of `holdfast cluster export`
     file: PathBuf,
     /// Also change what exists with other settings
@@ -49,27 +49,29 @@ pub struct ImportArguments {
     node: NodeSelector,
 }
 
-pub async fn export(arguments: ExportArguments) -> CommandResult {
-    let ExportArguments { file, node } = arguments;
+pub async fn export(arguments: ExportSettingsArguments) -> CommandResult {
+    let ExportSettingsArguments { file, node } = arguments;
     let text = node.connect().await?.export_settings().await?;
-    write_whole(&file, text.as_bytes(), 0o600).map_err(|error| named(&file, error))?;
-    done(format_args!("The settings are in {}. Keep the file secret.", file.display()))
+    write_atomically(&file, text.as_bytes(), 0o600).map_err(|error| error_in_file(&file, error))?;
+    print_success(format_args!("The settings are in {}. Keep the file secret.", file.display()))
 }
 
-pub async fn import(arguments: ImportArguments) -> CommandResult {
-    let ImportArguments { file, replace, dry_run, yes, node } = arguments;
+pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
+    let ImportSettingsArguments { file, replace, dry_run, yes, node } = arguments;
     let text = holdfast_input::read_text_file(&file, SizeLimit::SETTINGS)
-        .map_err(|error| named(&file, error))?;
+        .map_err(|error| error_in_file(&file, error))?;
     let mut client = node.connect().await?;
     let mut request = pb::ImportSettingsRequest { text, replace, ..Default::default() };
-    let steps =
-        client.import_settings(request.clone()).await.map_err(|error| named(&file, error))?;
+    let steps = client
+        .import_settings(request.clone())
+        .await
+        .map_err(|error| error_in_file(&file, error))?;
     for step in &steps {
-        println!("{}", line_of(step));
+        println!("{}", format_step(step));
     }
-    let changes = steps.iter().filter(|step| changes(step)).count();
+    let changes = steps.iter().filter(|step| is_change(step)).count();
     if changes == 0 || dry_run {
-        return done(format_args!(
+        return print_success(format_args!(
             "{changes} changes{}",
             if dry_run { " would be made." } else { "." }
         ));
@@ -77,18 +79,18 @@ pub async fn import(arguments: ImportArguments) -> CommandResult {
     confirm(&format!("{changes} changes are to be made."), yes)?;
     request.carry_out = true;
     client.import_settings(request).await?;
-    done(format_args!("{changes} changes are made."))
+    print_success(format_args!("{changes} changes are made."))
 }
 
-fn named(file: &Path, error: impl std::fmt::Display) -> String {
+fn error_in_file(file: &Path, error: impl std::fmt::Display) -> String {
     format!("{}: {error}", file.display())
 }
 
-fn changes(step: &pb::ImportStep) -> bool {
+fn is_change(step: &pb::ImportStep) -> bool {
     matches!(step.kind(), Kind::Adds | Kind::Replaces)
 }
 
-fn line_of(step: &pb::ImportStep) -> String {
+fn format_step(step: &pb::ImportStep) -> String {
     let what = &step.what;
     match step.kind() {
         Kind::Adds => format!("add      {what}"),

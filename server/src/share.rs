@@ -6,9 +6,9 @@ use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_cli::argument_values::{client_wait, volume, yes_or_no};
+use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_node::doctor::mac_metadata;
@@ -18,19 +18,21 @@ use holdfast_vfs::local::LocalVolume;
 
 use self::host_options::ModeOption;
 use super::announce::{self, AnnounceArguments};
-use super::folder_access;
-use super::listing::{Columns, ListFormat};
-use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, RevokeArguments};
+use super::listing::{ListFormat, TableColumns};
+use super::share_access::{
+    self, AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments,
+};
+use crate::directory_access;
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
-pub const CA_TIMEOUT_MILLIS: u64 = 180_000;
+pub const DEFAULT_CA_TIMEOUT_MILLIS: u64 = 180_000;
 
 /// Commands for shares.
 #[derive(Subcommand)]
 pub enum ShareCommand {
     /// Add a share
     #[command(alias = "create")]
-    Add(AddArguments),
+    Add(AddShareArguments),
     /// Change settings of a share. Settings that you do not name stay as they are
     #[command(
         aliases = ["change", "modify"],
@@ -43,7 +45,7 @@ pub enum ShareCommand {
         holdfast share set projects --encrypt --config node1.toml\n  \
         holdfast share set projects --read-only no --comment \"Plans and bids\" --config node1.toml"
     )]
-    Set(SetArguments),
+    Set(SetShareArguments),
     /// List the shares
     #[command(aliases = ["show", "ls"])]
     List {
@@ -68,7 +70,7 @@ pub enum ShareCommand {
     /// Remove what `share allow` and `share deny` have set for users and groups
     Revoke(RevokeArguments),
     /// Show who may use a share, and why
-    Access(AccessArguments),
+    Access(ShowAccessArguments),
     /// Print a service file for Avahi, which announces the cluster to Macs and Linux desktops
     #[command(long_about = announce::LONG_ABOUT)]
     Announce(AnnounceArguments),
@@ -84,11 +86,11 @@ pub enum ShareCommand {
 
 /// A new share.
 #[derive(Args)]
-pub struct AddArguments {
+pub struct AddShareArguments {
     /// Name of the share
     name: String,
     /// Number of the volume in the configuration files of the nodes
-    #[arg(long, default_value_t = 1, value_name = "ID", value_parser = volume)]
+    #[arg(long, default_value_t = 1, value_name = "ID", value_parser = parse_volume_id)]
     volume: u64,
     /// Folder within the volume [default: the whole volume]
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -102,25 +104,25 @@ pub struct AddArguments {
     #[arg(long)]
     not_continuously_available: bool,
     /// Refuse clients that do not encrypt
-    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     encrypt: bool,
     /// Allow no changes
-    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     read_only: bool,
     /// Accept clients that do not sign their requests, such as some scanners. An attacker in the network can change
     /// what they read and write
-    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     accept_unsigned: bool,
     /// Let the server follow symbolic links that stay within the share. With no, clients follow them, if they can
     /// [default: true, once every node supports it]
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     follow_links: Option<bool>,
     /// Record each durable handle on a majority of the nodes before its client gets the answer. Otherwise a node with
     /// delegation does that within a tenth of a second, so that a client can lose a handle if the node fails in that time
-    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     record_durable_first: bool,
     /// Leave out files and folders that the user may not read when a client lists a folder
-    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
+    #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     hide_unreadable: bool,
     #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
     file_mode: Option<ModeOption>,
@@ -129,23 +131,23 @@ pub struct AddArguments {
     #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
     directory_leases: Option<DirectoryLeases>,
     /// Seconds for which a persistent handle waits for its client
-    #[arg(long, default_value_t = CA_TIMEOUT_MILLIS / 1000, value_name = "SECONDS", value_parser = client_wait)]
+    #[arg(long, default_value_t = DEFAULT_CA_TIMEOUT_MILLIS / 1000, value_name = "SECONDS", value_parser = parse_ca_timeout)]
     ca_timeout: u64,
     /// What must be certain before other nodes take over the open files of a lost node. All shares of a volume need the
     /// same value
-    #[arg(long, value_enum, default_value_t = Fencing::Proof)]
-    fencing: Fencing,
+    #[arg(long, value_enum, default_value_t = FencingMode::Proof)]
+    fencing: FencingMode,
     #[command(flatten)]
     node: NodeSelector,
 }
 
 /// Which share to change, and how.
 #[derive(Args)]
-pub struct SetArguments {
+pub struct SetShareArguments {
     /// Name of the share
     name: String,
     #[command(flatten)]
-    changes: Changes,
+    changes: ShareChanges,
     #[command(flatten)]
     node: NodeSelector,
 }
@@ -153,27 +155,27 @@ pub struct SetArguments {
 /// New settings of a share. None keeps the old value.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
-struct Changes {
+struct ShareChanges {
     /// Description that clients show
     #[arg(long)]
     comment: Option<String>,
     /// Refuse clients that do not encrypt. With no, accept them
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     encrypt: Option<bool>,
     /// Allow no changes. With no, allow them
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     read_only: Option<bool>,
     /// Accept clients that do not sign their requests. With no, refuse them
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     accept_unsigned: Option<bool>,
     /// Let the server follow symbolic links that stay within the share. With no, clients follow them, if they can
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     follow_links: Option<bool>,
     /// Record each durable handle before its client gets the answer. With no, record it soon after
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     record_durable_first: Option<bool>,
     /// Leave out files and folders that the user may not read when a client lists a folder. With no, list them
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     hide_unreadable: Option<bool>,
     #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
     file_mode: Option<ModeOption>,
@@ -182,23 +184,23 @@ struct Changes {
     #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
     directory_leases: Option<DirectoryLeases>,
     /// Offer persistent handles, and answer writes only when they are on disk. With no, do neither
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     continuously_available: Option<bool>,
     /// Short form of --continuously-available false
     #[arg(long, conflicts_with = "continuously_available")]
     not_continuously_available: bool,
     /// Seconds for which a persistent handle waits for its client
-    #[arg(long, value_name = "SECONDS", value_parser = client_wait)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_ca_timeout)]
     ca_timeout: Option<u64>,
     /// What must be certain before other nodes take over the open files of a lost node. This can be changed only while
     /// no other share uses the volume
     #[arg(long, value_enum)]
-    fencing: Option<Fencing>,
+    fencing: Option<FencingMode>,
 }
 
-impl Changes {
+impl ShareChanges {
     /// Returns the share with these changes.
-    fn made_to(self, share: pb::Share) -> pb::Share {
+    fn apply_to(self, share: pb::Share) -> pb::Share {
         let available = match self.not_continuously_available {
             true => Some(false),
             false => self.continuously_available,
@@ -210,7 +212,7 @@ impl Changes {
             encrypt: self.encrypt.unwrap_or(share.encrypt),
             read_only: self.read_only.unwrap_or(share.read_only),
             ca_timeout_millis: ca_timeout_millis.unwrap_or(share.ca_timeout_millis),
-            timed: self.fencing.map_or(share.timed, |fencing| fencing == Fencing::Timed),
+            timed: self.fencing.map_or(share.timed, |fencing| fencing == FencingMode::Timed),
             accept_unsigned: self.accept_unsigned.unwrap_or(share.accept_unsigned),
             follow_links: self.follow_links.unwrap_or(share.follow_links),
             record_durable_first: self.record_durable_first.unwrap_or(share.record_durable_first),
@@ -227,7 +229,7 @@ impl Changes {
 
 /// What has to be certain before another node takes over the opens of a lost one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Fencing {
+enum FencingMode {
     /// The lost node's process has ended, or a fence command has cut the node off from the storage. Until then, its
     /// open files stay blocked
     Proof,
@@ -239,7 +241,7 @@ enum Fencing {
 }
 
 /// The warning of `status` and `list` about a volume with timed fencing.
-pub const TIMED_RISK: &str = "a lost node that was only paused can overwrite newer data of others (`holdfast share add --help`)";
+pub const TIMED_FENCING_WARNING: &str = "a lost node that was only paused can overwrite newer data of others (`holdfast share add --help`)";
 
 pub fn run(command: ShareCommand) -> CommandResult {
     block_on(async {
@@ -248,7 +250,7 @@ pub fn run(command: ShareCommand) -> CommandResult {
             ShareCommand::Set(arguments) => set(arguments).await,
             ShareCommand::List { format, node } => {
                 let shares = node.connect().await?.shares().await?;
-                format.print(&shares, record_of, COLUMNS, line_of);
+                format.print(&shares, share_json, COLUMNS, format_share);
                 Ok(())
             }
             ShareCommand::Allow(arguments) => share_access::allow(arguments).await,
@@ -258,13 +260,13 @@ pub fn run(command: ShareCommand) -> CommandResult {
             ShareCommand::Announce(arguments) => announce::run(arguments).await,
             ShareCommand::Remove { name, node } => {
                 node.connect().await?.remove_share(&name).await?;
-                done(format_args!("Share \"{name}\" is removed."))
+                print_success(format_args!("Share \"{name}\" is removed."))
             }
         }
     })
 }
 
-async fn add(arguments: AddArguments) -> CommandResult {
+async fn add(arguments: AddShareArguments) -> CommandResult {
     let share = pb::Share {
         name: arguments.name.clone(),
         comment: arguments.comment,
@@ -274,7 +276,7 @@ async fn add(arguments: AddArguments) -> CommandResult {
         encrypt: arguments.encrypt,
         read_only: arguments.read_only,
         ca_timeout_millis: arguments.ca_timeout * 1000,
-        timed: arguments.fencing == Fencing::Timed,
+        timed: arguments.fencing == FencingMode::Timed,
         accept_unsigned: arguments.accept_unsigned,
         follow_links: arguments.follow_links.unwrap_or(true),
         record_durable_first: arguments.record_durable_first,
@@ -299,7 +301,7 @@ async fn add(arguments: AddArguments) -> CommandResult {
     println!("Share \"{}\" is added.", arguments.name);
     println!(
         "{}",
-        folder_access::explain(volume.as_deref().map(|volume| volume.join(&path)).as_deref())
+        directory_access::explain(volume.as_deref().map(|volume| volume.join(&path)).as_deref())
     );
     match volume {
         Some(volume) => explain_mac_metadata(&volume, &path).await,
@@ -311,8 +313,8 @@ async fn add(arguments: AddArguments) -> CommandResult {
 async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     // Only nodes need the volume's number.
     let Ok(opened) = LocalVolume::open(volume, VolumeId(0)) else { return Ok(()) };
-    match mac_metadata::first_in(&opened, &VolumePath::parse(path)?).await {
-        Some(first) => done(format_args!(
+    match mac_metadata::first_unconverted_file(&opened, &VolumePath::parse(path)?).await {
+        Some(first) => print_success(format_args!(
             "Samba has kept tags or resource forks of Macs there (\"{first}\" is the first), where Macs do not find them \
              now.\n{}.",
             mac_metadata::remedy(volume)
@@ -321,17 +323,19 @@ async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     }
 }
 
-async fn set(arguments: SetArguments) -> CommandResult {
-    let SetArguments { name, changes, node } = arguments;
+async fn set(arguments: SetShareArguments) -> CommandResult {
+    let SetShareArguments { name, changes, node } = arguments;
     let mut client = node.connect().await?;
-    let meant = FoldedName::new(&name);
+    let requested = FoldedName::new(&name);
     let mut shares = client.shares().await?.into_iter();
-    let share = shares.find(|share| FoldedName::new(&share.name) == meant);
+    let share = shares.find(|share| FoldedName::new(&share.name) == requested);
     let share = share.ok_or_else(|| format!("there is no share «{name}»"))?;
-    let share = changes.made_to(share);
+    let share = changes.apply_to(share);
     client.put_share(pb::Put::Change, share.clone()).await?;
     verify_host_options(&mut client, &share).await?;
-    done(format_args!("Share \"{name}\" is changed, for clients that connect to it from now on."))
+    print_success(format_args!(
+        "Share \"{name}\" is changed, for clients that connect to it from now on."
+    ))
 }
 
 /// A node of an earlier release ignores the fields that it does not know, and reports success.
@@ -353,27 +357,27 @@ async fn verify_host_options(client: &mut AdminClient, requested: &pb::Share) ->
     .into())
 }
 
-const COLUMNS: Columns<'static, pb::Share> = &[
+const COLUMNS: TableColumns<'static, pb::Share> = &[
     ("NAME", |share| share.name.clone()),
     ("VOLUME", |share| share.volume.to_string()),
     ("PATH", |share| share.path.clone()),
-    ("OPTIONS", |share| options_of(share).join(", ")),
+    ("OPTIONS", |share| describe_options(share).join(", ")),
     ("COMMENT", |share| share.comment.clone()),
 ];
 
-fn line_of(share: &pb::Share) -> String {
-    let mut traits = vec![format!("volume {}", share.volume)];
+fn format_share(share: &pb::Share) -> String {
+    let mut properties = vec![format!("volume {}", share.volume)];
     if !share.path.is_empty() {
-        traits.push(format!("path {}", share.path));
+        properties.push(format!("path {}", share.path));
     }
-    traits.extend(options_of(share));
+    properties.extend(describe_options(share));
     if !share.comment.is_empty() {
-        traits.push(share.comment.clone());
+        properties.push(share.comment.clone());
     }
-    format!("{}  {}", share.name, traits.join(", "))
+    format!("{}  {}", share.name, properties.join(", "))
 }
 
-fn options_of(share: &pb::Share) -> Vec<String> {
+fn describe_options(share: &pb::Share) -> Vec<String> {
     let available = format!("continuously available ({} s)", share.ca_timeout_millis / 1000);
     let options = [
         (share.continuously_available, available),
@@ -383,14 +387,14 @@ fn options_of(share: &pb::Share) -> Vec<String> {
         (share.follow_links, "follows symbolic links".to_owned()),
         (share.record_durable_first, "records durable handles first".to_owned()),
         (share.hide_unreadable, "hides what a user may not read".to_owned()),
-        (share.timed, format!("fenced by time alone: {TIMED_RISK}")),
+        (share.timed, format!("fenced by time alone: {TIMED_FENCING_WARNING}")),
     ];
     let enabled = options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option);
     enabled.chain(host_options::describe(share)).collect()
 }
 
 /// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
-fn record_of(share: &pb::Share) -> Json {
+fn share_json(share: &pb::Share) -> Json {
     Json::Record(vec![
         ("name", share.name.as_str().into()),
         ("volume", share.volume.into()),
@@ -418,12 +422,12 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCommandLine {
         #[command(flatten)]
-        changes: Changes,
+        changes: ShareChanges,
     }
 
-    fn changed(words: &[&str]) -> Option<pb::Share> {
+    fn apply_arguments(arguments: &[&str]) -> Option<pb::Share> {
         let before = pb::Share {
             name: "data".to_owned(),
             comment: "plans".to_owned(),
@@ -442,31 +446,34 @@ mod tests {
             directory_mode: None,
             directory_leases: DirectoryLeases::Always as u32,
         };
-        let line = Line::try_parse_from(["set"].iter().chain(words).copied());
-        line.ok().map(|line| line.changes.made_to(before))
+        let line = TestCommandLine::try_parse_from(["set"].iter().chain(arguments).copied());
+        line.ok().map(|line| line.changes.apply_to(before))
     }
 
     #[test]
     fn modes_and_directory_leases_are_set_kept_and_reset() {
-        let listed = |words: &[&str]| changed(words).map(|share| host_options::describe(&share));
+        let listed = |arguments: &[&str]| {
+            apply_arguments(arguments).map(|share| host_options::describe(&share))
+        };
         assert_eq!(listed(&["--encrypt"]).unwrap(), ["file mode 0640", "directory leases always"]);
-        let words = ["--file-mode=default", "--directory-mode=770", "--directory-leases=auto"];
-        assert_eq!(listed(&words).unwrap(), ["directory mode 0770"]);
+        let arguments = ["--file-mode=default", "--directory-mode=770", "--directory-leases=auto"];
+        assert_eq!(listed(&arguments).unwrap(), ["directory mode 0770"]);
         assert_eq!(listed(&["--file-mode=0680"]), None);
         assert_eq!(listed(&["--directory-leases=no"]), None);
     }
 
     #[test]
     fn share_settings_that_are_not_given_stay() {
-        let other = changed(&["--accept-unsigned=false", "--follow-links", "false"]).unwrap();
+        let other =
+            apply_arguments(&["--accept-unsigned=false", "--follow-links", "false"]).unwrap();
         assert!(!other.accept_unsigned && !other.follow_links);
-        let same = changed(&["--encrypt"]).unwrap();
+        let same = apply_arguments(&["--encrypt"]).unwrap();
         assert!(same.accept_unsigned && same.follow_links && same.record_durable_first);
         assert_eq!((&*same.name, &*same.comment, &*same.path), ("data", "plans", "below"));
         assert_eq!((same.volume, same.ca_timeout_millis), (2, 5_000));
         assert!(same.continuously_available && same.encrypt && !same.read_only && same.timed);
         let expected = pb::Share { encrypt: false, read_only: true, ..same.clone() };
-        assert_eq!(changed(&["--encrypt", "false", "--read-only"]), Some(expected));
+        assert_eq!(apply_arguments(&["--encrypt", "false", "--read-only"]), Some(expected));
         let expected = pb::Share {
             continuously_available: false,
             timed: false,
@@ -474,9 +481,9 @@ mod tests {
             ca_timeout_millis: 7_000,
             ..same
         };
-        let words = "--not-continuously-available --fencing proof --ca-timeout 7 --comment=";
-        let words: Vec<&str> = words.split(' ').collect();
-        assert_eq!(changed(&words), Some(expected));
-        assert_eq!(changed(&[]), None, "nothing is to change");
+        let arguments = "--not-continuously-available --fencing proof --ca-timeout 7 --comment=";
+        let arguments: Vec<&str> = arguments.split(' ').collect();
+        assert_eq!(apply_arguments(&arguments), Some(expected));
+        assert_eq!(apply_arguments(&[]), None, "nothing is to change");
     }
 }

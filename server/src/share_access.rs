@@ -4,11 +4,11 @@ use clap::Args;
 use holdfast_admin::pb;
 use holdfast_cli::CommandResult;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 /// What to allow, and to whom.
 #[derive(Args)]
@@ -60,7 +60,7 @@ pub struct RevokeArguments {
 
 /// Which share to show.
 #[derive(Args)]
-pub struct AccessArguments {
+pub struct ShowAccessArguments {
     /// Name of the share
     share: String,
     #[command(flatten)]
@@ -101,40 +101,40 @@ async fn apply(change: pb::ChangeShareAccessRequest, node: &NodeSelector) -> Com
     let share = change.share.clone();
     let mut client = node.connect().await?;
     client.change_share_access(change).await?;
-    let now = client.share_access(&share).await?;
-    println!("{}", summary(&now));
-    now.entries.iter().for_each(|entry| println!("  {}", entry_line(entry)));
+    let reply = client.share_access(&share).await?;
+    println!("{}", format_summary(&reply));
+    reply.entries.iter().for_each(|entry| println!("  {}", format_entry(entry)));
     Ok(())
 }
 
-pub async fn show(arguments: AccessArguments) -> CommandResult {
-    let AccessArguments { share, format, node } = arguments;
-    let now = node.connect().await?.share_access(&share).await?;
+pub async fn show(arguments: ShowAccessArguments) -> CommandResult {
+    let ShowAccessArguments { share, format, node } = arguments;
+    let reply = node.connect().await?.share_access(&share).await?;
     if format.is_json() {
-        return done(record_of(&now));
+        return print_success(share_access_json(&reply));
     }
-    println!("{}", summary(&now));
-    if now.entries.is_empty() {
+    println!("{}", format_summary(&reply));
+    if reply.entries.is_empty() {
         return Ok(());
     }
-    for (entry, number) in now.entries.iter().zip(1..) {
-        println!("  {number}. {}", entry_line(entry));
+    for (entry, number) in reply.entries.iter().zip(1..) {
+        println!("  {number}. {}", format_entry(entry));
     }
     println!("For the users of the cluster this means:");
-    format.print(&now.users, user_record, COLUMNS, user_line);
+    format.print(&reply.users, user_access_json, COLUMNS, format_user_access);
     Ok(())
 }
 
-fn summary(now: &pb::ShareAccessReply) -> String {
-    let share = &now.share;
-    match now.entries.is_empty() {
+fn format_summary(reply: &pb::ShareAccessReply) -> String {
+    let share = &reply.share;
+    match reply.entries.is_empty() {
         true => format!("Every user may use the share \"{share}\": it has no entries."),
         false => format!("The share \"{share}\" is open only to users whom these entries allow:"),
     }
 }
 
-fn entry_line(entry: &pb::ShareAccessEntry) -> String {
-    let right = if entry.denied { "denied" } else { right_of(entry.access) };
+fn format_entry(entry: &pb::ShareAccessEntry) -> String {
+    let right = if entry.denied { "denied" } else { access_name(entry.access) };
     match entry.name.is_empty() {
         true => format!("{}  {right}", entry.sid),
         false => format!("{}  {right}  ({})", entry.name, entry.sid),
@@ -142,7 +142,7 @@ fn entry_line(entry: &pb::ShareAccessEntry) -> String {
 }
 
 /// The name of a right, as the options of `share allow` have it.
-pub fn right_of(access: u32) -> &'static str {
+pub fn access_name(access: u32) -> &'static str {
     match AccessMask(access) {
         AccessMask::NONE => "none",
         SHARE_READ => "read",
@@ -152,13 +152,13 @@ pub fn right_of(access: u32) -> &'static str {
     }
 }
 
-const COLUMNS: Columns<'static, pb::UserAccess> = &[
+const COLUMNS: TableColumns<'static, pb::UserAccess> = &[
     ("NAME", |user| user.name.clone()),
-    ("MAY", |user| right_of(user.access).to_owned()),
-    ("BECAUSE OF", because),
+    ("MAY", |user| access_name(user.access).to_owned()),
+    ("BECAUSE OF", format_matching_entries),
 ];
 
-fn because(user: &pb::UserAccess) -> String {
+fn format_matching_entries(user: &pb::UserAccess) -> String {
     let numbers: Vec<String> = user.entries.iter().map(u32::to_string).collect();
     match &numbers[..] {
         [] => "no entry".to_owned(),
@@ -167,32 +167,32 @@ fn because(user: &pb::UserAccess) -> String {
     }
 }
 
-fn user_line(user: &pb::UserAccess) -> String {
-    format!("{}  {}  ({})", user.name, right_of(user.access), because(user))
+fn format_user_access(user: &pb::UserAccess) -> String {
+    format!("{}  {}  ({})", user.name, access_name(user.access), format_matching_entries(user))
 }
 
-fn user_record(user: &pb::UserAccess) -> Json {
+fn user_access_json(user: &pb::UserAccess) -> Json {
     Json::Record(vec![
         ("name", user.name.as_str().into()),
-        ("access", right_of(user.access).into()),
+        ("access", access_name(user.access).into()),
         ("entries", Json::List(user.entries.iter().map(|number| (*number).into()).collect())),
     ])
 }
 
-fn record_of(now: &pb::ShareAccessReply) -> Json {
+fn share_access_json(reply: &pb::ShareAccessReply) -> Json {
     let entry = |entry: &pb::ShareAccessEntry| {
         let name = if entry.name.is_empty() { Json::Null } else { entry.name.as_str().into() };
         Json::Record(vec![
             ("name", name),
             ("sid", entry.sid.as_str().into()),
-            ("access", right_of(entry.access).into()),
+            ("access", access_name(entry.access).into()),
             ("denied", entry.denied.into()),
         ])
     };
     Json::Record(vec![
-        ("share", now.share.as_str().into()),
-        ("open_to_all", now.entries.is_empty().into()),
-        ("entries", Json::List(now.entries.iter().map(entry).collect())),
-        ("users", Json::List(now.users.iter().map(user_record).collect())),
+        ("share", reply.share.as_str().into()),
+        ("open_to_all", reply.entries.is_empty().into()),
+        ("entries", Json::List(reply.entries.iter().map(entry).collect())),
+        ("users", Json::List(reply.users.iter().map(user_access_json).collect())),
     ])
 }

@@ -10,8 +10,8 @@ use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
 
-use super::listing::Columns;
-use super::share::TIMED_RISK;
+use super::listing::TableColumns;
+use super::share::TIMED_FENCING_WARNING;
 use super::{address, fencing, status_warnings};
 
 /// What to show.
@@ -31,15 +31,15 @@ pub fn run(arguments: StatusArguments) -> CommandResult {
     block_on(async {
         let status = arguments.node.connect().await?.status().await?;
         if arguments.json {
-            println!("{}", json(&status));
+            println!("{}", status_json(&status));
         } else {
-            print!("{}", text(&status));
+            print!("{}", format_status(&status));
         }
         Ok(())
     })
 }
 
-fn text(status: &pb::StatusReply) -> String {
+fn format_status(status: &pb::StatusReply) -> String {
     if !status.missing_volumes.is_empty() {
         let mut text = format!("node {} serves nothing and waits for its storage:\n", status.node);
         for missing in &status.missing_volumes {
@@ -72,24 +72,24 @@ fn text(status: &pb::StatusReply) -> String {
     let mut text = format!(
         "cluster   {} ({})\nanswering node {} (incarnation {}), {}, log applied to {}\n",
         status.cluster_name,
-        cluster_id(status),
+        format_cluster_id(status),
         status.node,
         status.incarnation,
-        service(status),
+        service_state(status),
         status.applied
     );
     text += &match status.leader {
         0 => "leader    none known\n".to_owned(),
         leader => format!("leader    node {leader}\n"),
     };
-    text += &status_warnings::all(status, HostClock.wall());
+    text += &status_warnings::format_all(status, HostClock.wall());
     if !status.log_trouble.is_empty() {
         text += &format!("LOG       {}\n", status.log_trouble);
     }
     if !status.listen_trouble.is_empty() {
         text += &format!("LISTEN    clients cannot connect to {}\n", status.listen_trouble);
     }
-    text += &volumes(status);
+    text += &format_volume_warnings(status);
     text += &format!(
         "opens     {}\nsessions  {}\nshares    {}\nusers     {}\n\n",
         status.opens, status.sessions, status.shares, status.users
@@ -100,11 +100,11 @@ fn text(status: &pb::StatusReply) -> String {
     if status.unencrypted_accepted {
         text.insert_str(text.len() - 1, "clients that cannot encrypt are let in all the same\n");
     }
-    text + &nodes_text(status, NodeFilter(None)) + &address::text(&status.addresses)
+    text + &format_nodes(status, NodeFilter(None)) + &address::format_addresses(&status.addresses)
 }
 
 /// Volumes that administrators should know something about.
-fn volumes(status: &pb::StatusReply) -> String {
+fn format_volume_warnings(status: &pb::StatusReply) -> String {
     let unfit = status.unfit_volumes.iter().map(|unfit| {
         format!(
             "VOLUME    {} failed «holdfast doctor», so no new open on it is persistent: {}\n",
@@ -112,8 +112,9 @@ fn volumes(status: &pb::StatusReply) -> String {
         )
     });
     let timed = status.timed_volumes.iter();
-    let timed =
-        timed.map(|volume| format!("VOLUME    {volume} is fenced by time alone: {TIMED_RISK}\n"));
+    let timed = timed.map(|volume| {
+        format!("VOLUME    {volume} is fenced by time alone: {TIMED_FENCING_WARNING}\n")
+    });
     let troubled = volume_troubles(status).map(|trouble| format!("VOLUME    {trouble}\n"));
     troubled.chain(unfit).chain(timed).collect()
 }
@@ -133,7 +134,7 @@ fn lacks_storage(status: &pb::StatusReply) -> bool {
 }
 
 /// The cluster's id, in the form that `holdfast cluster init` takes.
-fn cluster_id(status: &pb::StatusReply) -> String {
+fn format_cluster_id(status: &pb::StatusReply) -> String {
     let id = <[u8; 16]>::try_from(&status.cluster_id[..]).map(Guid);
     id.map(|id| id.to_string()).unwrap_or_default()
 }
@@ -144,18 +145,19 @@ pub struct NodeFilter(pub Option<u64>);
 
 impl NodeFilter {
     /// True for a node that is to be shown.
-    pub fn shows(self, node: u64) -> bool {
+    pub fn matches(self, node: u64) -> bool {
         self.0.is_none_or(|only| only == node)
     }
 }
 
 /// A line for each node, and for each fencing that the answering node knows of.
-pub fn nodes_text(status: &pb::StatusReply, filter: NodeFilter) -> String {
-    let shown = status.nodes.iter().filter(|node| filter.shows(node.id));
-    shown.map(line_of).collect::<String>() + &fencing::text(status, |node| filter.shows(node))
+pub fn format_nodes(status: &pb::StatusReply, filter: NodeFilter) -> String {
+    let selected = status.nodes.iter().filter(|node| filter.matches(node.id));
+    selected.map(format_node).collect::<String>()
+        + &fencing::format_fencings(status, |node| filter.matches(node))
 }
 
-fn service(status: &pb::StatusReply) -> &'static str {
+fn service_state(status: &pb::StatusReply) -> &'static str {
     if status.arbiter {
         return "an arbiter: it votes, and serves nobody";
     }
@@ -168,7 +170,7 @@ fn service(status: &pb::StatusReply) -> &'static str {
     }
 }
 
-fn standing(node: &pb::Node) -> &'static str {
+fn standing_name(node: &pb::Node) -> &'static str {
     match node.standing() {
         Standing::Unknown => "unknown",
         Standing::Live => "live",
@@ -179,9 +181,9 @@ fn standing(node: &pb::Node) -> &'static str {
 }
 
 /// A node as scripts read it.
-pub fn line_of(node: &pb::Node) -> String {
+pub fn format_node(node: &pb::Node) -> String {
     let drained = if node.withdrawn { ", DRAINED" } else { "" };
-    let standing = standing(node);
+    let standing = standing_name(node);
     let detail = if node.detail.is_empty() { String::new() } else { format!(" ({})", node.detail) };
     format!(
         "node {:<3} {standing}{drained}{detail}  {}  incarnation {}  clients {}  pid {}  opens {}  sessions {}  {}\n",
@@ -197,11 +199,11 @@ pub fn line_of(node: &pb::Node) -> String {
 }
 
 /// Columns of the table of nodes.
-pub const NODE_COLUMNS: Columns<'static, pb::Node> = &[
+pub const NODE_COLUMNS: TableColumns<'static, pb::Node> = &[
     ("NODE", |node| node.id.to_string()),
     ("NAME", |node| node.name.clone()),
     ("STATE", |node| {
-        format!("{}{}", standing(node), if node.withdrawn { ", drained" } else { "" })
+        format!("{}{}", standing_name(node), if node.withdrawn { ", drained" } else { "" })
     }),
     ("ROLE", |node| node.role.clone()),
     ("CLIENTS AT", |node| node.smb_address.clone()),
@@ -225,7 +227,7 @@ pub fn node_json(node: &pb::Node) -> Json {
         ("id", node.id.into()),
         ("name", node.name.as_str().into()),
         ("role", node.role.as_str().into()),
-        ("standing", standing(node).into()),
+        ("standing", standing_name(node).into()),
         ("withdrawn", node.withdrawn.into()),
         ("detail", node.detail.as_str().into()),
         ("incarnation", node.incarnation.into()),
@@ -254,7 +256,7 @@ pub fn node_json(node: &pb::Node) -> Json {
 
 /// The status as JSON. Times are microseconds since 1970, or null for something that did not
 /// happen.
-fn json(status: &pb::StatusReply) -> Json {
+fn status_json(status: &pb::StatusReply) -> Json {
     let missing = |missing: &pb::MissingVolume| {
         Json::Record(vec![("volume", missing.volume.into()), ("why", missing.why.as_str().into())])
     };
@@ -263,7 +265,7 @@ fn json(status: &pb::StatusReply) -> Json {
     };
     Json::Record(vec![
         ("cluster", status.cluster_name.as_str().into()),
-        ("cluster_id", cluster_id(status).as_str().into()),
+        ("cluster_id", format_cluster_id(status).as_str().into()),
         ("node", status.node.into()),
         ("incarnation", status.incarnation.into()),
         ("serving", status.serving.into()),
@@ -279,7 +281,7 @@ fn json(status: &pb::StatusReply) -> Json {
         ("authority_until", fencing::or_null(status.authority_until_micros)),
         (
             "unreached",
-            Json::List(status.unreached.iter().map(status_warnings::unreached_json).collect()),
+            Json::List(status.unreached.iter().map(status_warnings::unreachable_json).collect()),
         ),
         (
             "outdated_nodes",
@@ -296,9 +298,9 @@ fn json(status: &pb::StatusReply) -> Json {
         ("users", status.users.into()),
         ("encryption_required", status.encryption_required.into()),
         ("unencrypted_accepted", status.unencrypted_accepted.into()),
-        ("addresses", Json::List(status.addresses.iter().map(address::record_of).collect())),
+        ("addresses", Json::List(status.addresses.iter().map(address::address_json).collect())),
         ("nodes", Json::List(status.nodes.iter().map(node_json).collect())),
-        ("fencings", Json::List(status.fencings.iter().map(fencing::certificate_json).collect())),
+        ("fencings", Json::List(status.fencings.iter().map(fencing::proof_json).collect())),
         (
             "fencing_failures",
             Json::List(status.fencing_failures.iter().map(fencing::failure_json).collect()),
@@ -315,10 +317,10 @@ mod tests {
         let mut node = pb::Node { id: 3, withdrawn: true, ..pb::Node::default() };
         node.set_standing(Standing::Live);
         let status = pb::StatusReply { node: 1, nodes: vec![node], ..pb::StatusReply::default() };
-        let told = nodes_text(&status, NodeFilter(None));
-        assert!(told.starts_with("node 3   live, DRAINED  "), "{told}");
-        let told = json(&status).to_string();
-        assert!(told.contains("\"standing\": \"live\", \"withdrawn\": true"), "{told}");
+        let output = format_nodes(&status, NodeFilter(None));
+        assert!(output.starts_with("node 3   live, DRAINED  "), "{output}");
+        let output = status_json(&status).to_string();
+        assert!(output.contains("\"standing\": \"live\", \"withdrawn\": true"), "{output}");
     }
 
     #[test]
@@ -329,19 +331,35 @@ mod tests {
             waits_to_be_added: true,
             ..pb::StatusReply::default()
         };
-        assert!(text(&waits).contains("a volume of its settings does not answer"));
-        let why = "/srv/a is not this cluster's volume: is it mounted?".to_owned();
-        let missing = vec![pb::MissingVolume { volume: 3, why }];
+        assert!(format_status(&waits).contains("a volume of its settings does not answer"));
+        let reason = "/srv/a is not this cluster's volume: is it mounted?".to_owned();
+        let missing = vec![pb::MissingVolume { volume: 3, why: reason }];
         let unmounted = pb::StatusReply { missing_volumes: missing, ..waits };
-        assert!(text(&unmounted).contains("VOLUME    3 at /srv/a is not this cluster's volume"));
-        assert!(json(&unmounted).to_string().contains("\"missing_volumes\": [{\"volume\": 3, "));
+        assert!(
+            format_status(&unmounted)
+                .contains("VOLUME    3 at /srv/a is not this cluster's volume")
+        );
+        assert!(
+            status_json(&unmounted).to_string().contains("\"missing_volumes\": [{\"volume\": 3, ")
+        );
         let joined = pb::StatusReply { node: 2, incarnation: 9, ..pb::StatusReply::default() };
-        assert!(text(&joined).contains("NOT SERVING: no quorum"), "{}", text(&joined));
+        assert!(
+            format_status(&joined).contains("NOT SERVING: no quorum"),
+            "{}",
+            format_status(&joined)
+        );
         let trouble = "0.0.0.0:445: Permission denied".to_owned();
-        let deaf = pb::StatusReply { listen_trouble: trouble, ..joined };
-        let told = text(&deaf);
-        assert!(told.contains("NOT SERVING: it cannot listen,"), "{told}");
-        assert!(told.contains("LISTEN    clients cannot connect to 0.0.0.0:445: Perm"), "{told}");
-        assert!(json(&deaf).to_string().contains("\"listen_trouble\": \"0.0.0.0:445: Perm"));
+        let not_listening = pb::StatusReply { listen_trouble: trouble, ..joined };
+        let output = format_status(&not_listening);
+        assert!(output.contains("NOT SERVING: it cannot listen,"), "{output}");
+        assert!(
+            output.contains("LISTEN    clients cannot connect to 0.0.0.0:445: Perm"),
+            "{output}"
+        );
+        assert!(
+            status_json(&not_listening)
+                .to_string()
+                .contains("\"listen_trouble\": \"0.0.0.0:445: Perm")
+        );
     }
 }

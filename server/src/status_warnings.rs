@@ -7,48 +7,49 @@ use std::time::Duration;
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_cli::json::Json;
-use holdfast_host::certificates::{ENDS_SOON, date};
-use holdfast_host::fence::FENCE_TROUBLE;
-use holdfast_node::coherence_status::COHERENCE_TROUBLE;
+use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
+use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
+use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 
-use super::listing::printable;
+use super::listing::replace_control_characters;
 
-const DAY: u64 = 24 * 60 * 60;
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// Programs, certificates and everything that needs attention. `now` is the time since 1970.
-pub fn all(status: &pb::StatusReply, now: Duration) -> String {
-    let certificates = certificates(status, now);
-    programs(status)
-        + &quorum(status)
+pub fn format_all(status: &pb::StatusReply, now: Duration) -> String {
+    let certificates = format_certificate_expiry(status, now);
+    format_versions(status)
+        + &format_quorum(status)
         + &certificates
-        + &outdated(status)
-        + &troubles(status)
-        + &blocked_directories(status)
+        + &format_outdated_nodes(status)
+        + &format_troubles(status)
+        + &format_blocked_directories(status)
 }
 
 /// Lists the members that a node without a quorum does not reach. Empty if it has a quorum.
-fn quorum(status: &pb::StatusReply) -> String {
+fn format_quorum(status: &pb::StatusReply) -> String {
     if status.unreached.is_empty() {
         return String::new();
     }
     let votes = |node: &&pb::Node| matches!(node.role.as_str(), "votes" | "arbiter");
     let voters = status.nodes.iter().filter(votes).count();
-    let silent = |id: u64| status.unreached.iter().any(|unreached| unreached.node == id);
-    let there = status.nodes.iter().filter(votes).filter(|node| !silent(node.id)).count();
+    let is_unreachable = |id: u64| status.unreached.iter().any(|unreached| unreached.node == id);
+    let reachable =
+        status.nodes.iter().filter(votes).filter(|node| !is_unreachable(node.id)).count();
     let mut text = format!(
-        "QUORUM    {there} of {voters} voting nodes are reached, {} are needed. Start the others, each \
+        "QUORUM    {reachable} of {voters} voting nodes are reached, {} are needed. Start the others, each \
          with the folder that it had, or mend the network; then this node goes on by itself\n",
         voters / 2 + 1
     );
     for unreached in &status.unreached {
-        let pb::Unreached { node, address, why } = unreached;
-        text += &format!("          node {node} at {address}: {why}\n");
+        let pb::Unreached { node, address, why: reason } = unreached;
+        text += &format!("          node {node} at {address}: {reason}\n");
     }
     text
 }
 
 /// Names the nodes whose old program delays new features. Empty if there are none.
-fn outdated(status: &pb::StatusReply) -> String {
+fn format_outdated_nodes(status: &pb::StatusReply) -> String {
     match &status.outdated_nodes[..] {
         [] => String::new(),
         nodes => {
@@ -63,11 +64,11 @@ fn outdated(status: &pb::StatusReply) -> String {
 }
 
 /// Names the delegated directories of suspected nodes, in which the clients of other nodes wait.
-fn blocked_directories(status: &pb::StatusReply) -> String {
+fn format_blocked_directories(status: &pb::StatusReply) -> String {
     let is_blocking =
         |node: &&pb::Node| node.standing() == Standing::Suspected && node.delegations > 0;
     let line = |node: &pb::Node| {
-        let paths = printable(&node.delegated_paths.join(", "));
+        let paths = replace_control_characters(&node.delegated_paths.join(", "));
         let more = match node.delegations.saturating_sub(node.delegated_paths.len() as u64) {
             0 => String::new(),
             count => format!(" and {count} more"),
@@ -81,7 +82,7 @@ fn blocked_directories(status: &pb::StatusReply) -> String {
 }
 
 /// The versions of the nodes' programs. Empty if no node reports one.
-fn programs(status: &pb::StatusReply) -> String {
+fn format_versions(status: &pb::StatusReply) -> String {
     let mut nodes_by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in status.nodes.iter().filter(|node| !node.program.is_empty()) {
         nodes_by_version.entry(&node.program).or_default().push(node.id.to_string());
@@ -95,7 +96,7 @@ fn programs(status: &pb::StatusReply) -> String {
     }
 }
 
-fn troubles(status: &pb::StatusReply) -> String {
+fn format_troubles(status: &pb::StatusReply) -> String {
     let line = |(node, trouble)| format!("TROUBLE   node {node}: {trouble}\n");
     reported_troubles(status).map(line).collect()
 }
@@ -106,42 +107,50 @@ pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64,
     let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
     all.filter(|(node, trouble)| {
         *node != status.node
-            || trouble.starts_with(FENCE_TROUBLE)
-            || trouble.starts_with(COHERENCE_TROUBLE)
+            || trouble.starts_with(FENCE_TROUBLE_PREFIX)
+            || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
     })
 }
 
 /// Reports when a node's certificates expire. Empty for a node without certificates. `now` is the
 /// time since 1970.
-fn certificates(status: &pb::StatusReply, now: Duration) -> String {
-    let until = Duration::from_micros(status.certificate_until_micros);
-    let authority = Duration::from_micros(status.authority_until_micros);
-    if until.is_zero() {
+fn format_certificate_expiry(status: &pb::StatusReply, now: Duration) -> String {
+    let node_expiry = Duration::from_micros(status.certificate_until_micros);
+    let ca_expiry = Duration::from_micros(status.authority_until_micros);
+    if node_expiry.is_zero() {
         return String::new();
     }
-    let ends = |end: Duration| match end.checked_sub(now) {
-        None => format!("has ended on {}", date(end)),
-        Some(left) => format!("ends on {}, in {} days", date(end), left.as_secs() / DAY),
+    let describe_expiry = |end: Duration| match end.checked_sub(now) {
+        None => format!("has ended on {}", format_date(end)),
+        Some(remaining) => format!(
+            "ends on {}, in {} days",
+            format_date(end),
+            remaining.as_secs() / SECONDS_PER_DAY
+        ),
     };
-    if until < now + ENDS_SOON {
+    if node_expiry < now + EXPIRY_WARNING_PERIOD {
         return format!(
             "CERTIFICATE of this node {}; then the others refuse it: issue another (`holdfast cluster \
              certificates --help`)\n",
-            ends(until)
+            describe_expiry(node_expiry)
         );
     }
-    if authority < now + ENDS_SOON {
+    if ca_expiry < now + EXPIRY_WARNING_PERIOD {
         return format!(
             "AUTHORITY of the nodes' certificates {}; then no node takes another one for genuine: \
              replace it (`holdfast cluster certificates --help`)\n",
-            ends(authority)
+            describe_expiry(ca_expiry)
         );
     }
-    format!("certificate good until {}, its authority until {}\n", date(until), date(authority))
+    format!(
+        "certificate good until {}, its authority until {}\n",
+        format_date(node_expiry),
+        format_date(ca_expiry)
+    )
 }
 
 /// A member that is not reached, as JSON.
-pub fn unreached_json(unreached: &pb::Unreached) -> Json {
+pub fn unreachable_json(unreached: &pb::Unreached) -> Json {
     Json::Record(vec![
         ("node", unreached.node.into()),
         ("address", unreached.address.as_str().into()),
@@ -156,29 +165,30 @@ mod tests {
     #[test]
     fn certificates_are_reported_before_they_expire() {
         let now = Duration::from_secs(1_800_000_000);
-        let said = |node_days: u64, authority_days: u64| {
-            let micros = |days: u64| (now.as_secs() + days * DAY) * 1_000_000;
+        let output = |node_days: u64, authority_days: u64| {
+            let micros = |days: u64| (now.as_secs() + days * SECONDS_PER_DAY) * 1_000_000;
             let status = pb::StatusReply {
                 certificate_until_micros: micros(node_days),
                 authority_until_micros: micros(authority_days),
                 ..pb::StatusReply::default()
             };
-            certificates(&status, now)
+            format_certificate_expiry(&status, now)
         };
-        assert_eq!(certificates(&pb::StatusReply::default(), now), "");
+        assert_eq!(format_certificate_expiry(&pb::StatusReply::default(), now), "");
         assert_eq!(
-            said(31, 400),
+            output(31, 400),
             "certificate good until 2027-02-15, its authority until 2028-02-19\n"
         );
         assert!(
-            said(29, 400).starts_with("CERTIFICATE of this node ends on 2027-02-13, in 29 days")
+            output(29, 400).starts_with("CERTIFICATE of this node ends on 2027-02-13, in 29 days")
         );
         assert!(
-            said(400, 3).starts_with("AUTHORITY of the nodes' certificates ends on 2027-01-18")
+            output(400, 3).starts_with("AUTHORITY of the nodes' certificates ends on 2027-01-18")
         );
         let ended = pb::StatusReply { certificate_until_micros: 1, ..pb::StatusReply::default() };
         assert!(
-            certificates(&ended, now).contains("has ended on 1970-01-01; then the others refuse")
+            format_certificate_expiry(&ended, now)
+                .contains("has ended on 1970-01-01; then the others refuse")
         );
     }
 
@@ -198,11 +208,11 @@ mod tests {
         ];
         let status = pb::StatusReply { node: 1, nodes, ..pb::StatusReply::default() };
         assert_eq!(
-            troubles(&status),
+            format_troubles(&status),
             "TROUBLE   node 1: fence: no rights\nTROUBLE   node 2: log: the disk is full\n"
         );
-        assert_eq!(programs(&status), "program   0.1.0 on node 1, 3; 0.2.0 on node 2\n");
-        assert_eq!(programs(&pb::StatusReply::default()), "");
+        assert_eq!(format_versions(&status), "program   0.1.0 on node 1, 3; 0.2.0 on node 2\n");
+        assert_eq!(format_versions(&pb::StatusReply::default()), "");
     }
 
     #[test]
@@ -215,7 +225,7 @@ mod tests {
             ..pb::Node::default()
         };
         let shown = |standing| {
-            blocked_directories(&pb::StatusReply {
+            format_blocked_directories(&pb::StatusReply {
                 nodes: vec![node(standing)],
                 ..Default::default()
             })
@@ -229,22 +239,22 @@ mod tests {
     #[test]
     fn without_a_quorum_the_status_names_the_nodes_to_start() {
         let node = |id, role: &str| pb::Node { id, role: role.to_owned(), ..pb::Node::default() };
-        let gone = |node| pb::Unreached {
+        let unreachable = |node| pb::Unreached {
             node,
             address: format!("127.0.0.{node}:7"),
             why: "refused".to_owned(),
         };
         let status = pb::StatusReply {
             nodes: vec![node(1, "votes"), node(2, "votes"), node(3, "arbiter"), node(4, "learns")],
-            unreached: vec![gone(2), gone(3)],
+            unreached: vec![unreachable(2), unreachable(3)],
             ..pb::StatusReply::default()
         };
-        let said = quorum(&status);
+        let output = format_quorum(&status);
         assert!(
-            said.starts_with("QUORUM    1 of 3 voting nodes are reached, 2 are needed"),
-            "{said}"
+            output.starts_with("QUORUM    1 of 3 voting nodes are reached, 2 are needed"),
+            "{output}"
         );
-        assert!(said.ends_with("node 3 at 127.0.0.3:7: refused\n"), "{said}");
-        assert_eq!(quorum(&pb::StatusReply::default()), "");
+        assert!(output.ends_with("node 3 at 127.0.0.3:7: refused\n"), "{output}");
+        assert_eq!(format_quorum(&pb::StatusReply::default()), "");
     }
 }

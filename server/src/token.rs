@@ -8,21 +8,22 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{days, hours, new_node};
-use holdfast_cli::node_selector::ConfigFile;
+use holdfast_cli::argument_values::{parse_days, parse_hours, parse_new_node_id};
+use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_cluster::raft::fetch_parcel;
 use holdfast_host::certificates::{
-    Authority, CertificateFolder, NODE_DAYS, ParcelFolder, Token, describe,
+    CertificateAuthority, CertificateDirectory, JoinToken, NODE_VALIDITY_DAYS, ParcelDirectory,
+    parse_pem_certificates,
 };
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
 use zeroize::Zeroizing;
 
-use super::certificates::bearer;
+use super::certificates::parse_peer_name;
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
@@ -31,36 +32,36 @@ pub struct TokenArguments {
     #[arg(long, value_name = "DIR")]
     authority: PathBuf,
     /// Number of the new node
-    #[arg(long, value_name = "NODE", value_parser = new_node)]
+    #[arg(long, value_name = "NODE", value_parser = parse_new_node_id)]
     node: u64,
     #[command(flatten)]
-    config: ConfigFile,
+    config: ConfigFileArgument,
     /// Hours for which the token is valid
-    #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = hours)]
+    #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = parse_hours)]
     hours: u32,
     /// Days until the certificate expires
-    #[arg(long, value_name = "DAYS", default_value_t = NODE_DAYS, value_parser = days)]
+    #[arg(long, value_name = "DAYS", default_value_t = NODE_VALIDITY_DAYS, value_parser = parse_days)]
     days: u32,
 }
 
 /// Makes a certificate, stores it encrypted at a node, and prints the token that decrypts it.
-pub fn make(arguments: TokenArguments) -> CommandResult {
-    let authority = Authority::open(&arguments.authority)?;
+pub fn create(arguments: TokenArguments) -> CommandResult {
+    let authority = CertificateAuthority::open(&arguments.authority)?;
     let config = arguments.config.load()?;
     let Some(certificates) = &config.certificates else {
         return Err("the node's settings name no certificates: it hands none out".into());
     };
     // Otherwise the new node would get a certificate that this cluster does not accept.
-    CertificateFolder::at(certificates).credentials(authority.cluster_id(), config.id)?;
-    let folder = NodeFolder::at(&config.folder);
-    folder.must_have_begun()?;
-    let parcel = authority.pack(NodeId(arguments.node), arguments.days, &HostClock)?;
-    let token = Token::new(config.peer_listen, &HostRandom);
-    let good_for = Duration::from_secs(60 * 60) * arguments.hours;
-    ParcelFolder::at(folder.parcels(), Arc::new(HostClock)).put(
+    CertificateDirectory::at(certificates).credentials(authority.cluster_id(), config.id)?;
+    let directory = DataDirectory::at(&config.data_directory);
+    directory.check_initialized()?;
+    let parcel = authority.issue_parcel(NodeId(arguments.node), arguments.days, &HostClock)?;
+    let token = JoinToken::new(config.peer_listen, &HostRandom);
+    let lifetime = Duration::from_secs(60 * 60) * arguments.hours;
+    ParcelDirectory::at(directory.parcels(), Arc::new(HostClock)).put(
         &token.parcel_id(),
         &token.seal(&parcel),
-        good_for,
+        lifetime,
     )?;
     eprintln!(
         "With this token node {} can fetch its certificate from node {}, once, within {} h. Who has \
@@ -73,20 +74,22 @@ pub fn make(arguments: TokenArguments) -> CommandResult {
 }
 
 /// Asks for a token, and fetches the node's certificate with it. Returns the cluster's id.
-pub async fn fetch(config: &NodeConfig) -> Result<Guid, Box<dyn std::error::Error + Send + Sync>> {
-    let Some(folder) = config.certificates.as_ref().map(CertificateFolder::at) else {
+pub async fn fetch_certificate(
+    config: &NodeConfig,
+) -> Result<Guid, Box<dyn std::error::Error + Send + Sync>> {
+    let Some(directory) = config.certificates.as_ref().map(CertificateDirectory::at) else {
         return Err("the settings name no folder for certificates: add certificates = \
                     \"/etc/holdfast/certificates\" to [cluster]"
             .into());
     };
-    if fs::exists(folder.identity())? {
+    if fs::exists(directory.identity_path())? {
         return Err(format!(
             "{}: there is a certificate already; say --cluster-id in place of --token",
-            folder.identity().display()
+            directory.identity_path().display()
         )
         .into());
     }
-    let token: Token = read_token()?.parse()?;
+    let token: JoinToken = read_token()?.parse()?;
     let fetched = fetch_parcel(token.address, &token.parcel_id()).await;
     let sealed = fetched.map_err(|error| {
         format!("{}: no node hands out certificates there: {error}", token.address)
@@ -99,11 +102,14 @@ pub async fn fetch(config: &NodeConfig) -> Result<Guid, Box<dyn std::error::Erro
         );
     };
     let parcel = token.open(sealed)?;
-    let names = describe(parcel.identity.as_bytes())?.into_iter().next().map(|own| own.names);
+    let names = parse_pem_certificates(parcel.identity.as_bytes())?
+        .into_iter()
+        .next()
+        .map(|own| own.dns_names);
     let name = names.unwrap_or_default().into_iter().next().unwrap_or_default();
-    match bearer(&name) {
+    match parse_peer_name(&name) {
         Some((node, cluster_id)) if node == config.id => {
-            folder.unpack(&parcel)?;
+            directory.install_parcel(&parcel)?;
             Ok(cluster_id)
         }
         _ => Err(format!(

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
-use holdfast_cli::argument_values::yes_or_no;
+use holdfast_cli::argument_values::parse_yes_or_no;
 use holdfast_cli::json::Json;
-use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_proto::types::FoldedName;
 
-use super::listing::{Columns, ListFormat};
-use super::user_import::{self, ImportArguments};
+use super::listing::{ListFormat, TableColumns};
+use super::user_import::{self, ImportUsersArguments};
 
 /// Commands for users.
 #[derive(Subcommand)]
@@ -106,7 +106,7 @@ pub enum UserCommand {
         after_help = "Example, on the Samba server and then here:\n  \
         pdbedit -Lw > users.txt\n  holdfast user import users.txt"
     )]
-    Import(ImportArguments),
+    Import(ImportUsersArguments),
 }
 
 /// What `user set` changes.
@@ -122,7 +122,7 @@ pub struct UserChanges {
     #[arg(long, value_name = "SID")]
     group: Vec<String>,
     /// Keep the user out. With no, let the user log on
-    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
+    #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     disabled: Option<bool>,
 }
 
@@ -138,7 +138,7 @@ pub struct SidArguments {
 }
 
 impl SidArguments {
-    fn asked(self) -> pb::Sids {
+    fn into_proto(self) -> pb::Sids {
         pb::Sids { user: self.sid.unwrap_or_default(), groups: self.group }
     }
 }
@@ -161,22 +161,22 @@ pub struct SidChange {
 }
 
 impl SidChange {
-    /// The user's SIDs after this change of `now`. None if nothing is to change.
-    fn of(self, now: &pb::User) -> Result<Option<pb::Sids>, String> {
+    /// The user's SIDs after this change of `current`. None if nothing is to change.
+    fn apply_to(self, current: &pb::User) -> Result<Option<pb::Sids>, String> {
         if self.sid.is_none() && self.group.is_empty() {
             return Ok(None);
         }
         let user = match self.sid {
             Some(sid) if sid == OWN_SID => String::new(),
             Some(sid) => sid,
-            None => now.sid.clone(),
+            None => current.sid.clone(),
         };
         let groups = match self.group.iter().any(|group| group == NO_GROUPS) {
             true if self.group.len() > 1 => {
                 return Err(format!("--group {NO_GROUPS} cannot be given together with a group"));
             }
             true => Vec::new(),
-            false if self.group.is_empty() => now.groups.clone(),
+            false if self.group.is_empty() => current.groups.clone(),
             false => self.group,
         };
         Ok(Some(pb::Sids { user, groups }))
@@ -187,48 +187,50 @@ pub fn run(command: UserCommand) -> CommandResult {
     block_on(async {
         match command {
             UserCommand::Add { name, sids, node } => {
-                let says = sids.sid.is_some() || !sids.group.is_empty();
-                let sids = says.then(|| sids.asked());
-                put(pb::Put::Add, &name, sids, &node).await?;
-                done(format_args!("User \"{name}\" is added."))
+                let has_sids = sids.sid.is_some() || !sids.group.is_empty();
+                let sids = has_sids.then(|| sids.into_proto());
+                put_with_password(pb::Put::Add, &name, sids, &node).await?;
+                print_success(format_args!("User \"{name}\" is added."))
             }
             UserCommand::Passwd { name, node } => {
-                put(pb::Put::Change, &name, None, &node).await?;
-                done(format_args!("The password of \"{name}\" is changed."))
+                put_with_password(pb::Put::Change, &name, None, &node).await?;
+                print_success(format_args!("The password of \"{name}\" is changed."))
             }
-            UserCommand::Sid { name, change, node } => show_or_change(&name, change, &node).await,
+            UserCommand::Sid { name, change, node } => {
+                show_or_change_sids(&name, change, &node).await
+            }
             UserCommand::List { format, node } => {
                 let users = node.connect().await?.users().await?;
-                format.print(&users, record_of, COLUMNS, line_of);
+                format.print(&users, user_json, COLUMNS, format_user);
                 Ok(())
             }
             UserCommand::Show { name, format, node } => {
                 let mut users = node.connect().await?.users().await?;
                 if let Some(name) = name {
-                    users = vec![find(users, &name)?];
+                    users = vec![find_user(users, &name)?];
                 }
-                format.print(&users, record_of, COLUMNS, line_of);
+                format.print(&users, user_json, COLUMNS, format_user);
                 Ok(())
             }
             UserCommand::Set { name, changes, node } => set(&name, changes, &node).await,
             UserCommand::Disable { name, node } => {
                 node.connect().await?.change_user(&name, None, Some(true)).await?;
-                done(format_args!("User \"{name}\" is disabled. Open sessions end now."))
+                print_success(format_args!("User \"{name}\" is disabled. Open sessions end now."))
             }
             UserCommand::Enable { name, node } => {
                 node.connect().await?.change_user(&name, None, Some(false)).await?;
-                done(format_args!("User \"{name}\" may log on."))
+                print_success(format_args!("User \"{name}\" may log on."))
             }
             UserCommand::Import(arguments) => user_import::run(arguments).await,
             UserCommand::Remove { name, node } => {
                 node.connect().await?.remove_user(&name).await?;
-                done(format_args!("User \"{name}\" is removed."))
+                print_success(format_args!("User \"{name}\" is removed."))
             }
         }
     })
 }
 
-async fn put(
+async fn put_with_password(
     put: pb::Put,
     name: &str,
     sids: Option<pb::Sids>,
@@ -243,33 +245,35 @@ async fn put(
     Ok(client.put_user(put, name, &password, sids).await?)
 }
 
-async fn show_or_change(name: &str, change: SidChange, node: &NodeSelector) -> CommandResult {
+async fn show_or_change_sids(name: &str, change: SidChange, node: &NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
-    let now = find(client.users().await?, name)?;
-    let Some(sids) = change.of(&now)? else { return done(line_of(&now)) };
+    let current = find_user(client.users().await?, name)?;
+    let Some(sids) = change.apply_to(&current)? else {
+        return print_success(format_user(&current));
+    };
     client.change_user(name, Some(sids), None).await?;
-    let changed = find(client.users().await?, name)?;
-    done(format_args!("Changed: {}", line_of(&changed)))
+    let changed = find_user(client.users().await?, name)?;
+    print_success(format_args!("Changed: {}", format_user(&changed)))
 }
 
 async fn set(name: &str, changes: UserChanges, node: &NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
     let UserChanges { sid, group, disabled } = changes;
-    let sids = SidChange { sid, group }.of(&find(client.users().await?, name)?)?;
+    let sids = SidChange { sid, group }.apply_to(&find_user(client.users().await?, name)?)?;
     client.change_user(name, sids, disabled).await?;
-    let changed = find(client.users().await?, name)?;
-    done(format_args!("Changed: {}", line_of(&changed)))
+    let changed = find_user(client.users().await?, name)?;
+    print_success(format_args!("Changed: {}", format_user(&changed)))
 }
 
-fn find(users: Vec<pb::User>, name: &str) -> Result<pb::User, String> {
-    let wanted = FoldedName::new(name);
+fn find_user(users: Vec<pb::User>, name: &str) -> Result<pb::User, String> {
+    let requested = FoldedName::new(name);
     let mut users = users.into_iter();
     users
-        .find(|user| FoldedName::new(&user.name) == wanted)
+        .find(|user| FoldedName::new(&user.name) == requested)
         .ok_or_else(|| format!("there is no user «{name}»; `holdfast user list` lists them"))
 }
 
-const COLUMNS: Columns<'static, pb::User> = &[
+const COLUMNS: TableColumns<'static, pb::User> = &[
     ("NAME", |user| user.name.clone()),
     ("SID", |user| user.sid.clone()),
     ("GROUPS", |user| all_groups(user).join(", ")),
@@ -281,7 +285,7 @@ fn all_groups(user: &pb::User) -> Vec<&str> {
     user.member_of.iter().chain(&user.groups).map(String::as_str).collect()
 }
 
-fn record_of(user: &pb::User) -> Json {
+fn user_json(user: &pb::User) -> Json {
     let groups = user.groups.iter().map(|group| group.as_str().into()).collect();
     let member_of = user.member_of.iter().map(|group| group.as_str().into()).collect();
     Json::Record(vec![
@@ -293,7 +297,7 @@ fn record_of(user: &pb::User) -> Json {
     ])
 }
 
-fn line_of(user: &pb::User) -> String {
+fn format_user(user: &pb::User) -> String {
     let groups = match &all_groups(user)[..] {
         [] => String::new(),
         groups => format!("  in {}", groups.join(", ")),
@@ -308,7 +312,7 @@ mod tests {
 
     #[test]
     fn only_what_an_option_names_is_changed() {
-        let now = pb::User {
+        let current = pb::User {
             name: "Bob".to_owned(),
             sid: "S-1-5-21-1-2-3-1000".to_owned(),
             groups: vec!["S-1-5-32-545".to_owned()],
@@ -316,7 +320,7 @@ mod tests {
         };
         let change = |sid: Option<&str>, groups: &[&str]| {
             let group = groups.iter().map(|group| (*group).to_owned()).collect();
-            SidChange { sid: sid.map(str::to_owned), group }.of(&now)
+            SidChange { sid: sid.map(str::to_owned), group }.apply_to(&current)
         };
         let sids = |user: &str, groups: &[&str]| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
@@ -324,14 +328,14 @@ mod tests {
         };
         assert_eq!(change(None, &[]), Ok(None));
         let administrators = "S-1-5-32-544";
-        assert_eq!(change(None, &[administrators]), sids(&now.sid, &[administrators]));
-        assert_eq!(change(None, &["none"]), sids(&now.sid, &[]));
+        assert_eq!(change(None, &[administrators]), sids(&current.sid, &[administrators]));
+        assert_eq!(change(None, &["none"]), sids(&current.sid, &[]));
         let other = "S-1-5-21-1-2-3-1001";
         assert_eq!(change(Some(other), &[]), sids(other, &["S-1-5-32-545"]));
         assert_eq!(change(Some("own"), &["none"]), sids("", &[]));
         assert!(change(None, &["none", administrators]).is_err());
 
-        assert_eq!(find(vec![now.clone()], "bob"), Ok(now));
-        assert!(find(Vec::new(), "bob").is_err());
+        assert_eq!(find_user(vec![current.clone()], "bob"), Ok(current));
+        assert!(find_user(Vec::new(), "bob").is_err());
     }
 }

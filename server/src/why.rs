@@ -7,7 +7,7 @@ use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{CommandResult, block_on};
 
 use super::file_paths;
-use super::listing::{Columns, ListFormat};
+use super::listing::{ListFormat, TableColumns};
 
 pub const LONG_ABOUT: &str = "Tell what a user may do with a file or folder, and which rule decides that.\n\n\
     The rules are the rights to the share, folders on the way, the attribute READONLY, and the access control list of \
@@ -15,7 +15,7 @@ pub const LONG_ABOUT: &str = "Tell what a user may do with a file or folder, and
 
 /// Whom and what to explain.
 #[derive(Args)]
-pub struct WhyArguments {
+pub struct AccessWhyArguments {
     /// Name of the user, or a SID
     user: String,
     /// Path as clients or this host write it, such as projects/plan.odt
@@ -26,54 +26,54 @@ pub struct WhyArguments {
     node: NodeSelector,
 }
 
-pub fn run(arguments: &WhyArguments) -> CommandResult {
+pub fn run(arguments: &AccessWhyArguments) -> CommandResult {
     block_on(async {
-        let WhyArguments { user, path, format, node } = arguments;
+        let AccessWhyArguments { user, path, format, node } = arguments;
         let volumes = node.volumes()?;
         let mut client = node.connect().await?;
-        let paths = file_paths::in_shares(path, &client.shares().await?, &volumes);
+        let paths = file_paths::to_share_paths(path, &client.shares().await?, &volumes);
         if paths.is_empty() {
             return Err(format!("no share leads to «{path}»").into());
         }
         let mut replies = Vec::new();
         for path in paths {
-            replies.push(client.why(user, &path).await?);
+            replies.push(client.explain_access(user, &path).await?);
         }
         if format.is_json() {
-            println!("{}", Json::List(replies.iter().map(record_of).collect()));
+            println!("{}", Json::List(replies.iter().map(reply_json).collect()));
             return Ok(());
         }
         for reply in replies {
             println!("{}, \"{}\":", reply.path, reply.user);
-            format.print(&reply.answers, answer_record, COLUMNS, line_of);
+            format.print(&reply.answers, answer_json, COLUMNS, format_answer);
         }
         Ok(())
     })
 }
 
-const COLUMNS: Columns<'static, pb::WhyAnswer> = &[
+const COLUMNS: TableColumns<'static, pb::WhyAnswer> = &[
     ("RIGHT", |answer| answer.right.clone()),
-    ("", |answer| verdict(answer).to_owned()),
+    ("", |answer| verdict_label(answer).to_owned()),
     ("BECAUSE", |answer| answer.because.clone()),
 ];
 
-fn verdict(answer: &pb::WhyAnswer) -> &'static str {
+fn verdict_label(answer: &pb::WhyAnswer) -> &'static str {
     if answer.allowed { "allowed" } else { "denied" }
 }
 
-fn line_of(answer: &pb::WhyAnswer) -> String {
-    format!("{}  {}  {}", answer.right, verdict(answer), answer.because)
+fn format_answer(answer: &pb::WhyAnswer) -> String {
+    format!("{}  {}  {}", answer.right, verdict_label(answer), answer.because)
 }
 
-fn record_of(reply: &pb::WhyReply) -> Json {
+fn reply_json(reply: &pb::WhyReply) -> Json {
     Json::Record(vec![
         ("user", reply.user.as_str().into()),
         ("path", reply.path.as_str().into()),
-        ("answers", Json::List(reply.answers.iter().map(answer_record).collect())),
+        ("answers", Json::List(reply.answers.iter().map(answer_json).collect())),
     ])
 }
 
-fn answer_record(answer: &pb::WhyAnswer) -> Json {
+fn answer_json(answer: &pb::WhyAnswer) -> Json {
     let entry = if answer.entry == 0 { Json::Null } else { answer.entry.into() };
     Json::Record(vec![
         ("right", answer.right.as_str().into()),

@@ -13,18 +13,18 @@ use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 
-struct Scratch(TempDir);
+struct TestDirectory(TempDir);
 
-impl Scratch {
-    fn new() -> Scratch {
-        Scratch(TempDir::new().unwrap())
+impl TestDirectory {
+    fn new() -> TestDirectory {
+        TestDirectory(TempDir::new().unwrap())
     }
 
     fn path(&self) -> &Path {
         self.0.path()
     }
 
-    fn settings(&self, id: u64) -> PathBuf {
+    fn write_config(&self, id: u64) -> PathBuf {
         let file = self.path().join(format!("node{id}.toml"));
         let text = format!(
             "[node]\nid = {id}\nfolder = \"n{id}\"\n[smb]\nlisten = [\"127.0.0.{id}:4999\"]\n\
@@ -43,85 +43,85 @@ fn holdfast(arguments: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn refused(output: &Output, because: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
+fn assert_failure(output: &Output, cause: &str) {
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "it was not refused");
-    assert!(said.contains(because), "«{because}» is not in: {said}");
+    assert!(printed.contains(cause), "«{cause}» is not in: {printed}");
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 #[test]
 fn wrong_settings_are_reported_with_file_line_and_remedy() {
-    let scratch = Scratch::new();
-    let file = scratch.settings(1);
-    assert!(holdfast(&["config", "check", text(&file)]).status.success());
+    let scratch = TestDirectory::new();
+    let file = scratch.write_config(1);
+    assert!(holdfast(&["config", "check", path_str(&file)]).status.success());
     let wrong = fs::read_to_string(&file).unwrap().replace("folder", "flder");
     fs::write(&file, wrong).unwrap();
-    let output = holdfast(&["config", "check", text(&file)]);
-    refused(&output, &format!("{}:3: node.flder: ", file.display()));
-    refused(&output, "did you mean «folder»?");
+    let output = holdfast(&["config", "check", path_str(&file)]);
+    assert_failure(&output, &format!("{}:3: node.flder: ", file.display()));
+    assert_failure(&output, "did you mean «folder»?");
 
-    let file = scratch.settings(2);
+    let file = scratch.write_config(2);
     let text_before = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("{text_before}[fence]\ncommand = [\"cut-off\"]\n")).unwrap();
-    let output = holdfast(&["config", "check", text(&file)]);
+    let output = holdfast(&["config", "check", path_str(&file)]);
     let line = text_before.lines().count() + 2;
-    refused(&output, &format!("{}:{line}: fence.command: ", file.display()));
-    refused(&output, "is not an absolute path such as /usr/local/sbin/cut-off");
+    assert_failure(&output, &format!("{}:{line}: fence.command: ", file.display()));
+    assert_failure(&output, "is not an absolute path such as /usr/local/sbin/cut-off");
     let output = holdfast(&["dev", "--nodes", "1", "--fence-command", "/nowhere/cut-off", "now"]);
-    refused(&output, "--fence-command: /nowhere/cut-off: No such file");
+    assert_failure(&output, "--fence-command: /nowhere/cut-off: No such file");
 }
 
 #[test]
 fn a_data_directory_is_created_only_by_init_and_only_once() {
-    let scratch = Scratch::new();
-    let first = scratch.settings(1);
-    let second = scratch.settings(2);
-    let serve = holdfast(&["serve", "--config", text(&first)]);
-    refused(&serve, "there is no node in this data directory");
+    let scratch = TestDirectory::new();
+    let first = scratch.write_config(1);
+    let second = scratch.write_config(2);
+    let serve = holdfast(&["serve", "--config", path_str(&first)]);
+    assert_failure(&serve, "there is no node in this data directory");
     assert!(!scratch.path().join("n1").exists(), "a refused start leaves nothing behind");
 
-    let init = holdfast(&["cluster", "init", "--config", text(&first)]);
+    let init = holdfast(&["cluster", "init", "--config", path_str(&first)]);
     assert!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
-    let said = String::from_utf8_lossy(&init.stdout).into_owned();
-    let id = said.split("--cluster-id ").nth(1).unwrap().split_whitespace().next().unwrap();
-    refused(
-        &holdfast(&["cluster", "init", "--config", text(&first)]),
+    let printed = String::from_utf8_lossy(&init.stdout).into_owned();
+    let id = printed.split("--cluster-id ").nth(1).unwrap().split_whitespace().next().unwrap();
+    assert_failure(
+        &holdfast(&["cluster", "init", "--config", path_str(&first)]),
         "the data directory is not empty",
     );
-    let joined = holdfast(&["cluster", "init", "--config", text(&second), "--cluster-id", id]);
+    let joined = holdfast(&["cluster", "init", "--config", path_str(&second), "--cluster-id", id]);
     assert!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
 
     // The folder of node 2 with the settings of node 1.
     let mixed = fs::read_to_string(&first).unwrap().replace("\"n1\"", "\"n2\"");
     fs::write(&first, mixed).unwrap();
-    refused(&holdfast(&["serve", "--config", text(&first)]), "node");
+    assert_failure(&holdfast(&["serve", "--config", path_str(&first)]), "node");
 }
 
 /// A dev cluster of one node, on a port of its own.
-struct Dev {
+struct DevCluster {
     child: Child,
     root: PathBuf,
-    _scratch: Scratch,
+    _scratch: TestDirectory,
 }
 
-impl Dev {
-    fn start() -> Dev {
-        let scratch = Scratch::new();
+impl DevCluster {
+    fn start() -> DevCluster {
+        let scratch = TestDirectory::new();
         let root = scratch.path().join("dev");
         let ready = scratch.path().join("ready");
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = Command::new(PROGRAM)
             .args(["dev", "--nodes", "1", "--smb-port", &port.to_string()])
-            .args(["--dir", text(&root), "--ready-file", text(&ready)])
+            .args(["--dir", path_str(&root), "--ready-file", path_str(&ready)])
             .args(["--user", "jane", "--password", "right horse"])
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut dev = Dev { child, root, _scratch: scratch };
+        let mut dev = DevCluster { child, root, _scratch: scratch };
         dev.wait_until("it is ready", |_| ready.exists());
         dev
     }
@@ -134,22 +134,22 @@ impl Dev {
         fs::read_to_string(self.node_dir().join("pid")).ok()?.trim().parse().ok()
     }
 
-    fn ask(&self, arguments: &[&str]) -> Output {
-        holdfast(&[arguments, &["--node-dir", text(&self.node_dir())]].concat())
+    fn run(&self, arguments: &[&str]) -> Output {
+        holdfast(&[arguments, &["--node-dir", path_str(&self.node_dir())]].concat())
     }
 
     #[track_caller]
-    fn wait_until(&mut self, what: &str, holds: impl Fn(&Dev) -> bool) {
-        let begun = Instant::now();
-        while !holds(self) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "not in time: {what}");
+    fn wait_until(&mut self, what: &str, condition: impl Fn(&DevCluster) -> bool) {
+        let started_at = Instant::now();
+        while !condition(self) {
+            assert!(started_at.elapsed() < Duration::from_secs(30), "not in time: {what}");
             assert!(self.child.try_wait().unwrap().is_none(), "dev ended before: {what}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevCluster {
     fn drop(&mut self) {
         // The test may have ended the process.
         let _ = self.child.kill();
@@ -157,35 +157,35 @@ impl Drop for Dev {
     }
 }
 
-fn lives(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
 #[test]
 fn a_dev_cluster_is_administered_and_its_node_comes_back() {
-    let mut dev = Dev::start();
-    let users = dev.ask(&["user", "list"]);
+    let mut dev = DevCluster::start();
+    let users = dev.run(&["user", "list"]);
     let list = String::from_utf8_lossy(&users.stdout);
     assert!(list.starts_with("jane  S-1-5-21-") && list.lines().count() == 1, "{list}");
-    assert!(String::from_utf8_lossy(&dev.ask(&["share", "list"]).stdout).starts_with("demo  "));
-    refused(&dev.ask(&["user", "remove", "nobody"]), "there is no user «nobody»");
+    assert!(String::from_utf8_lossy(&dev.run(&["share", "list"]).stdout).starts_with("demo  "));
+    assert_failure(&dev.run(&["user", "remove", "nobody"]), "there is no user «nobody»");
 
     let mut add = Command::new(PROGRAM)
-        .args(["user", "add", "joe", "--node-dir", text(&dev.node_dir())])
+        .args(["user", "add", "joe", "--node-dir", path_str(&dev.node_dir())])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
     add.stdin.take().unwrap().write_all(b"wrong horse\n").unwrap();
     assert!(add.wait().unwrap().success());
-    refused(&dev.ask(&["share", "add", "demo"]), "share «demo» is there already");
+    assert_failure(&dev.run(&["share", "add", "demo"]), "share «demo» is there already");
 
     let first = dev.pid().unwrap();
     Command::new("kill").args(["-9", &first.to_string()]).status().unwrap();
     dev.wait_until("the node is started again", |dev| {
-        dev.pid().is_some_and(|pid| pid != first) && dev.ask(&["user", "list"]).status.success()
+        dev.pid().is_some_and(|pid| pid != first) && dev.run(&["user", "list"]).status.success()
     });
-    let users = dev.ask(&["user", "list"]);
+    let users = dev.run(&["user", "list"]);
     let list = String::from_utf8_lossy(&users.stdout);
     let names: Vec<&str> = list.lines().filter_map(|line| line.split(" ").next()).collect();
     assert_eq!(names, ["jane", "joe"]);
@@ -200,32 +200,32 @@ fn a_dev_cluster_is_administered_and_its_node_comes_back() {
 
 #[test]
 fn a_node_is_drained_resumed_and_never_fences_itself() {
-    let dev = Dev::start();
-    let said = |output: &Output| String::from_utf8_lossy(&output.stdout).into_owned();
-    refused(&dev.ask(&["node", "fence", "1"]), "To confirm this, add --yes");
-    refused(&dev.ask(&["node", "fence", "1", "--yes"]), "a node does not fence itself");
-    refused(&dev.ask(&["node", "fence", "7", "--yes"]), "there is no node 7");
-    refused(&dev.ask(&["node", "status", "7"]), "there is no such node");
-    refused(&dev.ask(&["node", "drain", "1"]), "node 1 is the only live node");
+    let dev = DevCluster::start();
+    let printed = |output: &Output| String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_failure(&dev.run(&["node", "fence", "1"]), "To confirm this, add --yes");
+    assert_failure(&dev.run(&["node", "fence", "1", "--yes"]), "a node does not fence itself");
+    assert_failure(&dev.run(&["node", "fence", "7", "--yes"]), "there is no node 7");
+    assert_failure(&dev.run(&["node", "status", "7"]), "there is no such node");
+    assert_failure(&dev.run(&["node", "drain", "1"]), "node 1 is the only live node");
 
-    let drained = dev.ask(&["node", "drain", "1", "--force"]);
-    assert!(drained.status.success() && said(&drained).contains("serves nobody any more"));
-    assert!(said(&dev.ask(&["status"])).contains("DRAINED"));
-    assert!(dev.ask(&["node", "resume", "1"]).status.success());
-    assert!(said(&dev.ask(&["status"])).contains(", serving,"));
-    assert!(said(&dev.ask(&["node", "status", "1"])).starts_with("node 1   live"));
+    let drained = dev.run(&["node", "drain", "1", "--force"]);
+    assert!(drained.status.success() && printed(&drained).contains("serves nobody any more"));
+    assert!(printed(&dev.run(&["status"])).contains("DRAINED"));
+    assert!(dev.run(&["node", "resume", "1"]).status.success());
+    assert!(printed(&dev.run(&["status"])).contains(", serving,"));
+    assert!(printed(&dev.run(&["node", "status", "1"])).starts_with("node 1   live"));
 }
 
 #[test]
 fn nodes_end_with_the_dev_that_started_them() {
-    let mut dev = Dev::start();
+    let mut dev = DevCluster::start();
     let node = dev.pid().unwrap();
-    assert!(lives(node));
+    assert!(is_running(node));
     dev.child.kill().unwrap();
     dev.child.wait().unwrap();
-    let begun = Instant::now();
-    while lives(node) {
-        assert!(begun.elapsed() < Duration::from_secs(5), "the node outlives dev");
+    let started_at = Instant::now();
+    while is_running(node) {
+        assert!(started_at.elapsed() < Duration::from_secs(5), "the node outlives dev");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -14,26 +14,26 @@ use tempfile::TempDir;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 
 /// A folder with the settings of two nodes, which use ports of their own.
-struct Scratch {
-    folder: TempDir,
+struct TestDirectory {
+    directory: TempDir,
     ports: [u16; 2],
 }
 
-impl Scratch {
-    fn new() -> Scratch {
-        let folder = TempDir::new().unwrap();
-        fs::create_dir(folder.path().join("volume")).unwrap();
+impl TestDirectory {
+    fn new() -> TestDirectory {
+        let directory = TempDir::new().unwrap();
+        fs::create_dir(directory.path().join("volume")).unwrap();
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
-        Scratch { folder, ports }
+        TestDirectory { directory, ports }
     }
 
-    /// Writes the settings of a node that uses `folder`.
-    fn settings(&self, id: u64, folder: &str) -> PathBuf {
-        let file = self.folder.path().join(format!("{folder}.toml"));
+    /// Writes the settings of a node that uses `directory`.
+    fn write_config(&self, id: u64, directory: &str) -> PathBuf {
+        let file = self.directory.path().join(format!("{directory}.toml"));
         let [smb, peers] = self.ports;
         let text = format!(
-            "[node]\nid = {id}\nfolder = \"{folder}\"\n[smb]\nlisten = [\"127.0.0.{id}:{smb}\"]\n\
+            "[node]\nid = {id}\nfolder = \"{directory}\"\n[smb]\nlisten = [\"127.0.0.{id}:{smb}\"]\n\
              [cluster]\nlisten = \"127.0.0.{id}:{peers}\"\n\
              [[cluster.peer]]\nid = 1\naddress = \"127.0.0.1:{peers}\"\n\
              [[cluster.peer]]\nid = 2\naddress = \"127.0.0.2:{peers}\"\n\
@@ -53,20 +53,20 @@ fn init(settings: &Path, cluster: Option<&str>) -> String {
     let id: Vec<&str> = cluster.into_iter().flat_map(|id| ["--cluster-id", id]).collect();
     let settings = ["cluster", "init", "--config", settings.to_str().unwrap()];
     let init = holdfast(&[&settings[..], &id].concat());
-    let said = String::from_utf8_lossy(&init.stdout).into_owned();
+    let output = String::from_utf8_lossy(&init.stdout).into_owned();
     assert!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
-    let id = said.split("of cluster ").nth(1).unwrap().split([':', ' ']).next().unwrap();
+    let id = output.split("of cluster ").nth(1).unwrap().split([':', ' ']).next().unwrap();
     id.to_owned()
 }
 
 /// A running node and its log.
-struct Running {
+struct NodeProcess {
     child: Child,
     log: PathBuf,
 }
 
-impl Running {
-    fn start(settings: &Path) -> Running {
+impl NodeProcess {
+    fn start(settings: &Path) -> NodeProcess {
         let log = settings.with_extension("log");
         let child = Command::new(PROGRAM)
             .args(["serve", "--config", settings.to_str().unwrap()])
@@ -74,16 +74,16 @@ impl Running {
             .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Running { child, log }
+        NodeProcess { child, log }
     }
 
     #[track_caller]
-    fn says(&self, what: &str) {
-        until(what, || fs::read_to_string(&self.log).unwrap());
+    fn wait_for_log(&self, expected: &str) {
+        wait_for_text(expected, || fs::read_to_string(&self.log).unwrap());
     }
 }
 
-impl Drop for Running {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // The test may have ended the process.
         let _ = self.child.kill();
@@ -92,58 +92,62 @@ impl Drop for Running {
 }
 
 #[track_caller]
-fn until(what: &str, said: impl Fn() -> String) {
-    let begun = Instant::now();
-    while !said().contains(what) {
-        assert!(begun.elapsed() < Duration::from_secs(30), "«{what}» is not in: {}", said());
+fn wait_for_text(expected: &str, output: impl Fn() -> String) {
+    let started_at = Instant::now();
+    while !output().contains(expected) {
+        assert!(
+            started_at.elapsed() < Duration::from_secs(30),
+            "«{expected}» is not in: {}",
+            output()
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
 fn nodes_report_a_missing_quorum_and_conflicting_data_directories() {
-    let scratch = Scratch::new();
-    let settings = scratch.settings(1, "one");
+    let scratch = TestDirectory::new();
+    let settings = scratch.write_config(1, "one");
     let cluster = init(&settings, None);
-    let other = scratch.settings(2, "two");
+    let other = scratch.write_config(2, "two");
     init(&other, Some(&cluster));
-    let copy = scratch.settings(1, "copy");
+    let copy = scratch.write_config(1, "copy");
     init(&copy, Some(&cluster));
 
     let status = || {
-        let said = holdfast(&["status", "--config", settings.to_str().unwrap()]);
-        String::from_utf8_lossy(&said.stdout).into_owned()
+        let output = holdfast(&["status", "--config", settings.to_str().unwrap()]);
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    let _one = Running::start(&settings);
-    until("it finds no quorum of the cluster's nodes. Start more of them", status);
-    let two = Running::start(&other);
-    until(", serving,", status);
+    let _one = NodeProcess::start(&settings);
+    wait_for_text("it finds no quorum of the cluster's nodes. Start more of them", status);
+    let two = NodeProcess::start(&other);
+    wait_for_text(", serving,", status);
 
     // Two nodes with one id: first with the same folder, then with folders of their own.
     let again = holdfast(&["serve", "--config", settings.to_str().unwrap()]);
-    let said = String::from_utf8_lossy(&again.stderr).into_owned();
-    assert!(!again.status.success() && said.contains("uses this data directory"), "{said}");
+    let output = String::from_utf8_lossy(&again.stderr).into_owned();
+    assert!(!again.status.success() && output.contains("uses this data directory"), "{output}");
     let copied = holdfast(&["serve", "--config", copy.to_str().unwrap()]);
-    let said = String::from_utf8_lossy(&copied.stderr).into_owned();
-    assert!(!copied.status.success() && said.contains("this node runs already"), "{said}");
+    let output = String::from_utf8_lossy(&copied.stderr).into_owned();
+    assert!(!copied.status.success() && output.contains("this node runs already"), "{output}");
     assert!(status().contains(", serving,"));
 
     // Half of the cluster is lost.
     drop(two);
-    until("QUORUM    1 of 2 voting nodes are reached, 2 are needed", status);
+    wait_for_text("QUORUM    1 of 2 voting nodes are reached, 2 are needed", status);
     assert!(status().contains(&format!("node 2 at 127.0.0.2:{}: ", scratch.ports[1])));
 
     // A node of another cluster takes the place of node 2. It waits if its volume is this
     // cluster's, and starts with a volume of its own.
-    let foreign = scratch.settings(2, "foreign");
+    let foreign = scratch.write_config(2, "foreign");
     init(&foreign, None);
-    Running::start(&foreign).says(&format!("it belongs to cluster {cluster}"));
-    fs::create_dir(scratch.folder.path().join("other")).unwrap();
+    NodeProcess::start(&foreign).wait_for_log(&format!("it belongs to cluster {cluster}"));
+    fs::create_dir(scratch.directory.path().join("other")).unwrap();
     let own = fs::read_to_string(&foreign).unwrap().replace("\"volume\"", "\"other\"");
     fs::write(&foreign, own).unwrap();
-    let foreign = Running::start(&foreign);
-    foreign.says(&format!("this is cluster {cluster}, and node 2 belongs to another one"));
+    let foreign = NodeProcess::start(&foreign);
+    foreign.wait_for_log(&format!("this is cluster {cluster}, and node 2 belongs to another one"));
     drop(foreign);
-    let _two = Running::start(&other);
-    until(", serving,", status);
+    let _two = NodeProcess::start(&other);
+    wait_for_text(", serving,", status);
 }

@@ -4,23 +4,23 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_cluster::command::{LeaseName, NodeLife};
+use holdfast_cluster::command::{LeaseName, NodeIncarnation};
 use holdfast_proto::types::{FileKey, LeaseKey, LeaseState, NodeId, OpenId, SessionId, VolumeId};
 
 /// Simulated time since the world began.
-pub type At = Duration;
+pub type SimTime = Duration;
 
 /// A client of the simulation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct ClientId(pub u8);
+pub struct SimClientId(pub u8);
 
 /// Number of a handle at its client. Numbers are never reused, even if an open is created anew.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct HandleId(pub u64);
+pub struct SimHandleId(pub u64);
 
 /// Number of one logical operation of a client. Repetitions of the operation keep it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct OpNumber(pub u64);
+pub struct OperationId(pub u64);
 
 /// Value that a write repeats in a whole block, unique for each logical write. 0 means never written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -28,15 +28,15 @@ pub struct Stamp(pub u64);
 
 /// A block of a file. Clients read and write whole blocks.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Block {
+pub struct BlockAddress {
     pub file: String,
     pub index: u32,
 }
 
 /// Sender of a storage operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct By {
-    pub life: NodeLife,
+pub struct StorageIssuer {
+    pub life: NodeIncarnation,
     /// Volume on which the operation was requested.
     pub volume: VolumeId,
     /// Id and generation of the open, if there is one.
@@ -45,7 +45,7 @@ pub struct By {
 
 /// Kind of a storage operation, as far as checkers distinguish it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum StorageOp {
+pub enum RecordedStorageOp {
     Read {
         file: FileKey,
         offset: u64,
@@ -95,19 +95,21 @@ pub enum StorageOp {
     Look,
 }
 
-impl StorageOp {
+impl RecordedStorageOp {
     /// True if file data changes.
     pub fn changes_data(&self) -> bool {
         matches!(
             self,
-            StorageOp::Write { .. } | StorageOp::Resize { .. } | StorageOp::Overwrite { .. }
+            RecordedStorageOp::Write { .. }
+                | RecordedStorageOp::Resize { .. }
+                | RecordedStorageOp::Overwrite { .. }
         )
     }
 }
 
 /// How a logical write ended for its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WriteEnd {
+pub enum ClientWriteOutcome {
     Acknowledged,
     /// The server refused the first attempt. The write never took effect.
     Refused,
@@ -117,7 +119,7 @@ pub enum WriteEnd {
 
 /// How a lease break ended, if its lease still exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum BreakEnd {
+pub enum BreakOutcome {
     Acknowledged,
     /// The lease was withdrawn before it was known everywhere.
     Withdrawn,
@@ -137,20 +139,20 @@ pub enum BreakEnd {
 pub enum ClientEvent {
     /// A CREATE is sent for the first time.
     CreateInvoked {
-        handle: HandleId,
+        handle: SimHandleId,
         file: String,
         exclusive: bool,
     },
     /// The CREATE of a new name that no other client uses did not answer "created".
     NotCreated {
-        handle: HandleId,
+        handle: SimHandleId,
         file: String,
         answer: String,
     },
     /// The client got a handle. `timeout`: how long the handle was promised to outlive its connection, if at
     /// all.
     Opened {
-        handle: HandleId,
+        handle: SimHandleId,
         open: OpenId,
         file: String,
         timeout: Option<Duration>,
@@ -159,53 +161,53 @@ pub enum ClientEvent {
     /// The server answered a request on the handle in a way that proves that the open exists. The request was
     /// sent at `sent`.
     Confirmed {
-        handle: HandleId,
-        sent: At,
+        handle: SimHandleId,
+        sent: SimTime,
     },
     /// The handle was reclaimed. `elsewhere`: through another node than before.
     Reclaimed {
-        handle: HandleId,
+        handle: SimHandleId,
         elsewhere: bool,
     },
     /// A replayed CREATE succeeded after its first response had been lost.
     Replayed {
-        handle: HandleId,
+        handle: SimHandleId,
     },
     /// The server answered that the open does not exist. `confirmed`: when the last request was sent that
     /// proved that it did.
     Lost {
-        handle: HandleId,
-        confirmed: At,
+        handle: SimHandleId,
+        confirmed: SimTime,
         answer: String,
     },
     /// A CLOSE is sent.
     CloseInvoked {
-        handle: HandleId,
+        handle: SimHandleId,
     },
     WriteInvoked {
-        op: OpNumber,
-        handle: HandleId,
-        block: Block,
+        op: OperationId,
+        handle: SimHandleId,
+        block: BlockAddress,
         stamp: Stamp,
     },
     WriteEnded {
-        op: OpNumber,
-        end: WriteEnd,
+        op: OperationId,
+        end: ClientWriteOutcome,
     },
     /// A read returned. `invoked`: when the READ was sent. For a cached read: the last time at which all lease
     /// breaks sent before had been processed.
     ReadReturned {
-        handle: HandleId,
-        block: Block,
+        handle: SimHandleId,
+        block: BlockAddress,
         stamp: Stamp,
-        invoked: At,
+        invoked: SimTime,
         cached: bool,
     },
     /// The client opened a file without sharing it.
     OpenedAlone {
-        handle: HandleId,
+        handle: SimHandleId,
         file: String,
-        invoked: At,
+        invoked: SimTime,
     },
     /// The client was given another client's open.
     Stolen {
@@ -227,17 +229,17 @@ pub enum ClientEvent {
     Listed {
         dir: String,
         paths: BTreeSet<String>,
-        invoked: At,
+        invoked: SimTime,
         cached: bool,
     },
     /// A watch was notified of new paths, in this order.
     WatchTold {
-        handle: HandleId,
+        handle: SimHandleId,
         appeared: Vec<String>,
     },
     /// A watch on a directory begins, or has missed changes. Its client must then list the directory.
     WatchBegins {
-        handle: HandleId,
+        handle: SimHandleId,
         dir: String,
     },
     /// The client has logged on and named its previous session; 0 for none.
@@ -246,34 +248,34 @@ pub enum ClientEvent {
     },
     /// A read returned parts of different writes in one block.
     TornBlock {
-        block: Block,
+        block: BlockAddress,
     },
     /// The client holds an exclusive byte-range lock.
     Locked {
-        handle: HandleId,
-        block: Block,
-        invoked: At,
+        handle: SimHandleId,
+        block: BlockAddress,
+        invoked: SimTime,
     },
     /// A LOCK is sent: the handle may hold the lock from now on.
     LockInvoked {
-        handle: HandleId,
-        block: Block,
+        handle: SimHandleId,
+        block: BlockAddress,
     },
     /// The server answered that the handle does not hold the lock, or not any more.
     NotLocked {
-        handle: HandleId,
-        block: Block,
+        handle: SimHandleId,
+        block: BlockAddress,
     },
     /// The server refused a request on the handle, which was sent at `sent`, because of a lock of another open.
     KeptOut {
-        handle: HandleId,
-        block: Block,
-        sent: At,
+        handle: SimHandleId,
+        block: BlockAddress,
+        sent: SimTime,
     },
     /// An UNLOCK is sent: the lock may be gone from now on.
     UnlockInvoked {
-        handle: HandleId,
-        block: Block,
+        handle: SimHandleId,
+        block: BlockAddress,
     },
     /// The client received the state and epoch of a lease.
     LeaseSeen {
@@ -311,9 +313,9 @@ pub enum ClientEvent {
     },
     /// The client wrote a block only to its own cache. Its lease lets no other client read the file.
     KeptBack {
-        handle: HandleId,
+        handle: SimHandleId,
         key: LeaseKey,
-        block: Block,
+        block: BlockAddress,
     },
     /// The client has written everything back that it had cached under the lease.
     WrittenBack {
@@ -332,27 +334,27 @@ pub enum ClientEvent {
 
 /// Something that happened.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event {
+pub enum SimEvent {
     /// A node passed an operation to the storage. `lease_held`: its node lease held at that moment. `excused`:
     /// the node had been frozen between its check and this call.
     Submitted {
         number: u64,
-        by: By,
-        op: StorageOp,
+        by: StorageIssuer,
+        op: RecordedStorageOp,
         lease_held: bool,
         excused: bool,
     },
     /// The storage carried an operation out, successfully if `ok`.
     Applied {
         number: u64,
-        by: By,
-        op: StorageOp,
+        by: StorageIssuer,
+        op: RecordedStorageOp,
         ok: bool,
     },
     /// The storage will never carry an operation out.
     Dropped {
         number: u64,
-        by: By,
+        by: StorageIssuer,
         why: &'static str,
     },
     /// A replica applied a log entry. `content`: hash of the entry. `state`: hash of the state after it.
@@ -376,21 +378,21 @@ pub enum Event {
     /// node lease still allowed it to answer. `unproven`: volumes on which it had no opens, so that no proof
     /// was needed.
     LifeEnded {
-        life: NodeLife,
+        life: NodeIncarnation,
         index: u64,
         may_answer: bool,
         unproven: BTreeSet<VolumeId>,
     },
     /// According to the log, an incarnation that has not ended can no longer use a volume.
     VolumeGivenUp {
-        life: NodeLife,
+        life: NodeIncarnation,
         volume: VolumeId,
         index: u64,
         may_answer: bool,
     },
     /// A node passes a successful response about an open's data to the network.
     Replied {
-        life: NodeLife,
+        life: NodeIncarnation,
         lease_held: bool,
         fenced: bool,
         excused: bool,
@@ -410,7 +412,7 @@ pub enum Event {
     /// An open moved from one incarnation to another although the log does not say that the first gave it up.
     TakenFromTheLiving {
         open: OpenId,
-        life: NodeLife,
+        life: NodeIncarnation,
     },
     /// According to the log, a node begins or ceases to serve a session.
     SessionServed {
@@ -424,7 +426,7 @@ pub enum Event {
     },
     /// The log says that a deletion or rename has ended. `done`: the storage has carried it out.
     StepEnded {
-        step: StorageOp,
+        step: RecordedStorageOp,
         done: bool,
     },
     /// A new open was created.
@@ -436,7 +438,7 @@ pub enum Event {
         key: LeaseName,
         epoch: u16,
         persistent: bool,
-        how: BreakEnd,
+        how: BreakOutcome,
     },
     /// Replicated time has reached this value.
     TimePassed {
@@ -444,7 +446,7 @@ pub enum Event {
     },
     /// An incarnation got a new node lease after the storage had begun to refuse it.
     HeardWhileCutOff {
-        life: NodeLife,
+        life: NodeIncarnation,
     },
     /// A node opened its log and found its last vote and its last entry there.
     LogOpened {
@@ -481,7 +483,7 @@ pub enum Event {
         term: u64,
     },
     Client {
-        client: ClientId,
+        client: SimClientId,
         event: ClientEvent,
     },
     /// All faults are over.

@@ -32,4 +32,4 @@ pub mod world;
 #[cfg(not(madsim))]
 pub mod controller;
 #[cfg(not(madsim))]
-pub mod marks;
+pub mod coverage;

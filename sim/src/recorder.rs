@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 use std::hash::{BuildHasher, Hash};
 
-use crate::checkers::{Checkers, Violation};
-use crate::diagnosis::{Diagnosis, WorldView};
-use crate::event::{At, Event};
-use crate::report::Counters;
+use crate::checkers::{CheckerSet, CheckerViolation};
+use crate::diagnosis::{DiagnosisCollector, WorldView};
+use crate::event::{SimEvent, SimTime};
+use crate::report::RunCounters;
 
 /// Hash of a trace (FNV-1a). Equal traces have equal hashes on every machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,75 +39,75 @@ pub fn hash_of_value(value: &impl Hash) -> u64 {
 }
 
 /// The hash of bytes.
-pub fn hash_of(bytes: &[u8]) -> u64 {
+pub fn hash_of_bytes(bytes: &[u8]) -> u64 {
     let mut hash = TraceHash::default();
     hash.add(bytes);
     hash.0
 }
 
 /// The record of one run. It keeps the first violation and does not judge later events.
-pub struct Recorder {
+pub struct EventRecorder {
     hash: TraceHash,
-    events: u64,
-    print: bool,
-    checkers: Checkers,
-    pub counters: Counters,
+    event_count: u64,
+    print_trace: bool,
+    checkers: CheckerSet,
+    pub counters: RunCounters,
     /// Explains what led to a violation, if requested.
-    pub account: Option<Diagnosis>,
-    violation: Option<Violation>,
+    pub diagnosis: Option<DiagnosisCollector>,
+    violation: Option<CheckerViolation>,
     /// Time of the last event, or of the end.
-    last: At,
+    last_event_at: SimTime,
 }
 
-impl Recorder {
-    pub fn new(print: bool) -> Recorder {
-        Recorder {
+impl EventRecorder {
+    pub fn new(print_trace: bool) -> EventRecorder {
+        EventRecorder {
             hash: TraceHash::default(),
-            events: 0,
-            print,
-            checkers: Checkers::all(),
-            counters: Counters::default(),
-            account: None,
+            event_count: 0,
+            print_trace,
+            checkers: CheckerSet::all(),
+            counters: RunCounters::default(),
+            diagnosis: None,
             violation: None,
-            last: At::ZERO,
+            last_event_at: SimTime::ZERO,
         }
     }
 
-    pub fn record(&mut self, at: At, event: &Event) {
-        self.events += 1;
+    pub fn record(&mut self, at: SimTime, event: &SimEvent) {
+        self.event_count += 1;
         // Formatting into a hash cannot fail.
         let _ = write!(self.hash, "{at:?} {event:?}");
-        if self.print {
+        if self.print_trace {
             println!("{:>13.6} {event:?}", at.as_secs_f64());
         }
-        self.counters.count(event);
-        self.last = at;
-        if let Some(account) = self.account.as_mut().filter(|_| self.violation.is_none()) {
-            account.observe(at, event);
+        self.counters.count_event(event);
+        self.last_event_at = at;
+        if let Some(diagnosis) = self.diagnosis.as_mut().filter(|_| self.violation.is_none()) {
+            diagnosis.observe(at, event);
         }
         if self.violation.is_none()
             && let Err(violation) = self.checkers.observe(at, event)
         {
-            if self.print {
+            if self.print_trace {
                 println!("{:>13.6} VIOLATION {violation}", at.as_secs_f64());
             }
-            if let Some(account) = &mut self.account {
-                account.note_broken();
+            if let Some(diagnosis) = &mut self.diagnosis {
+                diagnosis.record_violation();
             }
             self.violation = Some(violation);
         }
     }
 
     /// Passes the state of the world to the diagnosis.
-    pub fn see(&mut self, at: At, sight: WorldView) {
-        if let Some(account) = self.account.as_mut().filter(|_| self.violation.is_none()) {
-            account.see(at, sight);
+    pub fn record_view(&mut self, at: SimTime, view: WorldView) {
+        if let Some(diagnosis) = self.diagnosis.as_mut().filter(|_| self.violation.is_none()) {
+            diagnosis.record_view(at, view);
         }
     }
 
     /// Ends the run. Checkers report what only a whole run can show.
-    pub fn finish(&mut self, at: At) {
-        self.last = at;
+    pub fn finish(&mut self, at: SimTime) {
+        self.last_event_at = at;
         if self.violation.is_none()
             && let Err(violation) = self.checkers.finish(at)
         {
@@ -116,11 +116,11 @@ impl Recorder {
     }
 
     /// When the run ended. For a run that crashed, the time of its last event.
-    pub fn ended(&self) -> At {
-        self.last
+    pub fn ended_at(&self) -> SimTime {
+        self.last_event_at
     }
 
-    pub fn violation(&self) -> Option<&Violation> {
+    pub fn violation(&self) -> Option<&CheckerViolation> {
         self.violation.as_ref()
     }
 
@@ -128,7 +128,7 @@ impl Recorder {
         self.hash
     }
 
-    pub fn events(&self) -> u64 {
-        self.events
+    pub fn event_count(&self) -> u64 {
+        self.event_count
     }
 }

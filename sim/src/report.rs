@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::event::{ClientEvent, Event, WriteEnd};
+use crate::event::{ClientEvent, ClientWriteOutcome, SimEvent};
 
 /// Exit codes. A crash and a violation have different ones.
 pub mod exit {
@@ -17,12 +17,12 @@ pub mod exit {
 }
 
 /// First word of the report line.
-pub const REPORT: &str = "report";
+pub const REPORT_PREFIX: &str = "report";
 /// Prefix of the marks' names in the report line.
-const MARK: &str = "mark:";
+const COVERAGE_PREFIX: &str = "mark:";
 
 /// Counters of the clients' operations that were judged, cached ones included.
-const OPERATIONS: [&str; 13] = [
+const OPERATION_COUNTERS: [&str; 13] = [
     "operations_in_histories",
     "opens",
     "closes",
@@ -40,9 +40,9 @@ const OPERATIONS: [&str; 13] = [
 
 /// How often each kind of event happened, by the names in the report.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Counters(pub BTreeMap<String, u64>);
+pub struct RunCounters(pub BTreeMap<String, u64>);
 
-impl Counters {
+impl RunCounters {
     pub fn add(&mut self, name: &str, count: u64) {
         if count > 0 {
             *self.0.entry(name.to_owned()).or_default() += count;
@@ -55,29 +55,29 @@ impl Counters {
 
     /// Number of the clients' operations that were judged.
     pub fn operations(&self) -> u64 {
-        OPERATIONS.iter().map(|name| self.get(name)).sum()
+        OPERATION_COUNTERS.iter().map(|name| self.get(name)).sum()
     }
 
     /// Adds all of `other`.
-    pub fn merge(&mut self, other: &Counters) {
+    pub fn merge(&mut self, other: &RunCounters) {
         for (name, count) in &other.0 {
             self.add(name, *count);
         }
     }
 
     /// Adds one to the counter of an event.
-    pub fn count(&mut self, event: &Event) {
+    pub fn count_event(&mut self, event: &SimEvent) {
         match event {
-            Event::Client { event, .. } => self.count_client(event),
-            Event::EntryApplied { .. } => self.add("entries_applied", 1),
-            Event::LifeEnded { .. } => self.add("lives_ended", 1),
-            Event::VolumeGivenUp { .. } => self.add("volumes_given_up", 1),
-            Event::Replied { .. } => self.add("replies_guarded", 1),
-            Event::Dropped { why, .. } => self.add(&format!("storage_dropped_{why}"), 1),
-            Event::Applied { .. } => self.add("storage_applied", 1),
-            Event::Submitted { lease_held: false, .. } => self.add("submitted_after_freeze", 1),
-            Event::BreakEnded { .. } => self.add("breaks_ended", 1),
-            Event::HistoryPassed { operations } => {
+            SimEvent::Client { event, .. } => self.count_client_event(event),
+            SimEvent::EntryApplied { .. } => self.add("entries_applied", 1),
+            SimEvent::LifeEnded { .. } => self.add("lives_ended", 1),
+            SimEvent::VolumeGivenUp { .. } => self.add("volumes_given_up", 1),
+            SimEvent::Replied { .. } => self.add("replies_guarded", 1),
+            SimEvent::Dropped { why, .. } => self.add(&format!("storage_dropped_{why}"), 1),
+            SimEvent::Applied { .. } => self.add("storage_applied", 1),
+            SimEvent::Submitted { lease_held: false, .. } => self.add("submitted_after_freeze", 1),
+            SimEvent::BreakEnded { .. } => self.add("breaks_ended", 1),
+            SimEvent::HistoryPassed { operations } => {
                 self.add("histories_passed", 1);
                 self.add("operations_in_histories", *operations);
             }
@@ -85,15 +85,17 @@ impl Counters {
         }
     }
 
-    fn count_client(&mut self, event: &ClientEvent) {
+    fn count_client_event(&mut self, event: &ClientEvent) {
         let name = match event {
             ClientEvent::Opened { .. } => "opens",
             ClientEvent::Reclaimed { elsewhere: true, .. } => "reclaims_elsewhere",
             ClientEvent::Reclaimed { .. } => "reclaims_same_node",
             ClientEvent::Replayed { .. } => "creates_replayed",
             ClientEvent::Lost { .. } => "handles_expired",
-            ClientEvent::WriteEnded { end: WriteEnd::Acknowledged, .. } => "writes_acknowledged",
-            ClientEvent::WriteEnded { end: WriteEnd::Refused, .. } => "writes_refused",
+            ClientEvent::WriteEnded { end: ClientWriteOutcome::Acknowledged, .. } => {
+                "writes_acknowledged"
+            }
+            ClientEvent::WriteEnded { end: ClientWriteOutcome::Refused, .. } => "writes_refused",
             ClientEvent::ReadReturned { cached: true, .. } => "reads_cached",
             ClientEvent::ReadReturned { .. } => "reads",
             ClientEvent::Locked { .. } => "locks",
@@ -112,7 +114,7 @@ impl Counters {
     }
 }
 
-impl fmt::Display for Counters {
+impl fmt::Display for RunCounters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (name, count)) in self.0.iter().enumerate() {
             let space = if at == 0 { "" } else { " " };
@@ -124,21 +126,21 @@ impl fmt::Display for Counters {
 
 /// One run's result.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Report {
+pub struct RunReport {
     pub seed: u64,
-    pub hash: u64,
+    pub trace_hash: u64,
     /// Simulated duration of the run, in milliseconds.
-    pub millis: u64,
+    pub simulated_millis: u64,
     /// Processor time of the run, in milliseconds.
     pub cpu_millis: u64,
-    pub counters: Counters,
+    pub counters: RunCounters,
     /// How often the run reached each mark.
-    pub marks: Counters,
+    pub coverage: RunCounters,
     /// Empty if all is well. Otherwise the checker and what it found, or "crash" and the panic.
     pub violation: String,
 }
 
-impl Report {
+impl RunReport {
     /// Name of the checker, or the place of a panic, without details.
     pub fn checker(&self) -> &str {
         match self.violation.split_once(": ") {
@@ -151,32 +153,34 @@ impl Report {
     /// Formats the report as one line.
     pub fn to_line(&self) -> String {
         let violation = self.violation.replace(['\n', '\r'], " ");
-        let marks = self.marks.0.iter().map(|(name, count)| format!("{MARK}{name}={count} "));
+        let coverage =
+            self.coverage.0.iter().map(|(name, count)| format!("{COVERAGE_PREFIX}{name}={count} "));
         format!(
-            "{REPORT} seed={} hash={:016x} millis={} cpu={} {} {}violation={violation}",
+            "{REPORT_PREFIX} seed={} hash={:016x} millis={} cpu={} {} {}violation={violation}",
             self.seed,
-            self.hash,
-            self.millis,
+            self.trace_hash,
+            self.simulated_millis,
             self.cpu_millis,
             self.counters,
-            marks.collect::<String>()
+            coverage.collect::<String>()
         )
     }
 
     /// Parses the line of a report.
-    pub fn from_line(line: &str) -> Option<Report> {
-        let rest = line.strip_prefix(REPORT)?.trim_start();
-        let (facts, violation) = rest.split_once("violation=")?;
-        let mut report = Report { violation: violation.trim().to_owned(), ..Report::default() };
-        for fact in facts.split_whitespace() {
-            let (name, value) = fact.split_once('=')?;
+    pub fn from_line(line: &str) -> Option<RunReport> {
+        let rest = line.strip_prefix(REPORT_PREFIX)?.trim_start();
+        let (fields, violation) = rest.split_once("violation=")?;
+        let mut report =
+            RunReport { violation: violation.trim().to_owned(), ..RunReport::default() };
+        for field in fields.split_whitespace() {
+            let (name, value) = field.split_once('=')?;
             match name {
                 "seed" => report.seed = value.parse().ok()?,
-                "hash" => report.hash = u64::from_str_radix(value, 16).ok()?,
-                "millis" => report.millis = value.parse().ok()?,
+                "hash" => report.trace_hash = u64::from_str_radix(value, 16).ok()?,
+                "millis" => report.simulated_millis = value.parse().ok()?,
                 "cpu" => report.cpu_millis = value.parse().ok()?,
-                _ => match name.strip_prefix(MARK) {
-                    Some(mark) => report.marks.add(mark, value.parse().ok()?),
+                _ => match name.strip_prefix(COVERAGE_PREFIX) {
+                    Some(point) => report.coverage.add(point, value.parse().ok()?),
                     None => report.counters.add(name, value.parse().ok()?),
                 },
             }
@@ -191,23 +195,23 @@ mod tests {
 
     #[test]
     fn a_report_round_trips_through_its_line() {
-        let mut report = Report {
+        let mut report = RunReport {
             seed: 7,
-            hash: 0xdead_beef,
-            millis: 20_000,
+            trace_hash: 0xdead_beef,
+            simulated_millis: 20_000,
             cpu_millis: 900,
             violation: "registers: a value of n1 is back".to_owned(),
-            ..Report::default()
+            ..RunReport::default()
         };
         report.counters.add("reads", 3);
         report.counters.add("locks", 1);
-        report.marks.add("torn_tail_is_cut", 2);
+        report.coverage.add("torn_tail_is_cut", 2);
         assert_eq!(report.checker(), "registers");
-        assert_eq!(Report::from_line(&report.to_line()), Some(report));
-        assert_eq!(Report::from_line("something else"), None);
+        assert_eq!(RunReport::from_line(&report.to_line()), Some(report));
+        assert_eq!(RunReport::from_line("something else"), None);
         let violation = "crash: panicked at a/b.rs:3:5:\nno: way".to_owned();
-        let crash = Report { violation, ..Report::default() };
-        let crash = Report::from_line(&crash.to_line()).unwrap_or_default();
+        let crash = RunReport { violation, ..RunReport::default() };
+        let crash = RunReport::from_line(&crash.to_line()).unwrap_or_default();
         assert_eq!(crash.checker(), "panicked at a/b.rs:3:5");
     }
 }

@@ -11,11 +11,11 @@ use holdfast_input::SizeLimit;
 use madsim::runtime::Runtime;
 use parking_lot::Mutex;
 
-use crate::diagnosis::Diagnosis;
+use crate::diagnosis::DiagnosisCollector;
 use crate::plan::Plan;
 use crate::plan::file::PlanFile;
-use crate::recorder::Recorder;
-use crate::report::{Counters, Report, exit};
+use crate::recorder::EventRecorder;
+use crate::report::{RunCounters, RunReport, exit};
 use crate::scenarios;
 use crate::shared_recorder::SharedRecorder;
 
@@ -23,10 +23,10 @@ use crate::shared_recorder::SharedRecorder;
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 
 #[derive(Default)]
-struct Arguments {
+struct WorkerArguments {
     trace: bool,
     /// Print an explanation of how the run came to its end.
-    account: bool,
+    print_diagnosis: bool,
     /// Write the explanation to this file as an HTML page.
     html: Option<PathBuf>,
 }
@@ -57,14 +57,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn arguments() -> Option<Arguments> {
+fn arguments() -> Option<WorkerArguments> {
     let mut words = std::env::args().skip(1);
     words.next().filter(|word| word == "worker")?;
-    let mut arguments = Arguments::default();
+    let mut arguments = WorkerArguments::default();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--trace" => arguments.trace = true,
-            "--account" => arguments.account = true,
+            "--account" => arguments.print_diagnosis = true,
             "--html" => arguments.html = Some(words.next()?.into()),
             _ => return None,
         }
@@ -93,54 +93,54 @@ fn plant(_bug: PlantedBug) -> bool {
     false
 }
 
-fn run(plan: Plan, arguments: &Arguments) -> Result<(Report, u8), String> {
+fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), String> {
     let seed = plan.seed;
-    let mut recorder = Recorder::new(arguments.trace);
-    if arguments.account || arguments.html.is_some() {
-        recorder.account = Some(Diagnosis::new(plan.clone()));
+    let mut recorder = EventRecorder::new(arguments.trace);
+    if arguments.print_diagnosis || arguments.html.is_some() {
+        recorder.diagnosis = Some(DiagnosisCollector::new(plan.clone()));
     }
     let recorder = Arc::new(SharedRecorder::new(recorder));
     let mut config = madsim::Config::default();
     config.net.send_latency = plan.network.0..plan.network.1;
     let mut runtime = Runtime::with_seed_and_config(seed, config);
     runtime.set_time_limit(plan.faulty + plan.calm + Duration::from_secs(60));
-    let panicked = note_panics();
+    let panic_message = capture_panic_message();
     let shared = recorder.clone();
-    let ended = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async move {
             scenarios::run(plan, shared.clone()).await;
             shared.now()
         })
     }));
-    if ended.is_err() {
+    if result.is_err() {
         // After a panic, the rest of the world cannot be taken down in order.
         std::mem::forget(runtime);
     }
     recorder.with(|recorder| {
-        let crash = panicked.lock().take().filter(|_| ended.is_err());
-        if let Ok(ended) = ended {
-            recorder.finish(ended);
+        let crash = panic_message.lock().take().filter(|_| result.is_err());
+        if let Ok(result) = result {
+            recorder.finish(result);
         }
         let (violation, code) = match (crash, recorder.violation()) {
             (Some(panic), _) => (format!("crash: {panic}"), exit::CRASH),
             (None, None) => (String::new(), exit::OK),
-            (None, Some(violation)) if violation.liveness => {
+            (None, Some(violation)) if violation.is_liveness => {
                 (violation.to_string(), exit::LIVENESS)
             }
             (None, Some(violation)) => (violation.to_string(), exit::CORRECTNESS),
         };
-        let report = Report {
+        let report = RunReport {
             seed,
-            hash: recorder.hash().0,
-            millis: recorder.ended().as_millis() as u64,
+            trace_hash: recorder.hash().0,
+            simulated_millis: recorder.ended_at().as_millis() as u64,
             cpu_millis: cpu_time().as_millis() as u64,
             counters: recorder.counters.clone(),
-            marks: marks(),
+            coverage: coverage_counters(),
             violation,
         };
-        if let Some(account) = recorder.account.take() {
-            let story = account.tell(&report);
-            if arguments.account {
+        if let Some(diagnosis) = recorder.diagnosis.take() {
+            let story = diagnosis.into_report(&report);
+            if arguments.print_diagnosis {
                 print!("{}", story.to_text());
             }
             if let Some(path) = &arguments.html {
@@ -153,27 +153,27 @@ fn run(plan: Plan, arguments: &Arguments) -> Result<(Report, u8), String> {
 }
 
 /// Keeps the message of the last panic. Standard error gets it as well.
-fn note_panics() -> Arc<Mutex<Option<String>>> {
-    let noted = Arc::<Mutex<Option<String>>>::default();
-    let before = std::panic::take_hook();
-    let last = noted.clone();
+fn capture_panic_message() -> Arc<Mutex<Option<String>>> {
+    let message = Arc::<Mutex<Option<String>>>::default();
+    let previous_hook = std::panic::take_hook();
+    let last = message.clone();
     std::panic::set_hook(Box::new(move |panic| {
         *last.lock() = Some(panic.to_string());
-        before(panic);
+        previous_hook(panic);
     }));
-    noted
+    message
 }
 
 /// Real processor time that this process has used.
 fn cpu_time() -> Duration {
-    let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    Duration::new(spent.tv_sec as u64, spent.tv_nsec as u32)
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
 }
 
-fn marks() -> Counters {
-    let mut marks = Counters::default();
-    for (name, count) in holdfast_cluster::mark::reached() {
-        marks.add(name, count);
+fn coverage_counters() -> RunCounters {
+    let mut coverage_counters = RunCounters::default();
+    for (name, count) in holdfast_cluster::coverage::hit_counts() {
+        coverage_counters.add(name, count);
     }
-    marks
+    coverage_counters
 }

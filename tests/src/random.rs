@@ -4,26 +4,26 @@ use holdfast_proto::types::Guid;
 
 /// SplitMix64.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct SeededRandom(u64);
 
-impl holdfast_client::Random for Random {
+impl holdfast_client::RandomSource for SeededRandom {
     fn fill(&mut self, bytes: &mut [u8]) {
-        Random::fill(self, bytes);
+        SeededRandom::fill(self, bytes);
     }
 
     fn next_u64(&mut self) -> u64 {
-        Random::next_u64(self)
+        SeededRandom::next_u64(self)
     }
 }
 
-impl Random {
-    pub fn new(seed: u64) -> Random {
-        Random(seed)
+impl SeededRandom {
+    pub fn new(seed: u64) -> SeededRandom {
+        SeededRandom(seed)
     }
 
     /// Creates a generator from a list of numbers. Different lists give independent generators.
-    pub fn of(parts: &[u64]) -> Random {
-        let mut mixed = Random(0x486F_6C64_6661_7374);
+    pub fn from_parts(parts: &[u64]) -> SeededRandom {
+        let mut mixed = SeededRandom(0x486F_6C64_6661_7374);
         for part in parts {
             mixed.0 ^= part.wrapping_mul(0xD6E8_FEB8_6659_FD93);
             mixed.0 = mixed.next_u64();
@@ -40,8 +40,8 @@ impl Random {
     }
 
     /// Creates an independent generator from this one's next number.
-    pub fn fork(&mut self) -> Random {
-        Random(self.next_u64())
+    pub fn fork(&mut self) -> SeededRandom {
+        SeededRandom(self.next_u64())
     }
 
     /// A number less than `bound`; 0 if `bound` is 0.
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn equal_seeds_give_equal_random_numbers() {
         let choices = |parts: &[u64]| {
-            let mut random = Random::of(parts);
+            let mut random = SeededRandom::from_parts(parts);
             [random.next_u64(), random.between(3, 9), random.below(7)]
         };
         assert_eq!(choices(&[1, 2]), choices(&[1, 2]));
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_shuffle_keeps_everything() {
         let mut all: Vec<u64> = (0..20).collect();
-        Random::new(4).shuffle(&mut all);
+        SeededRandom::new(4).shuffle(&mut all);
         assert_ne!(all, (0..20).collect::<Vec<_>>());
         all.sort_unstable();
         assert_eq!(all, (0..20).collect::<Vec<_>>());

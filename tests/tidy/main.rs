@@ -130,8 +130,8 @@ fn every_file_begins_with_a_description() {
 fn layers_do_not_use_forbidden_words() {
     let mut broken = Vec::new();
     for (name, text) in all_sources() {
-        for (folder, words, why) in NEVER_KNOWS {
-            if !name.starts_with(folder) {
+        for (directory, words, why) in NEVER_KNOWS {
+            if !name.starts_with(directory) {
                 continue;
             }
             for (number, line) in code(&text) {
@@ -148,8 +148,8 @@ fn layers_do_not_use_forbidden_words() {
 fn rules_about_forbidden_words_name_existing_folders() {
     let gone: Vec<String> = NEVER_KNOWS
         .iter()
-        .filter(|(folder, ..)| !root().join(folder).is_dir())
-        .map(|(folder, ..)| (*folder).to_owned())
+        .filter(|(directory, ..)| !root().join(directory).is_dir())
+        .map(|(directory, ..)| (*directory).to_owned())
         .collect();
     report("folders of NEVER_KNOWS", &gone);
 }
@@ -201,8 +201,8 @@ fn expanded(path: &str) -> Vec<String> {
 fn documents_name_files_that_exist() {
     let root = root();
     let mut documents = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
-    for folder in ["docs", "docs/design"] {
-        let entries = fs::read_dir(root.join(folder)).expect("the documents");
+    for directory in ["docs", "docs/design"] {
+        let entries = fs::read_dir(root.join(directory)).expect("the documents");
         documents.extend(entries.map(|entry| entry.expect("a readable entry").path()));
     }
     let exists = |path: &str| {

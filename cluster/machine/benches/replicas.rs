@@ -19,21 +19,21 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use holdfast_machine::encoding::encode_snapshot;
 
-use opens::Held;
+use opens::OpenKind;
 
 /// Number of commands in the run of one seed.
-const COMMANDS_A_SEED: u64 = 10_000;
+const COMMANDS_PER_SEED: u64 = 10_000;
 /// Commands between two comparisons of everything. States that differ once stay different, and comparing after each
 /// command takes several times as long.
-const LOOK_EVERY: u64 = 20;
+const CHECK_INTERVAL: u64 = 20;
 /// How often progress is printed.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Gives random commands to three replicas that must agree on everything: one applies them as they
 /// are, one after their bytes, one is restored from a snapshot now and then.
 #[derive(Parser)]
 #[command(name = "replicas")]
-struct Arguments {
+struct BenchArguments {
     /// How many commands; each seed stands for 10,000
     #[arg(long, default_value_t = 200_000)]
     commands: u64,
@@ -57,12 +57,12 @@ fn resident_bytes() -> Result<u64, Box<dyn Error>> {
 }
 
 /// Prints how much memory an open takes, and how many bytes in a snapshot. Includes its share of everything else.
-fn tell_bytes() -> Result<(), Box<dyn Error>> {
+fn print_bytes_per_open() -> Result<(), Box<dyn Error>> {
     let mut all = Vec::new();
-    for (held, name, [opens, ..]) in Held::ALL {
+    for (kind, name, [opens, ..]) in OpenKind::ALL {
         // All replicas are kept: memory that was freed would be used again, and not be counted.
         let before = resident_bytes()?;
-        let (replica, ..) = opens::cluster(held, opens);
+        let (replica, ..) = opens::cluster(kind, opens);
         all.push((replica, name, opens, resident_bytes()?.saturating_sub(before)));
     }
     println!("{:<36} {:>8} {:>14} {:>16}", "bytes an open", "opens", "in memory", "in a snapshot");
@@ -88,43 +88,45 @@ fn append_seed(path: &Path, seed: u64) -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs the seeds that are not known yet. Returns false if replicas disagreed.
-fn agree(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
-    let about = |path: &Path, error| format!("{}: {error}", path.display());
+fn run_seeds(arguments: &BenchArguments) -> Result<bool, Box<dyn Error>> {
+    let with_path = |path: &Path, error| format!("{}: {error}", path.display());
     let resume = arguments.resume.as_deref();
-    let known = resume.map(|path| read_seeds(path).map_err(|error| about(path, error)));
-    let known = known.transpose()?.unwrap_or_default();
-    let count = arguments.commands.div_ceil(COMMANDS_A_SEED);
+    let passed = resume.map(|path| read_seeds(path).map_err(|error| with_path(path, error)));
+    let passed = passed.transpose()?.unwrap_or_default();
+    let count = arguments.commands.div_ceil(COMMANDS_PER_SEED);
     let seeds = arguments.from..arguments.from + count;
-    let mut done = known.range(seeds.clone()).count() as u64;
+    let mut done = passed.range(seeds.clone()).count() as u64;
     let before = done;
-    let begun = Instant::now();
-    let tell = |done: u64| {
-        let rate = ((done - before) * COMMANDS_A_SEED) as f64 / begun.elapsed().as_secs_f64();
-        let done = done * COMMANDS_A_SEED;
-        let all = count * COMMANDS_A_SEED;
+    let started_at = Instant::now();
+    let print_progress = |done: u64| {
+        let rate =
+            ((done - before) * COMMANDS_PER_SEED) as f64 / started_at.elapsed().as_secs_f64();
+        let done = done * COMMANDS_PER_SEED;
+        let all = count * COMMANDS_PER_SEED;
         println!("{done} of {all} commands, {rate:.0} a second, and the replicas agree");
     };
-    let mut told = begun;
+    let mut printed_at = started_at;
     let mut outcomes: BTreeMap<&'static str, u64> = BTreeMap::new();
-    for seed in seeds.filter(|seed| !known.contains(seed)) {
-        let Ok(came) = std::panic::catch_unwind(|| random::run(seed, COMMANDS_A_SEED, LOOK_EVERY))
+    for seed in seeds.filter(|seed| !passed.contains(seed)) {
+        let Ok(counts) =
+            std::panic::catch_unwind(|| random::run(seed, COMMANDS_PER_SEED, CHECK_INTERVAL))
         else {
             println!("seed {seed} fails, as told above; `--from {seed} --commands 1` repeats it");
             return Ok(false);
         };
-        for (name, times) in came {
+        for (name, times) in counts {
             *outcomes.entry(name).or_default() += times;
         }
         done += 1;
         if let Some(path) = resume {
-            append_seed(path, seed).map_err(|error| about(path, error))?;
+            append_seed(path, seed).map_err(|error| with_path(path, error))?;
         }
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
-            tell(done);
+        if printed_at.elapsed() >= PROGRESS_INTERVAL {
+            printed_at = Instant::now();
+            print_progress(done);
         }
     }
-    tell(done);
+    print_progress(done);
     let outcomes: Vec<String> =
         outcomes.iter().map(|(name, times)| format!("{name} {times}")).collect();
     println!("what came of them: {}", outcomes.join(", "));
@@ -132,10 +134,10 @@ fn agree(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = BenchArguments::parse();
     #[cfg(feature = "planted")]
     random::plant();
-    match tell_bytes().and_then(|()| agree(&arguments)) {
+    match print_bytes_per_open().and_then(|()| run_seeds(&arguments)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

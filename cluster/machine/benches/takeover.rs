@@ -11,36 +11,40 @@ mod opens;
 
 use std::time::{Duration, Instant};
 
-use holdfast_machine::command::{Command, FenceProof, NodeLife, OpenRef};
+use holdfast_machine::command::{Command, FenceProof, NodeIncarnation, OpenRef};
 use holdfast_machine::outcome::Outcome;
 use holdfast_proto::types::OpenId;
 
-use opens::{Held, Replica, cluster};
+use opens::{BenchReplica, OpenKind, cluster};
 
 /// Number of measurements, of which the best is printed.
 const ROUNDS: usize = 3;
 /// Replicated time after which everything that waits has expired.
-const LONG: Duration = Duration::from_secs(400);
+const EXPIRY_TIME: Duration = Duration::from_secs(400);
 
 /// Lets time pass until nothing is due any more. Returns the longest time that one entry took.
-fn pass(replica: &mut Replica, by: NodeLife, time: Duration) -> Duration {
+fn advance_time(
+    replica: &mut BenchReplica,
+    submitter: NodeIncarnation,
+    time: Duration,
+) -> Duration {
     let step = Duration::from_millis(500);
     let mut longest = Duration::ZERO;
     for _ in 0..time.as_millis() / step.as_millis() {
         let published = replica.state.clone();
-        let begun = Instant::now();
-        replica.apply_after(step, by, Command::Tick);
-        longest = longest.max(begun.elapsed());
+        let started_at = Instant::now();
+        replica.apply_after(step, submitter, Command::Tick);
+        longest = longest.max(started_at.elapsed());
         drop(published);
     }
     longest
 }
 
 /// Returns how long the fence takes, and the longest tick after it.
-fn measure(held: Held, opens: u64) -> (Duration, Duration) {
-    let (before, doomed, other) = cluster(held, opens);
+fn measure(kind: OpenKind, opens: u64) -> (Duration, Duration) {
+    let (before, victim, other) = cluster(kind, opens);
     let fence = Command::FenceNode {
-        life: doomed,
+        incarnation: victim,
         proof: FenceProof::ProcessEnded { pid: 1, lock_dropped: true },
         volumes: Vec::new(),
     };
@@ -49,11 +53,11 @@ fn measure(held: Held, opens: u64) -> (Duration, Duration) {
     for _ in 0..ROUNDS {
         // The state before stays in memory, as readers hold it on a node.
         let mut replica = before.clone();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         assert_eq!(replica.apply(other, fence.clone()), Outcome::Done);
-        best = best.min(begun.elapsed());
-        assert_eq!(replica.state.node_opens(doomed).count(), 0);
-        ticks = ticks.min(pass(&mut replica, other, LONG));
+        best = best.min(started_at.elapsed());
+        assert_eq!(replica.state.node_opens(victim).count(), 0);
+        ticks = ticks.min(advance_time(&mut replica, other, EXPIRY_TIME));
         assert_eq!(replica.state.open_count(), 0, "everything has expired");
     }
     (best, ticks)
@@ -61,14 +65,14 @@ fn measure(held: Held, opens: u64) -> (Duration, Duration) {
 
 /// Returns how long a write takes that breaks the leases of all other opens of a file.
 fn measure_breaks(opens: u64) -> Duration {
-    let (before, life, _) = cluster(Held::OneFile, opens);
+    let (before, incarnation, _) = cluster(OpenKind::OneFile, opens);
     let open = OpenRef { open: OpenId(1), generation: 1 };
     let round = || {
         let mut replica = before.clone();
-        let begun = Instant::now();
-        let outcome = replica.apply(life, Command::BreakForIo { open });
-        let took = begun.elapsed();
-        let Outcome::Broken { leases, .. } = outcome else { panic!("{outcome:?}") };
+        let started_at = Instant::now();
+        let outcome = replica.apply(incarnation, Command::BreakForIo { open });
+        let took = started_at.elapsed();
+        let Outcome::LeasesBroken { leases, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!(leases.len() as u64, opens - 1);
         took
     };
@@ -80,9 +84,9 @@ fn main() {
         "{:<36} {:>8} {:>12} {:>10} {:>14}",
         "held", "opens", "fence", "an open", "longest tick"
     );
-    for (held, name, numbers) in Held::ALL {
+    for (kind, name, numbers) in OpenKind::ALL {
         for opens in numbers {
-            let (fence, tick) = measure(held, opens);
+            let (fence, tick) = measure(kind, opens);
             println!(
                 "{name:<36} {opens:>8} {:>9.1} ms {:>7.2} µs {:>11.1} ms",
                 fence.as_secs_f64() * 1e3,

@@ -9,35 +9,35 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_proto::types::{CompletionFilter, FileKey};
 
-use crate::command::Place;
+use crate::command::FileLocation;
 
 /// A change, with the names that it concerns.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum DirectoryChange {
     /// A name was added.
-    Added { place: Place, directory: bool },
+    Added { location: FileLocation, directory: bool },
     /// A name was removed.
-    Removed { place: Place, directory: bool },
+    Removed { location: FileLocation, directory: bool },
     /// A file or directory was renamed. `replaced`: another file had the new name before.
-    Renamed { from: Place, to: Place, directory: bool, replaced: bool },
+    Renamed { from: FileLocation, to: FileLocation, directory: bool, replaced: bool },
     /// The file at that place was changed in the ways that `filter` lists.
-    Modified { place: Place, filter: CompletionFilter },
+    Modified { location: FileLocation, filter: CompletionFilter },
     /// The directory is to be deleted. Watches on it report that, and nothing after it.
-    Doomed { dir: FileKey },
+    DeletePending { dir: FileKey },
     /// A node has returned a delegated directory. Other nodes have not heard of its changes there, and had no watches.
-    Returned { dir: FileKey },
+    DelegationReturned { dir: FileKey },
     /// Changes that no node can report exactly, for example because their node is lost. Anything in `parents` may have
-    /// changed in the ways that `filter` lists; `above` are the directories above these.
-    Unknown { parents: BTreeSet<FileKey>, above: BTreeSet<FileKey>, filter: CompletionFilter },
+    /// changed in the ways that `filter` lists; `ancestors` are the directories above these.
+    Unknown { parents: BTreeSet<FileKey>, ancestors: BTreeSet<FileKey>, filter: CompletionFilter },
 }
 
 /// Receives changes in the order of the log.
 pub trait ChangeListener: Send + Sync {
     /// Called after entries were applied: reads of the replica show them, but their outcomes are not delivered yet.
     /// Must not wait.
-    fn changed(&self, changes: &[Change]);
+    fn on_changes(&self, changes: &[DirectoryChange]);
     /// Called after a snapshot has replaced entries: anything may have changed.
-    fn missed(&self);
+    fn on_changes_missed(&self);
 }
 
 /// Passes changes from a replica to its listener.
@@ -48,21 +48,21 @@ pub struct ChangeFeed {
 
 impl ChangeFeed {
     /// Sets the listener. A replica has only one.
-    pub fn listen(&self, listener: Arc<dyn ChangeListener>) {
+    pub fn set_listener(&self, listener: Arc<dyn ChangeListener>) {
         assert!(self.listener.set(listener).is_ok(), "a replica has one listener");
     }
 
     /// Passes on what entries have changed that were applied and published.
-    pub fn tell(&self, changes: &[Change]) {
+    pub fn notify(&self, changes: &[DirectoryChange]) {
         if let (Some(listener), false) = (self.listener.get(), changes.is_empty()) {
-            listener.changed(changes);
+            listener.on_changes(changes);
         }
     }
 
     /// Reports that changes were missed.
-    pub fn tell_missed(&self) {
+    pub fn notify_missed(&self) {
         if let Some(listener) = self.listener.get() {
-            listener.missed();
+            listener.on_changes_missed();
         }
     }
 }
@@ -81,18 +81,18 @@ mod tests {
     use holdfast_proto::types::CompletionFilter;
 
     #[derive(Default)]
-    struct Ear {
+    struct CountingListener {
         changes: AtomicUsize,
         gaps: AtomicUsize,
     }
 
-    impl ChangeListener for Ear {
-        fn changed(&self, changes: &[Change]) {
+    impl ChangeListener for CountingListener {
+        fn on_changes(&self, changes: &[DirectoryChange]) {
             assert!(!changes.is_empty(), "told of nothing");
             self.changes.fetch_add(changes.len(), Ordering::Relaxed);
         }
 
-        fn missed(&self) {
+        fn on_changes_missed(&self) {
             self.gaps.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -100,16 +100,16 @@ mod tests {
     #[test]
     fn listeners_receive_changes_and_gaps() {
         let feed = ChangeFeed::default();
-        let ear = Arc::new(Ear::default());
-        let place = Place::default();
-        let change = Change::Modified { place, filter: CompletionFilter::SIZE };
+        let listener = Arc::new(CountingListener::default());
+        let location = FileLocation::default();
+        let change = DirectoryChange::Modified { location, filter: CompletionFilter::SIZE };
         // There is no listener yet.
-        feed.tell(std::slice::from_ref(&change));
-        feed.listen(ear.clone());
-        feed.tell(&[change.clone(), change]);
-        feed.tell(&[]);
-        feed.tell_missed();
-        assert_eq!(ear.changes.load(Ordering::Relaxed), 2);
-        assert_eq!(ear.gaps.load(Ordering::Relaxed), 1);
+        feed.notify(std::slice::from_ref(&change));
+        feed.set_listener(listener.clone());
+        feed.notify(&[change.clone(), change]);
+        feed.notify(&[]);
+        feed.notify_missed();
+        assert_eq!(listener.changes.load(Ordering::Relaxed), 2);
+        assert_eq!(listener.gaps.load(Ordering::Relaxed), 1);
     }
 }

@@ -4,15 +4,15 @@
 //! Variants and fields are only added, never removed.
 
 mod app_instance;
+mod classification;
 mod coherence;
 mod domain;
 mod lease_name;
+mod location;
 mod nodes;
-mod place;
 mod recorded_file;
 mod settings;
 mod share_host;
-mod traits;
 mod volume_trouble;
 
 use core::net::IpAddr;
@@ -27,10 +27,10 @@ pub use app_instance::{AppInstance, AppInstanceVersion};
 pub use coherence::CoherenceResult;
 pub use domain::{DomainSettings, Keytab, NtlmRule};
 pub use lease_name::LeaseName;
+pub use location::FileLocation;
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
-pub use place::Place;
 pub use recorded_file::RecordedFile;
-pub use settings::{KerberosKeys, ShareEntry, Timers, UserSettings};
+pub use settings::{ClusterTimers, KerberosKeys, ShareEntry, UserSettings};
 pub use share_host::{DirectoryLeases, InvalidMode};
 pub use volume_trouble::{VolumeTrouble, VolumeTroubleKind};
 
@@ -56,9 +56,9 @@ pub struct SubmitId {
 
 /// One incarnation of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct NodeLife {
+pub struct NodeIncarnation {
     pub node: NodeId,
-    pub incarnation: Incarnation,
+    pub number: Incarnation,
 }
 
 /// The two ends of the TCP connection by which a client reached a session through a floating address. IPv4 addresses
@@ -84,7 +84,7 @@ pub struct DutyId(pub u64);
 
 /// What an open survives, as requested or as granted ([MS-SMB2] 3.3.5.9.10).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Durability {
+pub enum OpenDurability {
     /// Ends with its connection.
     #[default]
     None,
@@ -97,10 +97,10 @@ pub enum Durability {
     Resilient { timeout_millis: u64 },
 }
 
-impl Durability {
+impl OpenDurability {
     /// True if the open must be in the log before its client gets the response.
     pub fn survives_node(self) -> bool {
-        matches!(self, Durability::Persistent { .. } | Durability::Resilient { .. })
+        matches!(self, OpenDurability::Persistent { .. } | OpenDurability::Resilient { .. })
     }
 }
 
@@ -136,7 +136,7 @@ pub struct OpenTerms {
     /// CreateOptions after the server has forced some (write-through) and cleared others.
     pub create_options: CreateOptions,
     pub file_attributes: FileAttributes,
-    pub durability: Durability,
+    pub durability: OpenDurability,
     pub create_guid: Option<CreateGuid>,
     /// SMB2_FLAGS_REPLAY_OPERATION.
     pub replay: bool,
@@ -153,7 +153,7 @@ pub struct OpenTerms {
     pub may_read: bool,
     /// The file has further names, perhaps in directories of other nodes. It is therefore always decided in the log.
     /// Set only since version 5.
-    pub linked: bool,
+    pub has_hard_links: bool,
 }
 
 /// One element of a LOCK ([MS-SMB2] 2.2.26.1).
@@ -182,7 +182,7 @@ pub struct OpenRef {
 
 /// How a session ends. Decides which of its opens wait for their client.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum EndHow {
+pub enum SessionEndReason {
     /// The last connection was lost, or a newer session replaced this one (3.3.7.1).
     ConnectionLost,
     /// LOGOFF (3.3.5.6): every durable open stays, whatever its lease.
@@ -231,15 +231,15 @@ pub enum Command {
 
     // The cluster.
     /// Sets the identity of the cluster. Refused if the cluster has another one.
-    FoundCluster {
+    BootstrapCluster {
         cluster_id: Guid,
         server_guid: Guid,
         name: String,
-        timers: Timers,
+        timers: ClusterTimers,
     },
     /// Begins a version of the state machine: from now on its entries are allowed. Submitted by the leader once all
     /// members support the version.
-    BeginVersion {
+    ActivateVersion {
         version: u32,
     },
     /// Begins a new incarnation of a node. `proof` shows that an earlier one, if any, can do no more.
@@ -250,7 +250,7 @@ pub enum Command {
     },
     /// Ends an incarnation in order: the node has sealed its gate and drained its I/O.
     LeaveNode {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
     },
     /// Removes a node from the cluster. Its id is never used again. Submitted by an administrator once the node's life
     /// has ended, or by the drained node itself as its end.
@@ -259,24 +259,24 @@ pub enum Command {
     },
     /// Suspects a node that does not respond. `fencer` must bring the proof of its end. Nothing is taken over yet.
     SuspectNode {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         fencer: NodeId,
     },
     /// Records that `fencer` is about to cut a life off from its storage, or has failed to. Meanwhile the life gets no
     /// node lease: its process may run on and answer from memory.
-    NoteFencing {
-        life: NodeLife,
+    RecordFencing {
+        incarnation: NodeIncarnation,
         fencer: NodeId,
-        under_way: bool,
+        in_progress: bool,
     },
     /// Ends the suspicion of a node that responds again. Refused once a fencer has begun to cut it off.
     ClearSuspicion {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
     },
     /// Ends a life by a proof: other nodes may take over what it owned. With `volumes`, only what it owned on these;
     /// the rest waits for proofs of its own.
     FenceNode {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         proof: FenceProof,
         volumes: Vec<VolumeId>,
     },
@@ -304,7 +304,7 @@ pub enum Command {
         /// SIDs whose entries are removed.
         removed: Vec<Sid>,
         /// Removes all entries, so that every user may use the share. Without it, the last entry stays.
-        opened: bool,
+        allow_everyone: bool,
     },
     /// Sets which events the nodes write to their audit logs: those on one share, or those of the whole cluster.
     SetAudit {
@@ -367,9 +367,9 @@ pub enum Command {
     },
     /// Records the id in the mark file at the root of a volume. A node serves the volume only if it finds that id
     /// there. A different id is refused unless `replace` is set.
-    MarkVolume {
+    RecordVolumeGuid {
         volume: VolumeId,
-        mark: Guid,
+        guid: Guid,
         replace: bool,
     },
     /// Records all volumes that the submitting node cannot serve, in place of its last report.
@@ -399,18 +399,18 @@ pub enum Command {
     /// administrator.
     SpreadAddresses,
     /// Records whether a node takes floating addresses. A node does while it serves and has an interface for them.
-    CarryAddresses {
-        life: NodeLife,
-        carries: bool,
+    SetAddressEligibility {
+        incarnation: NodeIncarnation,
+        eligible: bool,
     },
     /// Reports that the holder has taken an address off its interface that it had to give up.
     ReleaseAddress {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         address: IpAddr,
     },
     /// Reports that the holder has reset the connections that clients had to an earlier holder.
-    ClientsTold {
-        life: NodeLife,
+    ConnectionsReset {
+        incarnation: NodeIncarnation,
         address: IpAddr,
     },
 
@@ -425,7 +425,7 @@ pub enum Command {
     },
     /// Records a successful logon on `life.node`.
     LogOn {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         session: SessionId,
         user: String,
         client_guid: ClientGuid,
@@ -439,7 +439,7 @@ pub enum Command {
     /// opens and drained their I/O.
     EndSession {
         session: SessionId,
-        how: EndHow,
+        reason: SessionEndReason,
     },
 
     // Opens.
@@ -447,14 +447,14 @@ pub enum Command {
     OpenFile {
         terms: OpenTerms,
         file: FileKey,
-        place: Place,
+        location: FileLocation,
         directory: bool,
     },
     /// Begins a CREATE that creates or overwrites a file: reserves the name and decides share modes and leases, before
     /// the storage is touched. `target` is the file to overwrite; none: a new file.
     BeginCreate {
         terms: OpenTerms,
-        place: Place,
+        location: FileLocation,
         target: Option<FileKey>,
         directory: bool,
     },
@@ -465,7 +465,7 @@ pub enum Command {
         intent: IntentId,
         file: FileKey,
         action: CreateAction,
-        place: Place,
+        location: FileLocation,
     },
     /// Drops an intent whose storage step did not happen, and frees its name.
     FailCreate {
@@ -513,7 +513,7 @@ pub enum Command {
         open: OpenRef,
     },
     /// Reports what was changed through opens that are about to end without a CLOSE.
-    NoteChanges {
+    ReportChanges {
         opens: Vec<ChangedOpen>,
     },
     /// Closes opens of one session, persistent ones too (TREE_DISCONNECT).
@@ -522,12 +522,12 @@ pub enum Command {
         opens: Vec<OpenId>,
     },
     /// Records that the grant barrier of an open was passed, so that a replay need not run it again.
-    GrantEffective {
+    GrantBarrierPassed {
         open: OpenRef,
     },
     /// Records that the client has used the open, so that its CREATE can no longer be replayed (Open.IsReplayEligible).
     /// Submitted only if that makes a difference.
-    NoteUse {
+    RecordOpenUsed {
         open: OpenRef,
     },
     /// FSCTL_LMR_REQUEST_RESILIENCY ([MS-SMB2] 3.3.5.15.9).
@@ -546,7 +546,7 @@ pub enum Command {
     /// Records that a node wrote a break notification to a connection of the client. The timer of the acknowledgement
     /// starts. If no acknowledgement is required, the notification is forgotten.
     BreakSent {
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         client_guid: ClientGuid,
         key: LeaseName,
         epoch: u16,
@@ -617,12 +617,12 @@ pub enum Command {
     /// Begins a rename and reserves both names. `replace` is the file at the new name, which the rename removes.
     BeginRename {
         open: OpenRef,
-        to: Place,
+        to: FileLocation,
         replace: Option<FileKey>,
         replace_if_exists: bool,
         /// Name in a hidden folder for a replaced file that is still open. The duty's number completes the name.
-        /// Without `aside`, an open file is not replaced.
-        aside: Option<Place>,
+        /// Without `hidden_location`, an open file is not replaced.
+        hidden_location: Option<FileLocation>,
         /// The file keeps its name and gets the new one in addition (FileLinkInformation).
         link: bool,
         /// Opens of the same client beneath a directory move with it, instead of preventing its rename.
@@ -639,13 +639,13 @@ pub enum Command {
     Delegate {
         dir: FileKey,
         /// The place of the directory itself.
-        place: Place,
+        location: FileLocation,
     },
     /// Records what the submitting node has decided about files. From then on they are decided in the log.
     RecordFiles {
         files: Vec<RecordedFile>,
         /// A directory that the node returns with this entry.
-        returned: Option<FileKey>,
+        returned_directory: Option<FileKey>,
     },
     /// Records that a client watches a directory with everything beneath it.
     WatchTree {
@@ -654,7 +654,7 @@ pub enum Command {
 
     // State that moves with an open, recorded lazily.
     /// Records the position of a directory listing, so that another node can continue it.
-    NoteSearch {
+    RecordSearchPosition {
         open: OpenRef,
         pattern: String,
         last_name: String,

@@ -3,7 +3,7 @@
 
 use holdfast_proto::types::{ClientGuid, LeaseState, NodeId};
 
-use crate::command::{IntentId, LeaseName, NodeLife, SubmitId};
+use crate::command::{IntentId, LeaseName, NodeIncarnation, SubmitId};
 use crate::outcome::{Duty, Outcome};
 
 /// Position of an effect in the log, by which nodes drop repeats.
@@ -30,15 +30,15 @@ pub struct BreakNotification {
 pub enum Effect {
     /// Send the notification over any connection of its client, then submit [`crate::command::Command::BreakSent`]. An
     /// incarnation sends each epoch once, unless the open was given back since.
-    SendBreak { to: NodeLife, notification: BreakNotification },
+    SendBreak { to: NodeIncarnation, notification: BreakNotification },
     /// Answer the waiting request of that submit: it is decided.
-    Settled { wait: SubmitId, outcome: Outcome },
+    WaitResolved { wait: SubmitId, outcome: Outcome },
     /// Carry out a duty: the node owns it now.
     RunDuty { to: NodeId, duty: Duty },
     /// Resolve an intent that the node owns now: look for its mark on the storage, then grant or drop it.
     ResolveIntent { to: NodeId, intent: IntentId },
     /// Bring the proof that a suspected incarnation has ended. `fencer` is to do so.
-    Fence { fencer: NodeId, life: NodeLife },
+    Fence { fencer: NodeId, incarnation: NodeIncarnation },
     /// Stop waiting for the incarnation at barriers: it can do nothing any more.
-    NodeEnded { life: NodeLife },
+    IncarnationEnded { incarnation: NodeIncarnation },
 }

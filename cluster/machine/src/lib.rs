@@ -5,10 +5,10 @@
 
 pub mod change;
 pub mod command;
+pub mod coverage;
 pub mod effect;
 pub mod encoding;
 pub mod log_time;
-pub mod mark;
 pub mod outcome;
 pub mod planted;
 pub mod state;

@@ -7,14 +7,16 @@ use holdfast_proto::types::{
     LeaseState, OpenId, SessionId, ShareAccess, ShareId,
 };
 
-use crate::command::{Durability, DutyId, IntentId, LeaseName, NodeLife, OpenRef, Place, SubmitId};
+use crate::command::{
+    DutyId, FileLocation, IntentId, LeaseName, NodeIncarnation, OpenDurability, OpenRef, SubmitId,
+};
 
 /// Approximate size of an item of a list, in bytes.
-const LISTED_BYTES: usize = 64;
+const LIST_ITEM_BYTES: usize = 64;
 
 /// Why a command was refused. The server maps each to one NtStatus.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Refusal {
+pub enum CommandRefusal {
     /// The submitting incarnation is fenced or has left.
     NodeGone,
     /// The open was taken over or closed, or never existed.
@@ -66,7 +68,7 @@ pub enum Refusal {
     /// An earlier incarnation of the node has not ended, and the proof does not show its end.
     NodeLives,
     /// The node joined before with another data directory, whose votes and log entries are missing now.
-    OtherFolder,
+    OtherDirectory,
     /// The node was removed from the cluster: its id is not used again.
     Removed,
     /// The volume failed an examination: its shares cannot be continuously available.
@@ -96,13 +98,13 @@ pub struct LeaseGrant {
 /// The nodes that must have applied a grant, and drained older I/O on the file, before the grant is answered. Nodes
 /// that are fenced meanwhile are left out.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Barrier {
+pub struct GrantBarrier {
     /// The file whose I/O is drained.
     pub file: FileKey,
     /// The log index of the grant.
     pub index: u64,
     /// Nodes with an open on the file, including the one that submitted the command. Empty: nothing to wait for.
-    pub nodes: Vec<NodeLife>,
+    pub nodes: Vec<NodeIncarnation>,
 }
 
 /// An open that was granted, or given back to its client.
@@ -110,7 +112,7 @@ pub struct Barrier {
 pub struct OpenGrant {
     pub open: OpenRef,
     pub file: FileKey,
-    pub place: Place,
+    pub location: FileLocation,
     pub directory: bool,
     pub share: ShareId,
     pub action: CreateAction,
@@ -118,15 +120,15 @@ pub struct OpenGrant {
     pub access: AccessMask,
     pub share_access: ShareAccess,
     pub create_options: CreateOptions,
-    pub durability: Durability,
+    pub durability: OpenDurability,
     pub create_guid: Option<CreateGuid>,
     pub lease: Option<LeaseGrant>,
     /// Open.OplockLevel; 0 if the open has a lease.
     pub oplock: u8,
     pub channel_sequence: u16,
     /// True if the open existed before: the response repeats that of a replayed CREATE, or the open was reclaimed.
-    pub attached: bool,
-    pub barrier: Barrier,
+    pub reattached: bool,
+    pub barrier: GrantBarrier,
     /// Position of a directory's listing: search pattern and last returned name.
     pub search: Option<(String, String)>,
     /// FilePositionInformation and FileModeInformation.
@@ -143,23 +145,23 @@ pub struct BrokenLease {
     /// The epoch that the notification carries.
     pub epoch: u16,
     /// The node that sends the notification; none if the client is away.
-    pub teller: Option<NodeLife>,
+    pub notifier: Option<NodeIncarnation>,
 }
 
 /// A change of names that is decided and waits for its storage step.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum DutyKind {
     /// Remove the name, if it still denotes `file`.
-    Delete { file: FileKey, place: Place, directory: bool },
-    /// Move `file` from one name to the other, and replace `replace` if that is there. With `aside`, `replace` is open:
+    Delete { file: FileKey, location: FileLocation, directory: bool },
+    /// Move `file` from one name to the other, and replace `replace` if that is there. With `hidden_location`, `replace` is open:
     /// it gets that name before it loses its own.
     Rename {
         file: FileKey,
-        from: Place,
-        to: Place,
+        from: FileLocation,
+        to: FileLocation,
         replace: Option<FileKey>,
         directory: bool,
-        aside: Option<Place>,
+        hidden_location: Option<FileLocation>,
         /// The file keeps its old name in addition.
         link: bool,
     },
@@ -175,23 +177,26 @@ pub struct Duty {
 
 impl Duty {
     /// The places whose names the duty reserves.
-    pub fn places(&self) -> Vec<&Place> {
+    pub fn locations(&self) -> Vec<&FileLocation> {
         match &self.kind {
-            DutyKind::Delete { place, .. } => vec![place],
+            DutyKind::Delete { location, .. } => vec![location],
             DutyKind::Rename { from, to, .. } => vec![from, to],
         }
     }
 
-    fn bytes(&self) -> usize {
-        LISTED_BYTES + self.places().into_iter().map(Place::bytes).sum::<usize>()
+    fn approximate_size(&self) -> usize {
+        LIST_ITEM_BYTES
+            + self.locations().into_iter().map(FileLocation::approximate_size).sum::<usize>()
     }
 
     /// The directories whose listings the duty changes.
-    pub fn dirs(&self) -> BTreeSet<FileKey> {
+    pub fn changed_directories(&self) -> BTreeSet<FileKey> {
         match &self.kind {
-            DutyKind::Delete { place, .. } => BTreeSet::from([place.listed_in()]),
-            DutyKind::Rename { to, link: true, .. } => BTreeSet::from([to.listed_in()]),
-            DutyKind::Rename { from, to, .. } => BTreeSet::from([from.listed_in(), to.listed_in()]),
+            DutyKind::Delete { location, .. } => BTreeSet::from([location.listing_directory()]),
+            DutyKind::Rename { to, link: true, .. } => BTreeSet::from([to.listing_directory()]),
+            DutyKind::Rename { from, to, .. } => {
+                BTreeSet::from([from.listing_directory(), to.listing_directory()])
+            }
         }
     }
 }
@@ -201,8 +206,8 @@ impl Duty {
 pub enum Outcome {
     /// The command was carried out. There is nothing else to report.
     Done,
-    Refused(Refusal),
-    /// The request waits. [`crate::effect::Effect::Settled`] with this id brings its outcome later.
+    Refused(CommandRefusal),
+    /// The request waits. [`crate::effect::Effect::WaitResolved`] with this id brings its outcome later.
     Waiting(SubmitId),
     /// The node has joined with this incarnation. `session_prefix` is the upper half of its session ids.
     Joined {
@@ -211,7 +216,7 @@ pub enum Outcome {
     },
     Granted(Box<OpenGrant>),
     /// Carry out the storage step, then submit [`crate::command::Command::GrantCreate`]. Before the CREATE is answered,
-    /// each teller of `broken` must have sent its notification, as for [`Outcome::Broken`].
+    /// each teller of `broken` must have sent its notification, as for [`Outcome::LeasesBroken`].
     Intent {
         intent: IntentId,
         index: u64,
@@ -220,25 +225,25 @@ pub enum Outcome {
     /// The open is still bound to `owner`: ask that life to release it, or wait until it is fenced.
     OwnedBy {
         open: OpenRef,
-        owner: NodeLife,
+        owner: NodeIncarnation,
         session: SessionId,
     },
     /// The application that opens the file has this open at another client ([MS-SMB2] 3.3.5.9.13). Have `owner` close
     /// it, or wait until `owner` is fenced, and submit the command again.
-    LeftBehind {
+    AppInstanceConflict {
         open: OpenRef,
-        owner: NodeLife,
+        owner: NodeIncarnation,
         session: SessionId,
     },
     /// The lock is held once the barrier is passed and each teller of `broken` has sent its notification. `replayed`:
     /// the LOCK was carried out before, as its LockSequence shows.
     Locked {
-        barrier: Barrier,
+        barrier: GrantBarrier,
         replayed: bool,
         broken: Vec<BrokenLease>,
     },
     /// The leases that lose READ. Each teller must have sent its notification before the I/O is answered.
-    Broken {
+    LeasesBroken {
         index: u64,
         leases: Vec<BrokenLease>,
     },
@@ -247,40 +252,41 @@ pub enum Outcome {
         duty: Option<Duty>,
     },
     /// The opens of a session or tree are closed or detached. `duties`: the deletions that begin with that.
-    Ended {
+    OpensEnded {
         detached: Vec<OpenId>,
         duties: Vec<Duty>,
     },
     /// The delete-pending state is set once the barrier is passed. `changed`: it was different before.
     DeletePendingSet {
-        barrier: Barrier,
+        barrier: GrantBarrier,
         changed: bool,
     },
     /// Carry the duty out, then submit [`crate::command::Command::EndDuty`].
-    Begun {
+    DutyStarted {
         duty: Duty,
     },
 }
 
 impl Outcome {
     /// Approximate size of the places and lists in the outcome, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn approximate_size(&self) -> usize {
         match self {
-            Outcome::Granted(grant) => grant.place.bytes(),
+            Outcome::Granted(grant) => grant.location.approximate_size(),
             Outcome::Intent { broken, .. }
             | Outcome::Locked { broken, .. }
-            | Outcome::Broken { leases: broken, .. } => LISTED_BYTES * broken.len(),
-            Outcome::Closed { duty } => duty.as_ref().map_or(0, Duty::bytes),
-            Outcome::Begun { duty } => duty.bytes(),
-            Outcome::Ended { detached, duties } => {
-                LISTED_BYTES * detached.len() + duties.iter().map(Duty::bytes).sum::<usize>()
+            | Outcome::LeasesBroken { leases: broken, .. } => LIST_ITEM_BYTES * broken.len(),
+            Outcome::Closed { duty } => duty.as_ref().map_or(0, Duty::approximate_size),
+            Outcome::DutyStarted { duty } => duty.approximate_size(),
+            Outcome::OpensEnded { detached, duties } => {
+                LIST_ITEM_BYTES * detached.len()
+                    + duties.iter().map(Duty::approximate_size).sum::<usize>()
             }
             Outcome::Done
             | Outcome::Refused(_)
             | Outcome::Waiting(_)
             | Outcome::Joined { .. }
             | Outcome::OwnedBy { .. }
-            | Outcome::LeftBehind { .. }
+            | Outcome::AppInstanceConflict { .. }
             | Outcome::DeletePendingSet { .. } => 0,
         }
     }

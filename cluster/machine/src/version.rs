@@ -30,7 +30,7 @@ pub const FIRST: u32 = 1;
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
-pub(crate) const BY_NAME: u32 = 4;
+pub(crate) const PER_NAME_DELETION: u32 = 4;
 /// The version since which one node may decide alone beneath a directory.
 pub const DELEGATION: u32 = 5;
 /// The version since which the cluster can be a member of a domain.
@@ -63,23 +63,23 @@ pub(crate) const KERBEROS_KEYS: u32 = 6;
 
 impl Command {
     /// The version that introduced the command, or the settings in it.
-    pub fn version(&self) -> u32 {
+    pub fn required_version(&self) -> u32 {
         match self {
-            Command::BeginVersion { version } => *version,
+            Command::ActivateVersion { version } => *version,
             Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
                 KERBEROS_KEYS
             }
             Command::PutUser { settings, .. } if settings.sid.is_some() => 2,
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
-                if terms.linked =>
+                if terms.has_hard_links =>
             {
                 DELEGATION
             }
             Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
-            Command::BeginRename { aside: Some(_), .. }
-            | Command::BeginRename { link: true, .. } => BY_NAME,
+            Command::BeginRename { hidden_location: Some(_), .. }
+            | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
             Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
                 if settings.has_host_settings() =>
             {
@@ -95,16 +95,16 @@ impl Command {
             {
                 4
             }
-            _ => self.introduced(),
+            _ => self.introduced_in(),
         }
     }
 
     /// The version that introduced this kind of command. A new kind has to be added here: the compiler asks for it.
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
-    fn introduced(&self) -> u32 {
+    fn introduced_in(&self) -> u32 {
         match self {
             Command::CloseDisconnected { .. } => 3,
-            Command::MarkVolume { .. } => 4,
+            Command::RecordVolumeGuid { .. } => 4,
             Command::RecordCoherence { .. } => COHERENCE,
             Command::ReportVolumes { .. } => VOLUME_HEALTH,
             Command::RecordAuthenticator { .. } => REPLAY_CACHE,
@@ -122,13 +122,13 @@ impl Command {
             | Command::RemoveGroup { .. }
             | Command::ChangeMembers { .. } => 6,
             Command::Tick
-            | Command::FoundCluster { .. }
-            | Command::BeginVersion { .. }
+            | Command::BootstrapCluster { .. }
+            | Command::ActivateVersion { .. }
             | Command::JoinNode { .. }
             | Command::LeaveNode { .. }
             | Command::RemoveNode { .. }
             | Command::SuspectNode { .. }
-            | Command::NoteFencing { .. }
+            | Command::RecordFencing { .. }
             | Command::ClearSuspicion { .. }
             | Command::FenceNode { .. }
             | Command::PutShare { .. }
@@ -141,9 +141,9 @@ impl Command {
             | Command::RemoveAddress { .. }
             | Command::MoveAddress { .. }
             | Command::SpreadAddresses
-            | Command::CarryAddresses { .. }
+            | Command::SetAddressEligibility { .. }
             | Command::ReleaseAddress { .. }
-            | Command::ClientsTold { .. }
+            | Command::ConnectionsReset { .. }
             | Command::LogOn { .. }
             | Command::EndSession { .. }
             | Command::OpenFile { .. }
@@ -154,10 +154,10 @@ impl Command {
             | Command::ReconnectOpen { .. }
             | Command::ReleaseOpen { .. }
             | Command::CloseOpen { .. }
-            | Command::NoteChanges { .. }
+            | Command::ReportChanges { .. }
             | Command::CloseOpens { .. }
-            | Command::GrantEffective { .. }
-            | Command::NoteUse { .. }
+            | Command::GrantBarrierPassed { .. }
+            | Command::RecordOpenUsed { .. }
             | Command::MakeResilient { .. }
             | Command::SetPosition { .. }
             | Command::BreakSent { .. }
@@ -173,14 +173,14 @@ impl Command {
             | Command::SetDeletePending { .. }
             | Command::BeginRename { .. }
             | Command::EndDuty { .. }
-            | Command::NoteSearch { .. } => FIRST,
+            | Command::RecordSearchPosition { .. } => FIRST,
         }
     }
 
-    /// True if every node can read the command once version `begun` has begun.
-    pub fn is_known_in(&self, begun: u32) -> bool {
-        self.version() <= begun
-            || matches!(self, Command::BeginVersion { .. })
+    /// True if every node can read the command once version `active_version` has begun.
+    pub fn is_supported_in(&self, active_version: u32) -> bool {
+        self.required_version() <= active_version
+            || matches!(self, Command::ActivateVersion { .. })
             || planted::is(PlantedBug::NewCommandsAtOnce)
     }
 }
@@ -190,48 +190,50 @@ mod tests {
     use holdfast_proto::types::{Guid, Incarnation, NodeId};
 
     use super::*;
-    use crate::command::{FenceProof, NodeIdentity, SubmitId, Timers};
+    use crate::command::{ClusterTimers, FenceProof, NodeIdentity, SubmitId};
     use crate::outcome::Outcome;
-    use crate::state::{Entry, State};
+    use crate::state::{ClusterState, CommandEntry};
 
     #[test]
     fn older_clusters_get_the_longer_break_time_with_version_4() {
-        let mut state = State::default();
-        let mut life = Incarnation(0);
+        let mut state = ClusterState::default();
+        let mut own_incarnation = Incarnation(0);
         let mut apply = |index, command| {
-            let submit = SubmitId { node: NodeId(1), incarnation: life, sequence: index };
-            let applied = state.apply(index, &Entry { elapsed_nanos: 0, submit, command });
+            let submit =
+                SubmitId { node: NodeId(1), incarnation: own_incarnation, sequence: index };
+            let applied = state.apply(index, &CommandEntry { elapsed_nanos: 0, submit, command });
             if let Outcome::Joined { incarnation, .. } = applied.outcome {
-                life = incarnation;
+                own_incarnation = incarnation;
             }
             state.timers().break_ack_persistent_millis
         };
-        let timers = Timers { break_ack_persistent_millis: 60_000, ..Timers::default() };
-        let found = Command::FoundCluster {
+        let timers =
+            ClusterTimers { break_ack_persistent_millis: 60_000, ..ClusterTimers::default() };
+        let bootstrap = Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "files".to_owned(),
             timers,
         };
-        apply(1, found);
+        apply(1, bootstrap);
         let identity = NodeIdentity { machine_version: 4, ..NodeIdentity::default() };
         let proof = FenceProof::Rejoined;
         apply(2, Command::JoinNode { node: NodeId(1), identity, proof });
-        assert_eq!(apply(3, Command::BeginVersion { version: 3 }), 60_000);
-        assert_eq!(apply(4, Command::BeginVersion { version: 4 }), 180_000);
+        assert_eq!(apply(3, Command::ActivateVersion { version: 3 }), 60_000);
+        assert_eq!(apply(4, Command::ActivateVersion { version: 4 }), 180_000);
     }
 
     /// Programs that support only version 4 cannot read these commands.
     #[test]
     fn delegation_waits_for_a_version_of_its_own() {
-        let files = Command::RecordFiles { files: Vec::new(), returned: None };
-        assert!(!files.is_known_in(4) && files.is_known_in(DELEGATION));
+        let files = Command::RecordFiles { files: Vec::new(), returned_directory: None };
+        assert!(!files.is_supported_in(4) && files.is_supported_in(DELEGATION));
     }
 
     #[test]
     fn the_first_version_knows_the_command_that_begins_a_newer_one() {
-        let begin = Command::BeginVersion { version: NEWEST };
-        assert!(begin.version() == NEWEST && begin.is_known_in(FIRST));
-        assert!(Command::Tick.version() == FIRST && Command::Tick.is_known_in(FIRST));
+        let begin = Command::ActivateVersion { version: NEWEST };
+        assert!(begin.required_version() == NEWEST && begin.is_supported_in(FIRST));
+        assert!(Command::Tick.required_version() == FIRST && Command::Tick.is_supported_in(FIRST));
     }
 }

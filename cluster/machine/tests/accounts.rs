@@ -1,45 +1,46 @@
 //! Groups, imported users and access lists of shares: refused before their version begins, and kept in snapshots.
 
 use holdfast_machine::command::{
-    Command, FenceProof, KerberosKeys, NodeIdentity, ShareEntry, ShareSettings, SubmitId, Timers,
-    UserSettings,
+    ClusterTimers, Command, FenceProof, KerberosKeys, NodeIdentity, ShareEntry, ShareSettings,
+    SubmitId, UserSettings,
 };
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Entry, State, limits};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{ClusterState, CommandEntry, limits};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::{AccessMask, Guid, Incarnation, NodeId, Sid, VolumeId};
 
 const DONE: Outcome = Outcome::Done;
 
-struct World {
-    state: State,
+struct TestCluster {
+    state: ClusterState,
     index: u64,
     incarnation: Incarnation,
 }
 
-impl World {
+impl TestCluster {
     /// A cluster with one node, in which `version` has begun.
-    fn new(version: u32) -> World {
-        let mut world = World { state: State::default(), index: 0, incarnation: Incarnation(0) };
+    fn new(version: u32) -> TestCluster {
+        let mut cluster =
+            TestCluster { state: ClusterState::default(), index: 0, incarnation: Incarnation(0) };
         let name = "holdfast".to_owned();
         let cluster_id = Guid([1; 16]);
         let server_guid = Guid([2; 16]);
-        let timers = Timers::default();
-        world.apply(Command::FoundCluster { cluster_id, server_guid, name, timers });
+        let timers = ClusterTimers::default();
+        cluster.apply(Command::BootstrapCluster { cluster_id, server_guid, name, timers });
         let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
         let proof = FenceProof::Rejoined;
-        let joined = world.apply(Command::JoinNode { node: NodeId(1), identity, proof });
+        let joined = cluster.apply(Command::JoinNode { node: NodeId(1), identity, proof });
         let Outcome::Joined { incarnation, .. } = joined else { panic!("{joined:?}") };
-        world.incarnation = incarnation;
-        assert_eq!(world.apply(Command::BeginVersion { version }), DONE);
+        cluster.incarnation = incarnation;
+        assert_eq!(cluster.apply(Command::ActivateVersion { version }), DONE);
         let settings = ShareSettings {
             name: "plans".to_owned(),
             volume: VolumeId(1),
             ..ShareSettings::default()
         };
-        assert_eq!(world.apply(Command::PutShare { settings, replace: false }), DONE);
-        world
+        assert_eq!(cluster.apply(Command::PutShare { settings, replace: false }), DONE);
+        cluster
     }
 
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
@@ -47,7 +48,7 @@ impl World {
         self.index += 1;
         let submit =
             SubmitId { node: NodeId(1), incarnation: self.incarnation, sequence: self.index };
-        let entry = Entry { elapsed_nanos: 0, submit, command };
+        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
         let read = decode_entry(&encode_entry(&entry)).unwrap();
         assert_eq!(read, entry);
         let outcome = self.state.apply(self.index, &read).outcome;
@@ -55,11 +56,11 @@ impl World {
         outcome
     }
 
-    fn change(&mut self, entries: &[ShareEntry], removed: &[Sid], opened: bool) -> Outcome {
+    fn change(&mut self, entries: &[ShareEntry], removed: &[Sid], allow_everyone: bool) -> Outcome {
         let share = "Plans".to_owned();
         let entries = entries.to_vec();
         let removed = removed.to_vec();
-        self.apply(Command::ChangeShareAccess { share, entries, removed, opened })
+        self.apply(Command::ChangeShareAccess { share, entries, removed, allow_everyone })
     }
 
     fn access(&self) -> &[ShareEntry] {
@@ -94,41 +95,41 @@ fn entry(rid: u32, denied: bool) -> ShareEntry {
 
 #[test]
 fn access_and_groups_wait_for_their_version() {
-    let mut world = World::new(5);
-    let old = Outcome::Refused(Refusal::OldVersion);
-    assert_eq!(world.change(&[entry(1, false)], &[], false), old);
-    assert_eq!(world.import(&["jane"], 1, false), old);
-    let mut settings = world.state.share_by_name("plans").unwrap().settings.clone();
+    let mut cluster = TestCluster::new(5);
+    let old = Outcome::Refused(CommandRefusal::OldVersion);
+    assert_eq!(cluster.change(&[entry(1, false)], &[], false), old);
+    assert_eq!(cluster.import(&["jane"], 1, false), old);
+    let mut settings = cluster.state.share_by_name("plans").unwrap().settings.clone();
     settings.hide_unreadable = true;
-    assert_eq!(world.apply(Command::PutShare { settings, replace: true }), old);
+    assert_eq!(cluster.apply(Command::PutShare { settings, replace: true }), old);
 }
 
 #[test]
 fn a_share_opens_to_everybody_only_on_request() {
-    let mut world = World::new(NEWEST);
-    assert_eq!(world.change(&[entry(1, true)], &[], false), DONE);
+    let mut cluster = TestCluster::new(NEWEST);
+    assert_eq!(cluster.change(&[entry(1, true)], &[], false), DONE);
     let everyone = ShareEntry { sid: Sid::everyone(), access: AccessMask::FILE_ALL, denied: false };
-    assert_eq!(world.access(), [entry(1, true), everyone.clone()]);
-    assert_eq!(world.change(&[entry(2, false), entry(3, true)], &[], false), DONE);
+    assert_eq!(cluster.access(), [entry(1, true), everyone.clone()]);
+    assert_eq!(cluster.change(&[entry(2, false), entry(3, true)], &[], false), DONE);
     let all = [entry(1, true), entry(3, true), everyone.clone(), entry(2, false)];
-    assert_eq!(world.access(), all);
-    assert_eq!(world.state.access_changed(), world.index);
+    assert_eq!(cluster.access(), all);
+    assert_eq!(cluster.state.access_changed_index(), cluster.index);
 
     // The settings of a share do not concern its access list.
-    let settings = world.state.share_by_name("plans").unwrap().settings.clone();
-    assert_eq!(world.apply(Command::PutShare { settings, replace: true }), DONE);
-    assert_eq!(world.access(), all);
+    let settings = cluster.state.share_by_name("plans").unwrap().settings.clone();
+    assert_eq!(cluster.apply(Command::PutShare { settings, replace: true }), DONE);
+    assert_eq!(cluster.access(), all);
 
     let others: Vec<Sid> = all[..3].iter().map(|entry| entry.sid.clone()).collect();
-    assert_eq!(world.change(&[], &others, false), DONE);
+    assert_eq!(cluster.change(&[], &others, false), DONE);
     let last = entry(2, false).sid;
-    let refused = Outcome::Refused(Refusal::InvalidParameter);
-    assert_eq!(world.change(&[], &[last], false), refused);
-    assert_eq!(world.access(), [entry(2, false)]);
-    assert_eq!(world.change(&[], &[], true), DONE);
-    assert_eq!(world.access(), []);
+    let refused = Outcome::Refused(CommandRefusal::InvalidParameter);
+    assert_eq!(cluster.change(&[], &[last], false), refused);
+    assert_eq!(cluster.access(), [entry(2, false)]);
+    assert_eq!(cluster.change(&[], &[], true), DONE);
+    assert_eq!(cluster.access(), []);
     let many: Vec<_> = (0..=limits::SHARE_ENTRIES as u32).map(|rid| entry(rid, false)).collect();
-    assert_eq!(world.change(&many, &[], false), refused);
+    assert_eq!(cluster.change(&many, &[], false), refused);
 }
 
 #[test]
@@ -138,75 +139,81 @@ fn kerberos_keys_wait_for_their_version_and_end_with_their_password() {
         let settings = UserSettings { kerberos_keys, ..user("jane", 1) };
         Command::PutUser { settings, replace: false }
     };
-    assert!(!jane(64).is_known_in(5) && jane(64).is_known_in(6) && jane(0).is_known_in(1));
+    assert!(
+        !jane(64).is_supported_in(5) && jane(64).is_supported_in(6) && jane(0).is_supported_in(1)
+    );
     let Command::PutUser { settings, .. } = jane(64) else { unreachable!() };
     assert!(settings.clone().for_version(5).kerberos_keys.0.is_empty());
     assert_eq!(settings.clone().for_version(6), settings);
-    let mut world = World::new(NEWEST);
-    assert_eq!(world.apply(jane(63)), Outcome::Refused(Refusal::InvalidParameter));
-    assert_eq!(world.apply(jane(64)), DONE);
-    let keys =
-        |world: &World| world.state.user_by_name("jane").unwrap().settings.kerberos_keys.0.len();
-    assert_eq!(keys(&world), 64);
-    assert_eq!(world.import(&["jane"], 2, true), DONE);
-    assert_eq!(keys(&world), 0, "they belong to the old password");
+    let mut cluster = TestCluster::new(NEWEST);
+    assert_eq!(cluster.apply(jane(63)), Outcome::Refused(CommandRefusal::InvalidParameter));
+    assert_eq!(cluster.apply(jane(64)), DONE);
+    let keys = |cluster: &TestCluster| {
+        cluster.state.user_by_name("jane").unwrap().settings.kerberos_keys.0.len()
+    };
+    assert_eq!(keys(&cluster), 64);
+    assert_eq!(cluster.import(&["jane"], 2, true), DONE);
+    assert_eq!(keys(&cluster), 0, "they belong to the old password");
 }
 
 #[test]
 fn users_are_imported_all_or_none() {
-    let mut world = World::new(NEWEST);
-    assert_eq!(world.import(&["jane", "joe"], 1, false), DONE);
-    let exists = Outcome::Refused(Refusal::Exists);
-    assert_eq!(world.import(&["ann", "JOE"], 2, false), exists);
-    assert!(world.state.user_by_name("ann").is_none());
-    assert_eq!(world.import(&["ann", "JOE"], 2, true), DONE);
-    let joe = world.state.user_by_name("joe").unwrap();
+    let mut cluster = TestCluster::new(NEWEST);
+    assert_eq!(cluster.import(&["jane", "joe"], 1, false), DONE);
+    let exists = Outcome::Refused(CommandRefusal::Exists);
+    assert_eq!(cluster.import(&["ann", "JOE"], 2, false), exists);
+    assert!(cluster.state.user_by_name("ann").is_none());
+    assert_eq!(cluster.import(&["ann", "JOE"], 2, true), DONE);
+    let joe = cluster.state.user_by_name("joe").unwrap();
     assert_eq!((&*joe.settings.name, joe.settings.nt_hash), ("joe", [2; 16]));
-    let refused = Outcome::Refused(Refusal::InvalidParameter);
-    assert_eq!(world.import(&["bob", "Bob"], 2, true), refused);
+    let refused = Outcome::Refused(CommandRefusal::InvalidParameter);
+    assert_eq!(cluster.import(&["bob", "Bob"], 2, true), refused);
 }
 
 #[test]
 fn groups_lose_members_that_are_removed() {
-    let mut world = World::new(NEWEST);
-    assert_eq!(world.import(&["jane", "joe"], 1, false), DONE);
+    let mut cluster = TestCluster::new(NEWEST);
+    assert_eq!(cluster.import(&["jane", "joe"], 1, false), DONE);
     let staff = || Command::PutGroup { name: "Staff".to_owned() };
-    assert_eq!(world.apply(staff()), DONE);
-    let exists = Outcome::Refused(Refusal::Exists);
-    assert_eq!(world.apply(staff()), exists);
-    assert_eq!(world.apply(Command::PutGroup { name: "jane".to_owned() }), exists);
+    assert_eq!(cluster.apply(staff()), DONE);
+    let exists = Outcome::Refused(CommandRefusal::Exists);
+    assert_eq!(cluster.apply(staff()), exists);
+    assert_eq!(cluster.apply(Command::PutGroup { name: "jane".to_owned() }), exists);
     let settings = user("staff", 1);
-    assert_eq!(world.apply(Command::PutUser { settings, replace: false }), exists);
+    assert_eq!(cluster.apply(Command::PutUser { settings, replace: false }), exists);
 
-    assert_eq!(world.members(&["jane", "JOE"], &[]), DONE);
-    assert_eq!(world.members(&["jane"], &["joe"]), DONE);
-    assert_eq!(world.members(&["joe", "nobody"], &[]), Outcome::Refused(Refusal::NotFound));
-    assert_eq!((world.groups_of("jane"), world.groups_of("joe")), (1, 0));
+    assert_eq!(cluster.members(&["jane", "JOE"], &[]), DONE);
+    assert_eq!(cluster.members(&["jane"], &["joe"]), DONE);
+    assert_eq!(
+        cluster.members(&["joe", "nobody"], &[]),
+        Outcome::Refused(CommandRefusal::NotFound)
+    );
+    assert_eq!((cluster.groups_of("jane"), cluster.groups_of("joe")), (1, 0));
     // A new password does not concern the groups.
     let settings = user("jane", 2);
-    assert_eq!(world.apply(Command::PutUser { settings, replace: true }), DONE);
-    assert_eq!(world.groups_of("jane"), 1);
-    assert_eq!(world.apply(Command::RemoveGroup { name: "staff".to_owned() }), DONE);
-    assert_eq!(world.groups_of("jane"), 0);
+    assert_eq!(cluster.apply(Command::PutUser { settings, replace: true }), DONE);
+    assert_eq!(cluster.groups_of("jane"), 1);
+    assert_eq!(cluster.apply(Command::RemoveGroup { name: "staff".to_owned() }), DONE);
+    assert_eq!(cluster.groups_of("jane"), 0);
 }
 
 /// Members of an imported group hold its SID from the old cluster, which access control lists name.
 #[test]
 fn imported_groups_keep_their_sids() {
-    let mut world = World::new(NEWEST);
+    let mut cluster = TestCluster::new(NEWEST);
     let sid = |last| Sid::new(5, &[21, 9, 9, 9, last]);
     let import = |name: &str, sid: Sid| Command::ImportGroup { name: name.to_owned(), sid };
-    assert_eq!(world.apply(import("Staff", sid(1001))), DONE);
-    assert_eq!(world.apply(import("staff", sid(1002))), DONE);
-    let group = world.state.group_by_name("STAFF").unwrap();
+    assert_eq!(cluster.apply(import("Staff", sid(1001))), DONE);
+    assert_eq!(cluster.apply(import("staff", sid(1002))), DONE);
+    let group = cluster.state.group_by_name("STAFF").unwrap();
     assert_eq!((&*group.name, &group.sid), ("Staff", &Some(sid(1002))));
-    let taken = Outcome::Refused(Refusal::InvalidParameter);
-    assert_eq!(world.apply(import("other", sid(1002))), taken);
+    let taken = Outcome::Refused(CommandRefusal::InvalidParameter);
+    assert_eq!(cluster.apply(import("other", sid(1002))), taken);
 }
 
 #[test]
 fn a_limited_share_is_imported_in_one_step() {
-    let mut world = World::new(NEWEST);
+    let mut cluster = TestCluster::new(NEWEST);
     let entry = |access, denied| ShareEntry { sid: Sid::new(5, &[21, 1, 2, 3, 4]), access, denied };
     let read = AccessMask::READ_DATA;
     let all = AccessMask::FILE_ALL;
@@ -215,13 +222,13 @@ fn a_limited_share_is_imported_in_one_step() {
         Command::ImportShare { settings, entries, audit: 5, replace }
     };
     let entries = vec![entry(all, false), entry(read, true)];
-    assert_eq!(world.apply(import(entries, false)), DONE);
-    let share = world.state.share_by_name("drafts").unwrap();
+    assert_eq!(cluster.apply(import(entries, false)), DONE);
+    let share = cluster.state.share_by_name("drafts").unwrap();
     assert_eq!((&share.access[..], share.audit), (&[entry(read, true), entry(all, false)][..], 5));
-    let refused = world.apply(import(Vec::new(), false));
-    assert_eq!(refused, Outcome::Refused(Refusal::Exists));
-    assert_eq!(world.state.share_by_name("drafts").unwrap().access.len(), 2);
+    let refused = cluster.apply(import(Vec::new(), false));
+    assert_eq!(refused, Outcome::Refused(CommandRefusal::Exists));
+    assert_eq!(cluster.state.share_by_name("drafts").unwrap().access.len(), 2);
     let too_many = vec![entry(read, false); 1000];
-    let refused = world.apply(import(too_many, true));
-    assert_eq!(refused, Outcome::Refused(Refusal::InvalidParameter));
+    let refused = cluster.apply(import(too_many, true));
+    assert_eq!(refused, Outcome::Refused(CommandRefusal::InvalidParameter));
 }

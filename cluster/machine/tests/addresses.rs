@@ -5,53 +5,53 @@ use std::net::IpAddr;
 
 use holdfast_machine::command::*;
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Destination, Entry, State, limits};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{AddressDestination, ClusterState, CommandEntry, limits};
 use holdfast_proto::types::*;
 
-const ENDED: FenceProof = FenceProof::ProcessEnded { pid: 1, lock_dropped: true };
-const CUT_OFF: FenceProof = FenceProof::Command { exit_status: 0 };
+const PROCESS_ENDED: FenceProof = FenceProof::ProcessEnded { pid: 1, lock_dropped: true };
+const FENCE_COMMAND_SUCCEEDED: FenceProof = FenceProof::Command { exit_status: 0 };
 
 #[derive(Default)]
-struct World {
-    state: State,
+struct TestCluster {
+    state: ClusterState,
     index: u64,
 }
 
-impl World {
+impl TestCluster {
     /// A founded cluster in which nodes 1 to `nodes` take addresses.
-    fn new(nodes: u64) -> World {
-        let mut world = World::default();
+    fn new(nodes: u64) -> TestCluster {
+        let mut cluster = TestCluster::default();
         let user = UserSettings {
             name: "user".to_owned(),
             nt_hash: [0; 16],
             disabled: false,
             ..UserSettings::default()
         };
-        world.administer(Command::FoundCluster {
+        cluster.administer(Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
-            timers: Timers::default(),
+            timers: ClusterTimers::default(),
         });
-        world.administer(Command::PutUser { settings: user, replace: false });
+        cluster.administer(Command::PutUser { settings: user, replace: false });
         for node in 1..=nodes {
-            world.join(node);
-            world.carry(node, true);
+            cluster.join(node);
+            cluster.set_eligible(node, true);
         }
-        world
+        cluster
     }
 
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
-    fn apply(&mut self, life: NodeLife, nanos: u64, command: Command) -> Outcome {
+    fn apply(&mut self, incarnation: NodeIncarnation, nanos: u64, command: Command) -> Outcome {
         self.index += 1;
-        let NodeLife { node, incarnation } = life;
-        let submit = SubmitId { node, incarnation, sequence: self.index };
-        let entry = Entry { elapsed_nanos: nanos, submit, command };
+        let NodeIncarnation { node, number } = incarnation;
+        let submit = SubmitId { node, incarnation: number, sequence: self.index };
+        let entry = CommandEntry { elapsed_nanos: nanos, submit, command };
         let read = decode_entry(&encode_entry(&entry)).unwrap();
         assert_eq!(read, entry);
         let outcome = self.state.apply(self.index, &read).outcome;
-        self.state.check().unwrap_or_else(|error| panic!("{entry:?}: {error}"));
+        self.state.check_invariants().unwrap_or_else(|error| panic!("{entry:?}: {error}"));
         let restored = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
         assert_eq!(restored, self.state);
         self.state = restored;
@@ -59,64 +59,84 @@ impl World {
     }
 
     fn administer(&mut self, command: Command) -> Outcome {
-        let nobody = NodeLife { node: NodeId(1), incarnation: Incarnation(0) };
-        self.apply(nobody, 0, command)
+        let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
+        self.apply(unjoined, 0, command)
     }
 
-    fn submit(&mut self, node: u64, command: impl FnOnce(NodeLife) -> Command) -> Outcome {
-        let life = self.life(node);
-        self.apply(life, 0, command(life))
+    fn submit(&mut self, node: u64, command: impl FnOnce(NodeIncarnation) -> Command) -> Outcome {
+        let incarnation = self.incarnation_of(node);
+        self.apply(incarnation, 0, command(incarnation))
     }
 
-    fn life(&self, node: u64) -> NodeLife {
-        self.state.node(NodeId(node)).unwrap().life(NodeId(node))
+    fn incarnation_of(&self, node: u64) -> NodeIncarnation {
+        self.state.node(NodeId(node)).unwrap().node_incarnation(NodeId(node))
     }
 
     fn join(&mut self, node: u64) {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(0) };
+        let incarnation = NodeIncarnation { node: NodeId(node), number: Incarnation(0) };
         let identity = NodeIdentity::default();
         let proof = FenceProof::Rejoined;
-        self.apply(life, 0, Command::JoinNode { node: NodeId(node), identity, proof });
+        self.apply(incarnation, 0, Command::JoinNode { node: NodeId(node), identity, proof });
     }
 
-    fn carry(&mut self, node: u64, carries: bool) {
-        let said = self.submit(node, |life| Command::CarryAddresses { life, carries });
-        assert_eq!(said, Outcome::Done);
+    fn set_eligible(&mut self, node: u64, eligible: bool) {
+        let outcome = self
+            .submit(node, |incarnation| Command::SetAddressEligibility { incarnation, eligible });
+        assert_eq!(outcome, Outcome::Done);
     }
 
     fn add(&mut self, last: u8) {
-        assert_eq!(self.administer(Command::AddAddress { address: at(last) }), Outcome::Done);
+        assert_eq!(
+            self.administer(Command::AddAddress { address: test_address(last) }),
+            Outcome::Done
+        );
     }
 
     fn fence(&mut self, node: u64, proof: FenceProof) {
-        let life = self.life(node);
-        self.administer(Command::FenceNode { life, proof, volumes: Vec::new() });
+        let incarnation = self.incarnation_of(node);
+        self.administer(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
     }
 
     fn release(&mut self, node: u64, last: u8) -> Outcome {
-        self.submit(node, |life| Command::ReleaseAddress { life, address: at(last) })
+        self.submit(node, |incarnation| Command::ReleaseAddress {
+            incarnation,
+            address: test_address(last),
+        })
     }
 
     fn log_on(&mut self, node: u64, last: u8, client_port: u16) {
         let prefix = self.state.node(NodeId(node)).unwrap().session_prefix;
         let session = SessionId::new(prefix, self.index as u32);
-        let path = Some(ClientPath { address: at(last), port: 445, client: at(200), client_port });
+        let path = Some(ClientPath {
+            address: test_address(last),
+            port: 445,
+            client: test_address(200),
+            client_port,
+        });
         let user = "user".to_owned();
         let client_guid = Guid([client_port as u8; 16]);
-        let log_on = |life, path| {
+        let log_on = |incarnation, path| {
             let user = user.clone();
             let dialect = 0x311;
-            Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid: None }
+            Command::LogOn {
+                incarnation,
+                session,
+                user,
+                client_guid,
+                dialect,
+                path,
+                domain_sid: None,
+            }
         };
         // If the client comes by another path, it is still the same session.
         for path in [path, None] {
-            assert_eq!(self.submit(node, |life| log_on(life, path)), Outcome::Done);
+            assert_eq!(self.submit(node, |incarnation| log_on(incarnation, path)), Outcome::Done);
         }
     }
 
-    fn pass(&mut self, millis: u64) {
-        let nobody = NodeLife { node: NodeId(1), incarnation: Incarnation(0) };
-        self.apply(nobody, millis * 1_000_000, Command::Tick);
+    fn advance_time(&mut self, millis: u64) {
+        let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
+        self.apply(unjoined, millis * 1_000_000, Command::Tick);
     }
 
     /// The node that holds each address; 0: none.
@@ -127,165 +147,169 @@ impl World {
 }
 
 fn record_holder(record: &holdfast_machine::state::FloatingAddress) -> u64 {
-    record.holder.map_or(0, |life| life.node.0)
+    record.holder.map_or(0, |incarnation| incarnation.node.0)
 }
 
-fn at(last: u8) -> IpAddr {
+fn test_address(last: u8) -> IpAddr {
     IpAddr::from([192, 0, 2, last])
 }
 
-const REFUSED: Outcome = Outcome::Refused(Refusal::InvalidParameter);
+const REFUSED: Outcome = Outcome::Refused(CommandRefusal::InvalidParameter);
 
 #[test]
 fn an_address_goes_to_the_node_with_the_fewest() {
-    let mut world = World::new(0);
-    world.add(1);
-    world.join(1);
-    assert_eq!(world.holders(), [0], "nobody takes addresses");
-    assert!(!world.state.addresses().is_carrier(world.life(1)));
-    world.carry(1, true);
-    assert!(world.state.addresses().is_carrier(world.life(1)));
-    assert_eq!(world.holders(), [1]);
+    let mut cluster = TestCluster::new(0);
+    cluster.add(1);
+    cluster.join(1);
+    assert_eq!(cluster.holders(), [0], "nobody takes addresses");
+    assert!(!cluster.state.addresses().is_eligible(cluster.incarnation_of(1)));
+    cluster.set_eligible(1, true);
+    assert!(cluster.state.addresses().is_eligible(cluster.incarnation_of(1)));
+    assert_eq!(cluster.holders(), [1]);
     for node in [2, 3] {
-        world.join(node);
-        world.carry(node, true);
+        cluster.join(node);
+        cluster.set_eligible(node, true);
     }
     for last in 2..=5 {
-        world.add(last);
+        cluster.add(last);
     }
-    assert_eq!(world.holders(), [1, 2, 3, 1, 2]);
-    let exists = world.administer(Command::AddAddress { address: at(3) });
-    assert_eq!(exists, Outcome::Refused(Refusal::Exists));
+    assert_eq!(cluster.holders(), [1, 2, 3, 1, 2]);
+    let exists = cluster.administer(Command::AddAddress { address: test_address(3) });
+    assert_eq!(exists, Outcome::Refused(CommandRefusal::Exists));
     for unfit in ["0.0.0.0", "127.0.0.1", "224.0.0.1", "::", "::1", "ff02::1", "::ffff:10.0.0.1"] {
         let address = unfit.parse().unwrap();
-        assert_eq!(world.administer(Command::AddAddress { address }), REFUSED, "{unfit}");
+        assert_eq!(cluster.administer(Command::AddAddress { address }), REFUSED, "{unfit}");
     }
 }
 
 #[test]
 fn addresses_move_when_a_node_has_ended_not_when_it_is_suspected() {
-    let mut world = World::new(3);
-    (1..=3).for_each(|last| world.add(last));
-    let life = world.life(2);
-    world.administer(Command::SuspectNode { life, fencer: NodeId(1) });
-    assert_eq!(world.holders(), [1, 2, 3]);
-    world.add(4);
-    world.add(5);
-    assert_eq!(world.holders(), [1, 2, 3, 1, 3], "the suspected are given nothing");
-    world.fence(2, ENDED);
-    assert_eq!(world.holders(), [1, 1, 3, 1, 3]);
-    world.join(2);
-    assert_eq!(world.holders(), [1, 1, 3, 1, 3], "it does not serve yet");
-    let life = world.life(3);
-    world.submit(3, |life| Command::LeaveNode { life });
-    assert_eq!(world.holders(), [1; 5]);
-    assert!(world.state.has_ended(life));
+    let mut cluster = TestCluster::new(3);
+    (1..=3).for_each(|last| cluster.add(last));
+    let incarnation = cluster.incarnation_of(2);
+    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    assert_eq!(cluster.holders(), [1, 2, 3]);
+    cluster.add(4);
+    cluster.add(5);
+    assert_eq!(cluster.holders(), [1, 2, 3, 1, 3], "the suspected are given nothing");
+    cluster.fence(2, PROCESS_ENDED);
+    assert_eq!(cluster.holders(), [1, 1, 3, 1, 3]);
+    cluster.join(2);
+    assert_eq!(cluster.holders(), [1, 1, 3, 1, 3], "it does not serve yet");
+    let incarnation = cluster.incarnation_of(3);
+    cluster.submit(3, |incarnation| Command::LeaveNode { incarnation });
+    assert_eq!(cluster.holders(), [1; 5]);
+    assert!(cluster.state.has_ended(incarnation));
 }
 
 #[test]
 fn addresses_of_a_cut_off_node_move_after_a_delay() {
-    let mut world = World::new(2);
-    (1..=2).for_each(|last| world.add(last));
-    world.log_on(2, 2, 7);
-    let life = world.life(2);
-    world.administer(Command::SuspectNode { life, fencer: NodeId(1) });
-    (0..4).for_each(|_| world.pass(500));
-    world.administer(Command::SuspectNode { life, fencer: NodeId(1) });
-    world.fence(2, CUT_OFF);
-    assert_eq!(world.holders(), [1, 0]);
-    let in_use = world.administer(Command::RemoveAddress { address: at(2) });
-    assert_eq!(in_use, Outcome::Refused(Refusal::InUse), "added again, it would be on two");
-    (0..3).for_each(|_| world.pass(500));
-    world.pass(499);
-    assert_eq!(world.holders(), [1, 0]);
-    world.pass(1);
-    assert_eq!(world.holders(), [1, 1], "4 s after the suspicion");
-    assert_eq!(world.state.addresses().get(at(2)).unwrap().left.len(), 1, "and who was connected");
-    assert!(!world.state.has_deadlines());
+    let mut cluster = TestCluster::new(2);
+    (1..=2).for_each(|last| cluster.add(last));
+    cluster.log_on(2, 2, 7);
+    let incarnation = cluster.incarnation_of(2);
+    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    (0..4).for_each(|_| cluster.advance_time(500));
+    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    cluster.fence(2, FENCE_COMMAND_SUCCEEDED);
+    assert_eq!(cluster.holders(), [1, 0]);
+    let in_use = cluster.administer(Command::RemoveAddress { address: test_address(2) });
+    assert_eq!(in_use, Outcome::Refused(CommandRefusal::InUse), "added again, it would be on two");
+    (0..3).for_each(|_| cluster.advance_time(500));
+    cluster.advance_time(499);
+    assert_eq!(cluster.holders(), [1, 0]);
+    cluster.advance_time(1);
+    assert_eq!(cluster.holders(), [1, 1], "4 s after the suspicion");
+    assert_eq!(
+        cluster.state.addresses().get(test_address(2)).unwrap().stale_connections.len(),
+        1,
+        "and who was connected"
+    );
+    assert!(!cluster.state.has_deadlines());
 }
 
 #[test]
 fn an_address_is_released_before_its_next_holder_gets_it() {
-    let mut world = World::new(2);
-    (1..=2).for_each(|last| world.add(last));
-    let to_nobody = Command::MoveAddress { address: at(1), to: NodeId(7) };
-    assert_eq!(world.administer(to_nobody), REFUSED);
-    world.administer(Command::MoveAddress { address: at(1), to: NodeId(2) });
-    assert_eq!(world.holders(), [1, 2]);
-    assert_eq!(world.release(2, 1), REFUSED, "it is not the holder");
-    assert_eq!(world.release(2, 2), REFUSED, "nobody asked it to");
-    assert_eq!(world.release(1, 1), Outcome::Done);
-    assert_eq!(world.holders(), [2, 2]);
-    world.administer(Command::RemoveAddress { address: at(2) });
-    assert_eq!(world.holders(), [2, 2], "it has it still");
-    world.release(2, 2);
-    assert_eq!(world.holders(), [2]);
+    let mut cluster = TestCluster::new(2);
+    (1..=2).for_each(|last| cluster.add(last));
+    let to_nobody = Command::MoveAddress { address: test_address(1), to: NodeId(7) };
+    assert_eq!(cluster.administer(to_nobody), REFUSED);
+    cluster.administer(Command::MoveAddress { address: test_address(1), to: NodeId(2) });
+    assert_eq!(cluster.holders(), [1, 2]);
+    assert_eq!(cluster.release(2, 1), REFUSED, "it is not the holder");
+    assert_eq!(cluster.release(2, 2), REFUSED, "nobody asked it to");
+    assert_eq!(cluster.release(1, 1), Outcome::Done);
+    assert_eq!(cluster.holders(), [2, 2]);
+    cluster.administer(Command::RemoveAddress { address: test_address(2) });
+    assert_eq!(cluster.holders(), [2, 2], "it has it still");
+    cluster.release(2, 2);
+    assert_eq!(cluster.holders(), [2]);
     // The node is taken out of service.
-    world.carry(2, false);
-    assert_eq!(world.holders(), [2]);
-    world.release(2, 1);
-    assert_eq!(world.holders(), [1]);
+    cluster.set_eligible(2, false);
+    assert_eq!(cluster.holders(), [2]);
+    cluster.release(2, 1);
+    assert_eq!(cluster.holders(), [1]);
 }
 
 #[test]
 fn a_returning_node_gets_addresses_without_clients() {
-    let mut world = World::new(2);
-    (1..=4).for_each(|last| world.add(last));
-    world.fence(2, ENDED);
-    assert_eq!(world.holders(), [1, 1, 1, 1]);
-    world.log_on(1, 1, 7);
-    world.log_on(1, 3, 8);
-    world.log_on(1, 4, 9);
-    world.join(2);
-    world.carry(2, true);
-    let leaving = |world: &World| -> Vec<Option<Destination>> {
-        world.state.addresses().iter().map(|(_, record)| record.leaving).collect()
+    let mut cluster = TestCluster::new(2);
+    (1..=4).for_each(|last| cluster.add(last));
+    cluster.fence(2, PROCESS_ENDED);
+    assert_eq!(cluster.holders(), [1, 1, 1, 1]);
+    cluster.log_on(1, 1, 7);
+    cluster.log_on(1, 3, 8);
+    cluster.log_on(1, 4, 9);
+    cluster.join(2);
+    cluster.set_eligible(2, true);
+    let leaving = |cluster: &TestCluster| -> Vec<Option<AddressDestination>> {
+        cluster.state.addresses().iter().map(|(_, record)| record.moving_to).collect()
     };
-    let to_2 = Some(Destination::Node(NodeId(2)));
-    assert_eq!(leaving(&world), [None, to_2, None, None], "three and one, with clients on them");
-    world.release(1, 2);
-    assert_eq!(world.holders(), [1, 2, 1, 1]);
-    world.administer(Command::SpreadAddresses);
-    assert_eq!(leaving(&world), [to_2, None, None, None]);
-    world.administer(Command::SpreadAddresses);
-    assert_eq!(leaving(&world), [to_2, None, None, None], "once is enough");
-    world.release(1, 1);
-    assert_eq!(world.holders(), [2, 2, 1, 1]);
+    let to_2 = Some(AddressDestination::Node(NodeId(2)));
+    assert_eq!(leaving(&cluster), [None, to_2, None, None], "three and one, with clients on them");
+    cluster.release(1, 2);
+    assert_eq!(cluster.holders(), [1, 2, 1, 1]);
+    cluster.administer(Command::SpreadAddresses);
+    assert_eq!(leaving(&cluster), [to_2, None, None, None]);
+    cluster.administer(Command::SpreadAddresses);
+    assert_eq!(leaving(&cluster), [to_2, None, None, None], "once is enough");
+    cluster.release(1, 1);
+    assert_eq!(cluster.holders(), [2, 2, 1, 1]);
 }
 
 #[test]
 fn the_next_holder_gets_the_connections_of_an_ended_node() {
-    let mut world = World::new(2);
-    (1..=2).for_each(|last| world.add(last));
-    world.log_on(1, 1, 7);
-    world.log_on(1, 1, 8);
+    let mut cluster = TestCluster::new(2);
+    (1..=2).for_each(|last| cluster.add(last));
+    cluster.log_on(1, 1, 7);
+    cluster.log_on(1, 1, 8);
     // Node 1 does not hold this address. The logon is accepted, but the path is not recorded.
-    world.log_on(1, 2, 9);
-    world.fence(1, ENDED);
-    let left = |world: &World| -> Vec<u16> {
-        let record = world.state.addresses().get(at(1)).unwrap();
-        record.left.iter().map(|path| path.client_port).collect()
+    cluster.log_on(1, 2, 9);
+    cluster.fence(1, PROCESS_ENDED);
+    let stale_ports = |cluster: &TestCluster| -> Vec<u16> {
+        let record = cluster.state.addresses().get(test_address(1)).unwrap();
+        record.stale_connections.iter().map(|path| path.client_port).collect()
     };
-    assert_eq!(left(&world), [7, 8]);
-    world.log_on(2, 1, 10);
-    world.join(1);
-    world.carry(1, true);
+    assert_eq!(stale_ports(&cluster), [7, 8]);
+    cluster.log_on(2, 1, 10);
+    cluster.join(1);
+    cluster.set_eligible(1, true);
     // This node is lost, too, before it could reset the connections.
-    world.fence(2, ENDED);
-    assert_eq!(left(&world), [7, 8, 10]);
-    let told = |life| Command::ClientsTold { life, address: at(1) };
-    assert_eq!(world.submit(1, told), Outcome::Done);
-    assert_eq!(left(&world), [0; 0]);
+    cluster.fence(2, PROCESS_ENDED);
+    assert_eq!(stale_ports(&cluster), [7, 8, 10]);
+    let reset = |incarnation| Command::ConnectionsReset { incarnation, address: test_address(1) };
+    assert_eq!(cluster.submit(1, reset), Outcome::Done);
+    assert_eq!(stale_ports(&cluster), [0; 0]);
 }
 
 #[test]
 fn the_number_of_addresses_is_limited() {
-    let mut world = World::new(1);
+    let mut cluster = TestCluster::new(1);
     for number in 0..limits::ADDRESSES as u16 {
         let [high, low] = number.to_be_bytes();
         let address = IpAddr::from([10, 1, high, low]);
-        assert_eq!(world.administer(Command::AddAddress { address }), Outcome::Done);
+        assert_eq!(cluster.administer(Command::AddAddress { address }), Outcome::Done);
     }
-    let full = world.administer(Command::AddAddress { address: at(1) });
-    assert_eq!(full, Outcome::Refused(Refusal::InsufficientResources));
+    let full = cluster.administer(Command::AddAddress { address: test_address(1) });
+    assert_eq!(full, Outcome::Refused(CommandRefusal::InsufficientResources));
 }

@@ -1,49 +1,49 @@
 //! Several hosts serve a volume only after they have passed the coherence test.
 
 use holdfast_machine::command::{
-    CoherenceResult, Command, FenceProof, NodeIdentity, SubmitId, Timers,
+    ClusterTimers, CoherenceResult, Command, FenceProof, NodeIdentity, SubmitId,
 };
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Entry, State, limits};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{ClusterState, CommandEntry, limits};
 use holdfast_machine::version::{COHERENCE, NEWEST};
 use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
 
 const VOLUME: VolumeId = VolumeId(1);
 
 #[derive(Default)]
-struct World {
-    state: State,
+struct TestCluster {
+    state: ClusterState,
     index: u64,
     /// Saves time in a test with thousands of commands.
     skips_snapshots: bool,
 }
 
-impl World {
+impl TestCluster {
     /// A new cluster with a node on each of these hosts. Only the first version has begun.
-    fn new(hosts: &[&str]) -> World {
-        let mut world = World::default();
-        let found = Command::FoundCluster {
+    fn new(hosts: &[&str]) -> TestCluster {
+        let mut cluster = TestCluster::default();
+        let bootstrap = Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
-            timers: Timers::default(),
+            timers: ClusterTimers::default(),
         };
-        assert_eq!(world.apply(1, found), Outcome::Done);
+        assert_eq!(cluster.apply(1, bootstrap), Outcome::Done);
         for (node, host) in (1..).zip(hosts) {
-            world.join(node, host);
+            cluster.join(node, host);
         }
-        world
+        cluster
     }
 
-    /// Like [`World::new`], with the newest version. All nodes have the volume.
-    fn with_volume(hosts: &[&str]) -> World {
-        let mut world = World::new(hosts);
-        world.begin(NEWEST);
+    /// Like [`TestCluster::new`], with the newest version. All nodes have the volume.
+    fn with_volume(hosts: &[&str]) -> TestCluster {
+        let mut cluster = TestCluster::new(hosts);
+        cluster.activate_version(NEWEST);
         for node in 1..=hosts.len() as u64 {
-            assert_eq!(world.report_volume(node, VOLUME), Outcome::Done);
+            assert_eq!(cluster.report_volume(node, VOLUME), Outcome::Done);
         }
-        world
+        cluster
     }
 
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
@@ -52,7 +52,7 @@ impl World {
         let node = NodeId(node);
         let incarnation = self.state.node(node).map_or(Incarnation(0), |known| known.incarnation);
         let submit = SubmitId { node, incarnation, sequence: self.index };
-        let entry = Entry { elapsed_nanos: 0, submit, command };
+        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
         assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
         let outcome = self.state.apply(self.index, &entry).outcome;
         if !self.skips_snapshots {
@@ -68,15 +68,15 @@ impl World {
         assert!(matches!(self.apply(node, join), Outcome::Joined { .. }));
     }
 
-    fn begin(&mut self, version: u32) {
-        assert_eq!(self.apply(1, Command::BeginVersion { version }), Outcome::Done);
+    fn activate_version(&mut self, version: u32) {
+        assert_eq!(self.apply(1, Command::ActivateVersion { version }), Outcome::Done);
     }
 
     fn report_volume(&mut self, node: u64, volume: VolumeId) -> Outcome {
         self.apply(node, Command::RecordCoherence { volume, result: None })
     }
 
-    fn tested(&mut self, node: u64, partner: u64, passed: bool) -> Outcome {
+    fn record_result(&mut self, node: u64, partner: u64, passed: bool) -> Outcome {
         let result = Some(CoherenceResult { partner: NodeId(partner), passed });
         self.apply(node, Command::RecordCoherence { volume: VOLUME, result })
     }
@@ -89,70 +89,77 @@ impl World {
 
 #[test]
 fn nodes_on_one_host_need_no_test() {
-    assert_eq!(World::new(&["a", "a", "a"]).serving(VOLUME), [1, 2, 3]);
-    assert_eq!(World::with_volume(&["a", "a", "a"]).serving(VOLUME), [1, 2, 3]);
+    assert_eq!(TestCluster::new(&["a", "a", "a"]).serving(VOLUME), [1, 2, 3]);
+    assert_eq!(TestCluster::with_volume(&["a", "a", "a"]).serving(VOLUME), [1, 2, 3]);
 }
 
 #[test]
 fn an_untested_volume_is_served_by_the_host_of_the_oldest_incarnation() {
-    let mut world = World::new(&["a", "b", "a"]);
-    assert_eq!(world.report_volume(1, VOLUME), Outcome::Refused(Refusal::OldVersion));
-    assert_eq!(world.serving(VOLUME), [1, 3]);
-    let mut world = World::with_volume(&["a", "b", "a"]);
-    assert_eq!(world.serving(VOLUME), [1, 3]);
-    world.join(1, "a");
-    assert_eq!(world.serving(VOLUME), [2]);
+    let mut cluster = TestCluster::new(&["a", "b", "a"]);
+    assert_eq!(cluster.report_volume(1, VOLUME), Outcome::Refused(CommandRefusal::OldVersion));
+    assert_eq!(cluster.serving(VOLUME), [1, 3]);
+    let mut cluster = TestCluster::with_volume(&["a", "b", "a"]);
+    assert_eq!(cluster.serving(VOLUME), [1, 3]);
+    cluster.join(1, "a");
+    assert_eq!(cluster.serving(VOLUME), [2]);
 }
 
 #[test]
 fn a_volume_that_is_added_is_served_by_a_node_that_has_it() {
-    let mut world = World::with_volume(&["a", "b"]);
-    assert_eq!(world.serving(VolumeId(2)), [0; 0]);
-    world.report_volume(2, VolumeId(2));
-    assert_eq!(world.serving(VolumeId(2)), [2]);
+    let mut cluster = TestCluster::with_volume(&["a", "b"]);
+    assert_eq!(cluster.serving(VolumeId(2)), [0; 0]);
+    cluster.report_volume(2, VolumeId(2));
+    assert_eq!(cluster.serving(VolumeId(2)), [2]);
 }
 
 #[test]
 fn a_host_serves_from_its_first_success_until_its_next_failure() {
-    let mut world = World::with_volume(&["a", "b", "c"]);
-    assert_eq!(world.tested(2, 3, true), Outcome::Refused(Refusal::NotFound), "3 does not serve");
-    assert_eq!(world.tested(2, 2, true), Outcome::Refused(Refusal::NotFound));
-    assert_eq!(world.tested(2, 1, true), Outcome::Done);
-    assert_eq!(world.tested(3, 1, false), Outcome::Done);
-    assert_eq!(world.serving(VOLUME), [1, 2]);
-    world.join(1, "a, booted again");
-    assert_eq!(world.report_volume(1, VOLUME), Outcome::Done);
-    assert_eq!(world.serving(VOLUME), [1, 2]);
-    assert_eq!(world.tested(1, 2, false), Outcome::Done);
-    assert_eq!(world.tested(2, 1, false), Outcome::Refused(Refusal::NotFound));
-    assert_eq!(world.serving(VOLUME), [2]);
+    let mut cluster = TestCluster::with_volume(&["a", "b", "c"]);
+    assert_eq!(
+        cluster.record_result(2, 3, true),
+        Outcome::Refused(CommandRefusal::NotFound),
+        "3 does not serve"
+    );
+    assert_eq!(cluster.record_result(2, 2, true), Outcome::Refused(CommandRefusal::NotFound));
+    assert_eq!(cluster.record_result(2, 1, true), Outcome::Done);
+    assert_eq!(cluster.record_result(3, 1, false), Outcome::Done);
+    assert_eq!(cluster.serving(VOLUME), [1, 2]);
+    cluster.join(1, "a, booted again");
+    assert_eq!(cluster.report_volume(1, VOLUME), Outcome::Done);
+    assert_eq!(cluster.serving(VOLUME), [1, 2]);
+    assert_eq!(cluster.record_result(1, 2, false), Outcome::Done);
+    assert_eq!(cluster.record_result(2, 1, false), Outcome::Refused(CommandRefusal::NotFound));
+    assert_eq!(cluster.serving(VOLUME), [2]);
 }
 
 #[test]
 fn an_updated_cluster_goes_on_serving_its_volumes_but_not_new_ones() {
-    let mut world = World::new(&["a", "b"]);
-    world.begin(COHERENCE - 1);
-    world.apply(1, Command::MarkVolume { volume: VOLUME, mark: Guid([7; 16]), replace: false });
-    assert_eq!(world.serving(VOLUME), [1, 2]);
-    world.begin(COHERENCE);
+    let mut cluster = TestCluster::new(&["a", "b"]);
+    cluster.activate_version(COHERENCE - 1);
+    cluster.apply(
+        1,
+        Command::RecordVolumeGuid { volume: VOLUME, guid: Guid([7; 16]), replace: false },
+    );
+    assert_eq!(cluster.serving(VOLUME), [1, 2]);
+    cluster.activate_version(COHERENCE);
     for node in [1, 2] {
-        world.report_volume(node, VOLUME);
-        world.report_volume(node, VolumeId(2));
+        cluster.report_volume(node, VOLUME);
+        cluster.report_volume(node, VolumeId(2));
     }
-    assert_eq!(world.tested(2, 1, false), Outcome::Done);
-    assert_eq!(world.serving(VOLUME), [1, 2]);
-    assert_eq!(world.serving(VolumeId(2)), [1]);
+    assert_eq!(cluster.record_result(2, 1, false), Outcome::Done);
+    assert_eq!(cluster.serving(VOLUME), [1, 2]);
+    assert_eq!(cluster.serving(VolumeId(2)), [1]);
 }
 
 #[test]
 fn the_number_of_records_is_bounded() {
-    let mut world = World::new(&["a"]);
-    world.begin(NEWEST);
-    world.skips_snapshots = true;
+    let mut cluster = TestCluster::new(&["a"]);
+    cluster.activate_version(NEWEST);
+    cluster.skips_snapshots = true;
     for volume in 0..limits::COHERENCE_RECORDS as u64 {
-        assert_eq!(world.report_volume(1, VolumeId(volume)), Outcome::Done);
+        assert_eq!(cluster.report_volume(1, VolumeId(volume)), Outcome::Done);
     }
-    let refused = Outcome::Refused(Refusal::InsufficientResources);
-    assert_eq!(world.report_volume(1, VolumeId(u64::MAX)), refused);
-    assert_eq!(world.report_volume(1, VOLUME), Outcome::Done);
+    let refused = Outcome::Refused(CommandRefusal::InsufficientResources);
+    assert_eq!(cluster.report_volume(1, VolumeId(u64::MAX)), refused);
+    assert_eq!(cluster.report_volume(1, VOLUME), Outcome::Done);
 }

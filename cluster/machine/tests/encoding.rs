@@ -5,11 +5,11 @@ use holdfast_machine::command::*;
 use holdfast_machine::encoding::{
     EncodingError, decode_entry, decode_snapshot, encode_entry, encode_snapshot,
 };
-use holdfast_machine::state::{Entry, State};
+use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_proto::types::*;
 
-fn entry() -> Entry {
-    Entry {
+fn entry() -> CommandEntry {
+    CommandEntry {
         elapsed_nanos: 5,
         submit: SubmitId { node: NodeId(1), incarnation: Incarnation(9), sequence: 300 },
         command: Command::Lock {
@@ -29,7 +29,8 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn a_file_key_keeps_all_its_bits() {
     let file = FileKey { volume: VolumeId(3), file: 0x0123_4567_89ab_cdef_0011_2233_4455_6677 };
-    let made = Entry { command: Command::EndCreate { intent: IntentId(1), file }, ..entry() };
+    let made =
+        CommandEntry { command: Command::EndCreate { intent: IntentId(1), file }, ..entry() };
     assert_eq!(decode_entry(&encode_entry(&made)).unwrap(), made);
 }
 
@@ -46,15 +47,17 @@ fn the_encoding_of_an_entry_is_fixed() {
 /// entries, and their entries can be read.
 #[test]
 fn the_encoding_of_a_fence_is_fixed() {
-    let life = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
-    let fence =
-        |proof, volumes| Entry { command: Command::FenceNode { life, proof, volumes }, ..entry() };
+    let fenced = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
+    let fence = |proof, volumes| CommandEntry {
+        command: Command::FenceNode { incarnation: fenced, proof, volumes },
+        ..entry()
+    };
     let by_command = FenceProof::Command { exit_status: 0 };
-    let timed = FenceProof::LeaseOver;
-    let identity = |volumes_by_command| Entry {
+    let timed = FenceProof::LeaseExpired;
+    let identity = |fence_command_volumes| CommandEntry {
         command: Command::JoinNode {
             node: NodeId(2),
-            identity: NodeIdentity { pid: 9, volumes_by_command, ..NodeIdentity::default() },
+            identity: NodeIdentity { pid: 9, fence_command_volumes, ..NodeIdentity::default() },
             proof: FenceProof::Rejoined,
         },
         ..entry()
@@ -89,7 +92,7 @@ fn the_encoding_of_open_settings_is_fixed() {
             "220e ba040b 0a0408071002 108020 1802",
         ),
     ] {
-        let entry = Entry { command, ..entry() };
+        let entry = CommandEntry { command, ..entry() };
         assert_eq!(hex(&encode_entry(&entry)), format!("{head}{golden}").replace(' ', ""));
         assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
     }
@@ -118,7 +121,7 @@ fn unknown_formats_fields_and_commands_are_refused() {
 
 #[test]
 fn a_snapshot_that_contradicts_itself_is_refused() {
-    let empty = State::default();
+    let empty = ClusterState::default();
     let bytes = encode_snapshot(&empty);
     assert_eq!(hex(&bytes), "08012203 38e807".replace(' ', ""));
     assert_eq!(decode_snapshot(&bytes).unwrap(), empty);

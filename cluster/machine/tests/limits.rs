@@ -4,33 +4,34 @@
 use std::cell::RefCell;
 
 use holdfast_machine::command::*;
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Contender, Entry, LeaseId, ShareMode, State, limits};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{ClusterState, CommandEntry, Contender, LeaseId, ShareMode, limits};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
-const INVALID: Outcome = Outcome::Refused(Refusal::InvalidParameter);
+const INVALID: Outcome = Outcome::Refused(CommandRefusal::InvalidParameter);
 const CLIENT: ClientGuid = Guid([7; 16]);
 const SESSION: SessionId = SessionId::new(1, 1);
 
 /// A cluster in which a client of node 1 has one file open.
-struct World {
-    state: State,
+struct TestCluster {
+    state: ClusterState,
     index: u64,
-    life: NodeLife,
+    incarnation: NodeIncarnation,
 }
 
-impl World {
-    fn new() -> World {
-        let nobody = NodeLife { node: NodeId(1), incarnation: Incarnation(0) };
-        let mut world = World { state: State::default(), index: 0, life: nobody };
-        for command in [found("holdfast"), user("user"), share("data"), join("node")] {
-            assert!(!matches!(world.apply(command), Outcome::Refused(_)));
+impl TestCluster {
+    fn new() -> TestCluster {
+        let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
+        let mut cluster =
+            TestCluster { state: ClusterState::default(), index: 0, incarnation: unjoined };
+        for command in [bootstrap("holdfast"), user("user"), share("data"), join("node")] {
+            assert!(!matches!(cluster.apply(command), Outcome::Refused(_)));
         }
-        world.life = world.state.node(NodeId(1)).unwrap().life(NodeId(1));
-        assert_eq!(world.apply(Command::BeginVersion { version: NEWEST }), Outcome::Done);
+        cluster.incarnation = cluster.state.node(NodeId(1)).unwrap().node_incarnation(NodeId(1));
+        assert_eq!(cluster.apply(Command::ActivateVersion { version: NEWEST }), Outcome::Done);
         let log_on = Command::LogOn {
-            life: world.life,
+            incarnation: cluster.incarnation,
             session: SESSION,
             user: "user".to_owned(),
             client_guid: CLIENT,
@@ -38,34 +39,36 @@ impl World {
             path: None,
             domain_sid: None,
         };
-        assert_eq!(world.apply(log_on), Outcome::Done);
-        assert!(matches!(world.apply(open(2, "file".to_owned())), Outcome::Granted(_)));
-        world
+        assert_eq!(cluster.apply(log_on), Outcome::Done);
+        assert!(matches!(cluster.apply(open(2, "file".to_owned())), Outcome::Granted(_)));
+        cluster
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let NodeLife { node, incarnation } = match &command {
+        let NodeIncarnation { node, number } = match &command {
             // A node joins by itself, and has no life yet.
-            Command::JoinNode { node, .. } => NodeLife { node: *node, incarnation: Incarnation(0) },
-            _ => self.life,
+            Command::JoinNode { node, .. } => {
+                NodeIncarnation { node: *node, number: Incarnation(0) }
+            }
+            _ => self.incarnation,
         };
-        let submit = SubmitId { node, incarnation, sequence: self.index };
-        self.state.apply(self.index, &Entry { elapsed_nanos: 0, submit, command }).outcome
+        let submit = SubmitId { node, incarnation: number, sequence: self.index };
+        self.state.apply(self.index, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome
     }
 
     /// The outcome of a command. The state stays as it was.
-    fn try_out(&self, command: Command) -> Outcome {
-        World { state: self.state.clone(), ..*self }.apply(command)
+    fn dry_run(&self, command: Command) -> Outcome {
+        TestCluster { state: self.state.clone(), ..*self }.apply(command)
     }
 
-    /// Checks that `command` accepts a size of `most`, and refuses a larger one.
-    fn is_bounded(&self, most: usize, what: &str, command: impl Fn(usize) -> Command) {
-        for size in [most - 1, most] {
-            let outcome = self.try_out(command(size));
-            assert_ne!(outcome, INVALID, "{what} of {size}, {most} at most");
+    /// Checks that `command` accepts a size of `limit`, and refuses a larger one.
+    fn assert_bounded(&self, limit: usize, what: &str, command: impl Fn(usize) -> Command) {
+        for size in [limit - 1, limit] {
+            let outcome = self.dry_run(command(size));
+            assert_ne!(outcome, INVALID, "{what} of {size}, {limit} at most");
         }
-        assert_eq!(self.try_out(command(most + 1)), INVALID, "{what} above {most}");
+        assert_eq!(self.dry_run(command(limit + 1)), INVALID, "{what} above {limit}");
     }
 }
 
@@ -82,7 +85,7 @@ fn terms() -> OpenTerms {
         create_options_raw: CreateOptions::NONE,
         create_options: CreateOptions::NONE,
         file_attributes: FileAttributes::NORMAL,
-        durability: Durability::None,
+        durability: OpenDurability::None,
         create_guid: None,
         replay: false,
         lease: None,
@@ -91,7 +94,7 @@ fn terms() -> OpenTerms {
         continuously_available: true,
         app_instance: None,
         may_read: true,
-        linked: false,
+        has_hard_links: false,
     }
 }
 
@@ -99,20 +102,20 @@ fn key(file: u128) -> FileKey {
     FileKey { volume: VolumeId(1), file }
 }
 
-fn at(path: String) -> Place {
-    Place { parent: key(1), ancestors: Vec::new(), path }
+fn at(path: String) -> FileLocation {
+    FileLocation { parent: key(1), ancestors: Vec::new(), path }
 }
 
 fn open(file: u128, path: String) -> Command {
-    Command::OpenFile { terms: terms(), file: key(file), place: at(path), directory: false }
+    Command::OpenFile { terms: terms(), file: key(file), location: at(path), directory: false }
 }
 
-fn found(name: &str) -> Command {
-    Command::FoundCluster {
+fn bootstrap(name: &str) -> Command {
+    Command::BootstrapCluster {
         cluster_id: Guid([1; 16]),
         server_guid: Guid([2; 16]),
         name: name.to_owned(),
-        timers: Timers::default(),
+        timers: ClusterTimers::default(),
     }
 }
 
@@ -159,44 +162,44 @@ fn volumes(count: usize) -> Vec<VolumeId> {
 
 #[test]
 fn settings_are_bounded() {
-    let world = World::new();
+    let cluster = TestCluster::new();
     let bytes = limits::TEXT_BYTES;
-    let nobody = NodeLife { incarnation: Incarnation(0), ..world.life };
-    let fresh = World { state: State::default(), index: 0, life: nobody };
-    fresh.is_bounded(bytes, "a cluster's name", |size| found(&text(size)));
-    world.is_bounded(bytes, "a user's name", |size| user(&text(size)));
-    world.is_bounded(bytes, "a share's name", |size| share(&text(size)));
+    let unjoined = NodeIncarnation { number: Incarnation(0), ..cluster.incarnation };
+    let fresh = TestCluster { state: ClusterState::default(), index: 0, incarnation: unjoined };
+    fresh.assert_bounded(bytes, "a cluster's name", |size| bootstrap(&text(size)));
+    cluster.assert_bounded(bytes, "a user's name", |size| user(&text(size)));
+    cluster.assert_bounded(bytes, "a share's name", |size| share(&text(size)));
     let share = |settings| Command::PutShare { settings, replace: false };
-    world.is_bounded(bytes, "a share's comment", |size| {
+    cluster.assert_bounded(bytes, "a share's comment", |size| {
         share(ShareSettings { comment: text(size), ..share_settings("other") })
     });
-    world.is_bounded(bytes, "a share's path", |size| {
+    cluster.assert_bounded(bytes, "a share's path", |size| {
         share(ShareSettings { path: text(size), ..share_settings("other") })
     });
-    world.is_bounded(bytes, "why a volume is unfit", |size| Command::JudgeVolume {
+    cluster.assert_bounded(bytes, "why a volume is unfit", |size| Command::JudgeVolume {
         volume: VolumeId(1),
         unfit: Some(text(size)),
     });
     for command in [user(""), share(share_settings(""))] {
-        assert_eq!(world.try_out(command), INVALID, "something without a name");
+        assert_eq!(cluster.dry_run(command), INVALID, "something without a name");
     }
 }
 
 #[test]
 fn a_users_groups_are_bounded_and_need_an_identity() {
-    let world = World::new();
+    let cluster = TestCluster::new();
     let put = |settings| Command::PutUser { settings, replace: false };
     let known = |settings| UserSettings { sid: Some(Sid::new(5, &[21, 1_000_000])), ..settings };
-    world.is_bounded(limits::USER_GROUPS, "groups", |count| put(known(member_of(count))));
-    assert_eq!(world.try_out(put(member_of(1))), INVALID);
-    assert_eq!(world.try_out(put(member_of(0))), Outcome::Done);
+    cluster.assert_bounded(limits::USER_GROUPS, "groups", |count| put(known(member_of(count))));
+    assert_eq!(cluster.dry_run(put(member_of(1))), INVALID);
+    assert_eq!(cluster.dry_run(put(member_of(0))), Outcome::Done);
 }
 
 #[test]
 fn the_identity_of_a_node_is_limited() {
-    let world = World::new();
-    type Set = fn(&mut NodeIdentity, String);
-    let texts: [(&str, Set); 5] = [
+    let cluster = TestCluster::new();
+    type FieldSetter = fn(&mut NodeIdentity, String);
+    let texts: [(&str, FieldSetter); 5] = [
         ("name", |identity, text| identity.name = text),
         ("smb_address", |identity, text| identity.smb_address = text),
         ("peer_address", |identity, text| identity.peer_address = text),
@@ -204,111 +207,115 @@ fn the_identity_of_a_node_is_limited() {
         ("lock_path", |identity, text| identity.lock_path = text),
     ];
     for (name, set) in texts {
-        world.is_bounded(limits::TEXT_BYTES, name, |size| {
+        cluster.assert_bounded(limits::TEXT_BYTES, name, |size| {
             let mut identity = identity();
             set(&mut identity, text(size));
             join_as(2, identity)
         });
     }
-    world.is_bounded(limits::PROVEN_VOLUMES, "volumes by command", |count| {
-        join_as(2, NodeIdentity { volumes_by_command: volumes(count), ..identity() })
+    cluster.assert_bounded(limits::FENCE_PROOF_VOLUMES, "volumes by command", |count| {
+        join_as(2, NodeIdentity { fence_command_volumes: volumes(count), ..identity() })
     });
     let with_clients = |count, file_system, address| {
         let client = StorageClient { volume: VolumeId(1), file_system, id: 1, address };
         join_as(2, NodeIdentity { storage_clients: vec![client; count], ..identity() })
     };
-    world.is_bounded(limits::PROVEN_VOLUMES, "clients", |count| {
+    cluster.assert_bounded(limits::FENCE_PROOF_VOLUMES, "clients", |count| {
         with_clients(count, text(1), text(1))
     });
-    world
-        .is_bounded(limits::TEXT_BYTES, "file system", |size| with_clients(1, text(size), text(1)));
-    world.is_bounded(limits::TEXT_BYTES, "client address", |size| {
+    cluster.assert_bounded(limits::TEXT_BYTES, "file system", |size| {
+        with_clients(1, text(size), text(1))
+    });
+    cluster.assert_bounded(limits::TEXT_BYTES, "client address", |size| {
         with_clients(1, text(1), text(size))
     });
-    world.is_bounded(limits::PROVEN_VOLUMES, "proven volumes", |count| Command::FenceNode {
-        life: world.life,
-        proof: FenceProof::Command { exit_status: 0 },
-        volumes: volumes(count),
+    cluster.assert_bounded(limits::FENCE_PROOF_VOLUMES, "proven volumes", |count| {
+        Command::FenceNode {
+            incarnation: cluster.incarnation,
+            proof: FenceProof::Command { exit_status: 0 },
+            volumes: volumes(count),
+        }
     });
 }
 
 #[test]
 fn the_state_of_an_open_is_limited() {
-    let world = World::new();
+    let cluster = TestCluster::new();
     let open = OpenRef { open: OpenId(1), generation: 1 };
-    let search = |pattern, last_name| Command::NoteSearch { open, pattern, last_name };
-    world.is_bounded(limits::SEARCH_BYTES, "a pattern", |size| search(text(size), text(1)));
-    world.is_bounded(limits::SEARCH_BYTES, "a name", |size| search(text(1), text(size)));
+    let search = |pattern, last_name| Command::RecordSearchPosition { open, pattern, last_name };
+    cluster.assert_bounded(limits::SEARCH_BYTES, "a pattern", |size| search(text(size), text(1)));
+    cluster.assert_bounded(limits::SEARCH_BYTES, "a name", |size| search(text(1), text(size)));
     let lock = |ranges: usize, fail_immediately, sequence| {
         let range = |at| LockRange { offset: at as u64 * 2, length: 1, exclusive: true };
         let ranges = (0..ranges).map(range).collect();
         Command::Lock { open, ranges, fail_immediately, sequence }
     };
-    world.is_bounded(limits::LOCK_RANGES, "ranges", |count| lock(count, true, None));
-    world.is_bounded(1, "ranges to wait for", |count| lock(count.max(1), false, None));
-    assert_eq!(world.try_out(lock(0, true, None)), INVALID);
+    cluster.assert_bounded(limits::LOCK_RANGES, "ranges", |count| lock(count, true, None));
+    cluster.assert_bounded(1, "ranges to wait for", |count| lock(count.max(1), false, None));
+    assert_eq!(cluster.dry_run(lock(0, true, None)), INVALID);
     let numbered = |index, number| lock(1, true, Some(LockSequence { index, number }));
-    world.is_bounded(64, "LockSequenceIndex", |index| numbered(index as u8, 1));
-    world.is_bounded(15, "LockSequenceNumber", |number| numbered(1, number as u8));
-    assert_eq!(world.try_out(numbered(0, 1)), INVALID);
+    cluster.assert_bounded(64, "LockSequenceIndex", |index| numbered(index as u8, 1));
+    cluster.assert_bounded(15, "LockSequenceNumber", |number| numbered(1, number as u8));
+    assert_eq!(cluster.dry_run(numbered(0, 1)), INVALID);
 }
 
 #[test]
 fn the_memory_for_long_paths_is_limited() {
-    let mut world = World::new();
-    let each = (limits::PATH_BYTES - limits::USUAL_PLACE) as u64;
+    let mut cluster = TestCluster::new();
+    let each = (limits::PATH_BYTES - limits::FREE_LOCATION_BYTES) as u64;
     // There is room for one more.
-    for _ in 1..limits::SESSION_SURPLUS / each {
-        let outcome = world.apply(open(3, text(limits::PATH_BYTES)));
+    for _ in 1..limits::SESSION_EXCESS_PATH_BYTES / each {
+        let outcome = cluster.apply(open(3, text(limits::PATH_BYTES)));
         assert!(matches!(outcome, Outcome::Granted(_)), "{outcome:?}");
     }
-    let has_room = |world: &World| {
-        assert_eq!(world.state.check(), Ok(()));
-        let usual = world.try_out(open(4, text(limits::USUAL_PLACE)));
+    let has_room = |cluster: &TestCluster| {
+        assert_eq!(cluster.state.check_invariants(), Ok(()));
+        let usual = cluster.dry_run(open(4, text(limits::FREE_LOCATION_BYTES)));
         assert!(matches!(usual, Outcome::Granted(_)), "{usual:?}");
-        match world.try_out(open(4, text(limits::PATH_BYTES))) {
+        match cluster.dry_run(open(4, text(limits::PATH_BYTES))) {
             Outcome::Granted(_) => true,
-            Outcome::Refused(Refusal::InsufficientResources) => false,
+            Outcome::Refused(CommandRefusal::InsufficientResources) => false,
             other => panic!("{other:?}"),
         }
     };
-    assert!(has_room(&world));
+    assert!(has_room(&cluster));
     // A file that is to be created.
-    let place = at("y".repeat(limits::PATH_BYTES));
-    let create = Command::BeginCreate { terms: terms(), place, target: None, directory: false };
-    let Outcome::Intent { intent, .. } = world.apply(create) else { panic!("no intent") };
-    assert!(!has_room(&world));
-    assert_eq!(world.apply(Command::FailCreate { intent, untouched: false }), Outcome::Done);
-    assert!(has_room(&world));
+    let location = at("y".repeat(limits::PATH_BYTES));
+    let create = Command::BeginCreate { terms: terms(), location, target: None, directory: false };
+    let Outcome::Intent { intent, .. } = cluster.apply(create) else { panic!("no intent") };
+    assert!(!has_room(&cluster));
+    assert_eq!(cluster.apply(Command::FailCreate { intent, untouched: false }), Outcome::Done);
+    assert!(has_room(&cluster));
     // A file that is renamed. Its former path counts, too, because its client may still use it.
     let access = AccessMask::DELETE;
     let terms = OpenTerms { access, share_access: ShareAccess(7), ..terms() };
-    let place = at("short".to_owned());
-    let opened = world.apply(Command::OpenFile { terms, file: key(5), place, directory: false });
+    let location = at("short".to_owned());
+    let opened =
+        cluster.apply(Command::OpenFile { terms, file: key(5), location, directory: false });
     let Outcome::Granted(grant) = opened else { panic!("{opened:?}") };
     let long = "z".repeat(limits::PATH_BYTES);
     for (path, leaves_room) in [(long.as_str(), false), ("short", false), ("other", true)] {
         let to = at(path.to_owned());
         let open = grant.open;
-        let rename = renamed(open, to);
-        let Outcome::Begun { duty } = world.apply(rename) else { panic!("not renamed") };
+        let rename = rename_command(open, to);
+        let Outcome::DutyStarted { duty } = cluster.apply(rename) else { panic!("not renamed") };
         let end = Command::EndDuty { duty: duty.id, done: true };
-        assert_eq!(world.apply(end), Outcome::Done);
-        assert_eq!(has_room(&world), leaves_room, "{}", path.len());
+        assert_eq!(cluster.apply(end), Outcome::Done);
+        assert_eq!(has_room(&cluster), leaves_room, "{}", path.len());
         let to = at("y".repeat(limits::PATH_BYTES));
-        let rename = renamed(open, to);
-        let begins = matches!(world.try_out(rename), Outcome::Begun { .. });
+        let rename = rename_command(open, to);
+        let begins = matches!(cluster.dry_run(rename), Outcome::DutyStarted { .. });
         assert_eq!(begins, leaves_room, "{}", path.len());
     }
 }
 
-fn renamed(open: OpenRef, to: Place) -> Command {
+fn rename_command(open: OpenRef, to: FileLocation) -> Command {
     Command::BeginRename {
         open,
         to,
         replace: None,
         replace_if_exists: false,
-        aside: None,
+        hidden_location: None,
         link: false,
         moves_own_opens: false,
     }
@@ -317,29 +324,31 @@ fn renamed(open: OpenRef, to: Place) -> Command {
 /// The file has two names, and one open is renamed to the place of the other.
 #[test]
 fn a_rename_to_another_name_of_the_file_counts_its_path_once() {
-    let mut world = World::new();
+    let mut cluster = TestCluster::new();
     let access = AccessMask::DELETE;
-    let paths = [text(10), text(limits::USUAL_PLACE)];
+    let paths = [text(10), text(limits::FREE_LOCATION_BYTES)];
     let opens = paths.clone().map(|path| {
         let terms = OpenTerms { access, share_access: ShareAccess(7), ..terms() };
-        let opened = world.apply(Command::OpenFile {
+        let opened = cluster.apply(Command::OpenFile {
             terms,
             file: key(5),
-            place: at(path),
+            location: at(path),
             directory: false,
         });
         let Outcome::Granted(grant) = opened else { panic!("{opened:?}") };
         grant.open
     });
     let to = at(paths[1].clone());
-    let Outcome::Begun { duty } = world.apply(renamed(opens[0], to)) else { panic!("not renamed") };
-    assert_eq!(world.apply(Command::EndDuty { duty: duty.id, done: true }), Outcome::Done);
-    assert_eq!(world.state.check(), Ok(()));
+    let Outcome::DutyStarted { duty } = cluster.apply(rename_command(opens[0], to)) else {
+        panic!("not renamed")
+    };
+    assert_eq!(cluster.apply(Command::EndDuty { duty: duty.id, done: true }), Outcome::Done);
+    assert_eq!(cluster.state.check_invariants(), Ok(()));
 }
 
 #[test]
 fn a_lease_is_checked_once_for_all_of_its_opens() {
-    let mut world = World::new();
+    let mut cluster = TestCluster::new();
     let lease = |number| LeaseRequest {
         key: Guid([number; 16]),
         state: LeaseState::RH,
@@ -349,29 +358,34 @@ fn a_lease_is_checked_once_for_all_of_its_opens() {
     };
     for number in [1, 2, 1, 1, 2] {
         let terms = OpenTerms { lease: Some(lease(number)), ..terms() };
-        let place = at("leased".to_owned());
-        let open = Command::OpenFile { terms, file: key(3), place, directory: false };
-        assert!(matches!(world.apply(open), Outcome::Granted(_)));
+        let location = at("leased".to_owned());
+        let open = Command::OpenFile { terms, file: key(3), location, directory: false };
+        assert!(matches!(cluster.apply(open), Outcome::Granted(_)));
     }
-    let asked = RefCell::new(Vec::new());
+    let requested = RefCell::new(Vec::new());
     let reachable = |lease| {
-        asked.borrow_mut().push(lease);
+        requested.borrow_mut().push(lease);
         true
     };
     let mode = ShareMode { access: AccessMask::WRITE_DATA, share: ShareAccess(0) };
     let contender = Contender { lease: None, mode, overwrites: false };
-    let met = world.state.file(key(3)).unwrap().contend(&contender, &reachable, &|_| false);
+    let resolution =
+        cluster
+            .state
+            .file(key(3))
+            .unwrap()
+            .resolve_open_conflicts(&contender, &reachable, &|_| false);
     let leases =
         [1, 2].map(|number| LeaseId { client_guid: CLIENT, key: Guid([number; 16]).into() });
-    assert_eq!(*asked.borrow(), leases);
-    assert_eq!(met.breaks, leases.map(|lease| (lease, LeaseState::READ)));
+    assert_eq!(*requested.borrow(), leases);
+    assert_eq!(resolution.breaks, leases.map(|lease| (lease, LeaseState::READ)));
 }
 
 /// Each of these requests once compared every range, or every waiting request, with every lock.
 #[test]
 fn many_lock_ranges_are_checked_in_one_pass() {
-    let mut world = World::new();
-    assert!(matches!(world.apply(open(2, "file".to_owned())), Outcome::Granted(_)));
+    let mut cluster = TestCluster::new();
+    assert!(matches!(cluster.apply(open(2, "file".to_owned())), Outcome::Granted(_)));
     let [holder, other] = [1, 2].map(|open| OpenRef { open: OpenId(open), generation: 1 });
     let range = |at: usize| LockRange { offset: at as u64 * 2, length: 1, exclusive: true };
     let lock = |open, ranges, fail_immediately| Command::Lock {
@@ -384,35 +398,35 @@ fn many_lock_ranges_are_checked_in_one_pass() {
     let held = limits::FILE_LOCKS - limits::LOCK_RANGES;
     for first in (0..held).step_by(limits::LOCK_RANGES) {
         let ranges = (first..first + limits::LOCK_RANGES).map(range).collect();
-        assert!(matches!(world.apply(lock(holder, ranges, true)), Outcome::Locked { .. }));
+        assert!(matches!(cluster.apply(lock(holder, ranges, true)), Outcome::Locked { .. }));
     }
     let waits: Vec<SubmitId> = (0..limits::FILE_WAITS)
-        .map(|_| match world.apply(lock(other, vec![range(held - 1)], false)) {
+        .map(|_| match cluster.apply(lock(other, vec![range(held - 1)], false)) {
             Outcome::Waiting(submit) => submit,
             outcome => panic!("{outcome:?}"),
         })
         .collect();
     for _ in 0..100 {
         let ranges = (held - 1..limits::FILE_LOCKS - 1).rev().map(range).collect();
-        let refused = world.apply(lock(other, ranges, true));
-        assert_eq!(refused, Outcome::Refused(Refusal::LockNotGranted));
-        assert_eq!(world.apply(unlock(held)), Outcome::Refused(Refusal::RangeNotLocked));
+        let refused = cluster.apply(lock(other, ranges, true));
+        assert_eq!(refused, Outcome::Refused(CommandRefusal::LockNotGranted));
+        assert_eq!(cluster.apply(unlock(held)), Outcome::Refused(CommandRefusal::RangeNotLocked));
     }
-    assert_eq!(world.apply(unlock(0)), Outcome::Done);
-    assert_eq!(world.state.waits().count(), limits::FILE_WAITS);
-    assert_eq!(world.apply(unlock(held - 1)), Outcome::Done);
+    assert_eq!(cluster.apply(unlock(0)), Outcome::Done);
+    assert_eq!(cluster.state.waits().count(), limits::FILE_WAITS);
+    assert_eq!(cluster.apply(unlock(held - 1)), Outcome::Done);
     // One of the waiting requests has the lock now, and the others wait for that one.
-    assert!(matches!(world.state.outcome_of(waits[0]), Some(Outcome::Locked { .. })));
-    assert_eq!(world.state.waits().count(), limits::FILE_WAITS - 1);
-    assert_eq!(world.state.check(), Ok(()));
+    assert!(matches!(cluster.state.outcome_of(waits[0]), Some(Outcome::Locked { .. })));
+    assert_eq!(cluster.state.waits().count(), limits::FILE_WAITS - 1);
+    assert_eq!(cluster.state.check_invariants(), Ok(()));
 }
 
 #[test]
 fn a_node_creates_only_sessions_of_its_own() {
-    let world = World::new();
-    let other = NodeLife { node: NodeId(2), ..world.life };
-    let log_on = |life, prefix| Command::LogOn {
-        life,
+    let cluster = TestCluster::new();
+    let other = NodeIncarnation { node: NodeId(2), ..cluster.incarnation };
+    let log_on = |incarnation, prefix| Command::LogOn {
+        incarnation,
         session: SessionId::new(prefix, 9),
         user: "user".to_owned(),
         client_guid: Guid([7; 16]),
@@ -420,8 +434,8 @@ fn a_node_creates_only_sessions_of_its_own() {
         path: None,
         domain_sid: None,
     };
-    assert_eq!(world.try_out(log_on(world.life, 1)), Outcome::Done);
-    for (life, prefix) in [(world.life, 2), (other, 1), (other, 2)] {
-        assert_eq!(world.try_out(log_on(life, prefix)), INVALID);
+    assert_eq!(cluster.dry_run(log_on(cluster.incarnation, 1)), Outcome::Done);
+    for (incarnation, prefix) in [(cluster.incarnation, 2), (other, 1), (other, 2)] {
+        assert_eq!(cluster.dry_run(log_on(incarnation, prefix)), INVALID);
     }
 }

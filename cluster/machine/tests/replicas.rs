@@ -18,46 +18,48 @@ use holdfast_machine::effect::Effect;
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::log_time::LogTime;
 use holdfast_machine::outcome::Outcome;
-use holdfast_machine::state::{Binding, DeadlineRow, Entry, LeaseId, Open, State, level_of_state};
+use holdfast_machine::state::{
+    ClusterState, CommandEntry, DeadlineAction, LeaseId, Open, OpenBinding, level_of_state,
+};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
-use dice::{Dice, guid, place};
+use dice::{SeededRng, guid, location};
 use fences::file;
 
-struct World {
-    dice: Dice,
-    state: State,
-    by_bytes: State,
-    restored: State,
+struct RandomWorkload {
+    rng: SeededRng,
+    state: ClusterState,
+    decoded_replica: ClusterState,
+    restored_replica: ClusterState,
     index: u64,
     sequence: u64,
     counter: u32,
     waiting: BTreeSet<SubmitId>,
     /// The last open that each CREATE has made.
-    made: BTreeMap<(ClientGuid, CreateGuid), OpenId>,
+    created_opens: BTreeMap<(ClientGuid, CreateGuid), OpenId>,
     /// Number of commands after which the replicas are compared and their invariants checked.
-    look_every: u64,
+    check_interval: u64,
     outcomes: BTreeMap<&'static str, u64>,
 }
 
-impl World {
-    fn lives(&self) -> Vec<NodeLife> {
+impl RandomWorkload {
+    fn incarnations(&self) -> Vec<NodeIncarnation> {
         self.state
             .nodes()
             .filter(|(_, record)| !record.has_ended())
-            .map(|(node, record)| record.life(node))
+            .map(|(node, record)| record.node_incarnation(node))
             .collect()
     }
 
     fn lease(&mut self) -> Option<LeaseRequest> {
-        let dice = &mut self.dice;
-        dice.chance(70).then(|| LeaseRequest {
-            key: guid(b'k', dice.roll(4)),
+        let rng = &mut self.rng;
+        rng.chance(70).then(|| LeaseRequest {
+            key: guid(b'k', rng.below(4)),
             state: [LeaseState::RWH, LeaseState::RH, LeaseState::RW, LeaseState::READ]
-                [dice.roll(4) as usize],
-            parent_key: dice.chance(30).then(|| guid(b'k', dice.roll(4))),
-            epoch: dice.roll(3) as u16,
+                [rng.below(4) as usize],
+            parent_key: rng.chance(30).then(|| guid(b'k', rng.below(4))),
+            epoch: rng.below(3) as u16,
             version: 2,
         })
     }
@@ -67,96 +69,113 @@ impl World {
         let app_instance = self.app_instance();
         let client_guid =
             self.state.session(session).map_or(Guid::ZERO, |session| session.client_guid);
-        let dice = &mut self.dice;
-        let access = AccessMask([1, 2, 3, 0x1_0003, 0x80][dice.roll(5) as usize]);
-        let durability = match dice.roll(3) {
-            0 => Durability::None,
-            1 => Durability::Durable { timeout_millis: dice.roll(3) * 700 },
-            _ => Durability::Persistent { timeout_millis: dice.roll(3) * 900 },
+        let rng = &mut self.rng;
+        let access = AccessMask([1, 2, 3, 0x1_0003, 0x80][rng.below(5) as usize]);
+        let durability = match rng.below(3) {
+            0 => OpenDurability::None,
+            1 => OpenDurability::Durable { timeout_millis: rng.below(3) * 700 },
+            _ => OpenDurability::Persistent { timeout_millis: rng.below(3) * 900 },
         };
         let create_options =
-            if dice.chance(10) { CreateOptions::DELETE_ON_CLOSE } else { CreateOptions::NONE };
+            if rng.chance(10) { CreateOptions::DELETE_ON_CLOSE } else { CreateOptions::NONE };
         OpenTerms {
             session,
             client_guid,
-            owner: Sid { authority: 5, sub_authorities: vec![dice.roll(20) as u32 / 19] },
+            owner: Sid { authority: 5, sub_authorities: vec![rng.below(20) as u32 / 19] },
             share: ShareId(1),
             desired_access_raw: access,
             access,
-            share_access: ShareAccess([7, 7, 7, 3, 1, 0][dice.roll(6) as usize]),
+            share_access: ShareAccess([7, 7, 7, 3, 1, 0][rng.below(6) as usize]),
             disposition: CreateDisposition::OPEN_IF,
             create_options_raw: create_options,
             create_options,
             file_attributes: FileAttributes::NORMAL,
             durability,
-            create_guid: dice.chance(80).then(|| guid(b'g', dice.roll(40))),
-            replay: dice.chance(30),
+            create_guid: rng.chance(80).then(|| guid(b'g', rng.below(40))),
+            replay: rng.chance(30),
             lease,
-            oplock: if lease.is_none() { [0, 1, 8, 9][dice.roll(4) as usize] } else { 0 },
-            channel_sequence: dice.roll(4) as u16,
-            continuously_available: dice.chance(80),
+            oplock: if lease.is_none() { [0, 1, 8, 9][rng.below(4) as usize] } else { 0 },
+            channel_sequence: rng.below(4) as u16,
+            continuously_available: rng.chance(80),
             app_instance,
-            may_read: dice.chance(80),
-            linked: false,
+            may_read: rng.chance(80),
+            has_hard_links: false,
         }
     }
 
     /// True if deletions and renames concern single names of a file. Some nodes offer no place for replaced files.
-    fn has_names(&self) -> bool {
+    fn uses_per_name_operations(&self) -> bool {
         self.state.version() >= NEWEST && !self.index.is_multiple_of(5)
     }
 
-    fn submit(&mut self, life: NodeLife) -> SubmitId {
+    fn submit(&mut self, incarnation: NodeIncarnation) -> SubmitId {
         self.sequence += 1;
-        SubmitId { node: life.node, incarnation: life.incarnation, sequence: self.sequence }
+        SubmitId {
+            node: incarnation.node,
+            incarnation: incarnation.number,
+            sequence: self.sequence,
+        }
     }
 
     /// Returns a command that is mostly valid, from a node that mostly may submit it.
-    fn next(&mut self) -> (NodeLife, Command) {
-        let lives = self.lives();
-        let heard = self.heard();
-        let Some(life) = self.dice.pick(&heard) else { return self.join() };
-        match self.dice.roll(100) {
+    fn next_command(&mut self) -> (NodeIncarnation, Command) {
+        let incarnations = self.incarnations();
+        let submitters = self.submitters();
+        let Some(incarnation) = self.rng.pick(&submitters) else { return self.join() };
+        match self.rng.below(100) {
             0 => self.join(),
-            1 => (life, self.about_node(&lives)),
+            1 => (incarnation, self.node_command(&incarnations)),
             2..=7 => {
                 self.counter += 1;
-                let prefix = self.state.node(life.node).unwrap().session_prefix;
+                let prefix = self.state.node(incarnation.node).unwrap().session_prefix;
                 let session = SessionId::new(prefix, self.counter);
-                let client_guid = guid(b'c', self.dice.roll(4));
+                let client_guid = guid(b'c', self.rng.below(4));
                 let user = "user".to_owned();
                 let path = self.path();
                 let dialect = 0x311;
                 let domain_sid = None;
-                let log_on =
-                    Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid };
-                (life, log_on)
+                let log_on = Command::LogOn {
+                    incarnation,
+                    session,
+                    user,
+                    client_guid,
+                    dialect,
+                    path,
+                    domain_sid,
+                };
+                (incarnation, log_on)
             }
-            8..=40 => self.about_session(life),
-            41..=75 => self.about_open(life),
-            76..=85 => self.about_lease(life),
-            86..=94 => self.about_step(life),
-            95 => self.about_address(life),
-            96 if self.dice.chance(30) => {
+            8..=40 => self.session_command(incarnation),
+            41..=75 => self.open_command(incarnation),
+            76..=85 => self.lease_command(incarnation),
+            86..=94 => self.storage_step_command(incarnation),
+            95 => self.address_command(incarnation),
+            96 if self.rng.chance(30) => {
                 let kind = VolumeTroubleKind::Stalled;
-                let stalled =
-                    |volume| VolumeTrouble { volume: VolumeId(volume), kind, why: String::new() };
-                let troubles = (1..=self.dice.roll(3)).map(stalled).collect();
-                (life, Command::ReportVolumes { troubles })
+                let stalled = |volume| VolumeTrouble {
+                    volume: VolumeId(volume),
+                    kind,
+                    reason: String::new(),
+                };
+                let troubles = (1..=self.rng.below(3)).map(stalled).collect();
+                (incarnation, Command::ReportVolumes { troubles })
             }
-            _ => (life, Command::Tick),
+            _ => (incarnation, Command::Tick),
         }
     }
 
-    fn about_session(&mut self, life: NodeLife) -> (NodeLife, Command) {
-        let sessions: Vec<SessionId> = self.state.node_sessions(life).collect();
-        let Some(session) = self.dice.pick(&sessions) else { return (life, Command::Tick) };
+    fn session_command(&mut self, incarnation: NodeIncarnation) -> (NodeIncarnation, Command) {
+        let sessions: Vec<SessionId> = self.state.node_sessions(incarnation).collect();
+        let Some(session) = self.rng.pick(&sessions) else { return (incarnation, Command::Tick) };
         let client_guid = self.state.session(session).unwrap().client_guid;
-        let command = match self.dice.roll(20) {
+        let command = match self.rng.below(20) {
             0 => Command::EndSession {
                 session,
-                how: [EndHow::ConnectionLost, EndHow::LogOff, EndHow::Closed]
-                    [self.dice.roll(3) as usize],
+                reason: [
+                    SessionEndReason::ConnectionLost,
+                    SessionEndReason::LogOff,
+                    SessionEndReason::Closed,
+                ][self.rng.below(3) as usize],
             },
             1 => {
                 let opens = self.state.session_opens(session).take(2).collect();
@@ -164,7 +183,7 @@ impl World {
             }
             2..=7 => {
                 let opens: Vec<OpenId> = self.state.opens().map(|(_, open)| open.id).collect();
-                let Some(id) = self.dice.pick(&opens) else { return (life, Command::Tick) };
+                let Some(id) = self.rng.pick(&opens) else { return (incarnation, Command::Tick) };
                 let open = self.state.open(id).unwrap();
                 let lease = open.lease_key.map(|key| LeaseRequest {
                     key,
@@ -179,120 +198,128 @@ impl World {
                     client_guid,
                     owner: open.owner.clone(),
                     share: open.share,
-                    create_guid: self.dice.chance(90).then(|| open.create_guid.unwrap_or_default()),
+                    create_guid: self.rng.chance(90).then(|| open.create_guid.unwrap_or_default()),
                     persistent: open.is_persistent(),
                     lease,
-                    path: open.place.path.clone(),
+                    path: open.location.path.clone(),
                     channel_sequence: 1,
                 }
             }
             8..=13 => {
-                let place = place(&mut self.dice);
-                let target = self.dice.chance(40).then(|| self.file_at(&place, false));
-                Command::BeginCreate { terms: self.terms(session), place, target, directory: false }
+                let place = location(&mut self.rng);
+                let target = self.rng.chance(40).then(|| self.file_at(&place, false));
+                Command::BeginCreate {
+                    terms: self.terms(session),
+                    location: place,
+                    target,
+                    directory: false,
+                }
             }
             _ => {
-                let place = place(&mut self.dice);
-                let directory = self.dice.chance(10);
+                let place = location(&mut self.rng);
+                let directory = self.rng.chance(10);
                 let file = match directory {
                     true => file(2 - place.parent.volume.0 % 2),
                     false => self.file_at(&place, false),
                 };
-                Command::OpenFile { terms: self.terms(session), file, place, directory }
+                Command::OpenFile { terms: self.terms(session), file, location: place, directory }
             }
         };
-        (life, command)
+        (incarnation, command)
     }
 
-    fn about_open(&mut self, life: NodeLife) -> (NodeLife, Command) {
-        let opens: Vec<OpenId> = self.state.node_opens(life).collect();
-        let Some(id) = self.dice.pick(&opens) else { return (life, Command::Tick) };
+    fn open_command(&mut self, incarnation: NodeIncarnation) -> (NodeIncarnation, Command) {
+        let opens: Vec<OpenId> = self.state.node_opens(incarnation).collect();
+        let Some(id) = self.rng.pick(&opens) else { return (incarnation, Command::Tick) };
         let mut open = self.state.open(id).unwrap().open_ref();
-        let dice = &mut self.dice;
-        open.generation -= u64::from(dice.chance(3));
-        let range = |dice: &mut Dice| LockRange {
-            offset: dice.roll(4) * 5,
-            length: dice.roll(12),
-            exclusive: dice.chance(60),
+        let rng = &mut self.rng;
+        open.generation -= u64::from(rng.chance(3));
+        let range = |rng: &mut SeededRng| LockRange {
+            offset: rng.below(4) * 5,
+            length: rng.below(12),
+            exclusive: rng.chance(60),
         };
-        let sequence = dice
+        let sequence = rng
             .chance(30)
-            .then(|| LockSequence { index: 1 + dice.roll(2) as u8, number: dice.roll(3) as u8 });
+            .then(|| LockSequence { index: 1 + rng.below(2) as u8, number: rng.below(3) as u8 });
         let changed = CompletionFilter::SIZE;
-        let command = match dice.roll(19) {
+        let command = match rng.below(19) {
             0..=1 => {
-                let abandoned = dice.chance(30);
-                let unchanged = dice.chance(50);
+                let abandoned = rng.chance(30);
+                let unchanged = rng.chance(50);
                 Command::CloseOpen { open, abandoned, unchanged, changed }
             }
             2 => Command::ReleaseOpen { open },
-            3 => Command::GrantEffective { open },
+            3 => Command::GrantBarrierPassed { open },
             4..=5 => Command::BreakForIo { open },
             6..=8 => {
-                let fail_immediately = dice.chance(50);
-                let count = if fail_immediately { 1 + dice.roll(3) } else { 1 };
-                let ranges = (0..count).map(|_| range(dice)).collect();
+                let fail_immediately = rng.chance(50);
+                let count = if fail_immediately { 1 + rng.below(3) } else { 1 };
+                let ranges = (0..count).map(|_| range(rng)).collect();
                 Command::Lock { open, ranges, fail_immediately, sequence }
             }
-            9 => Command::Unlock { open, ranges: vec![range(dice)], sequence },
+            9 => Command::Unlock { open, ranges: vec![range(rng)], sequence },
             10 => {
-                let file = self.state.file_of(id).and_then(|file| self.state.file(file)).unwrap();
+                let file =
+                    self.state.file_of_open(id).and_then(|file| self.state.file(file)).unwrap();
                 let mine = file.locks().iter().find(|lock| lock.open == id);
                 let ranges = mine.map(|lock| lock.range).into_iter().collect();
                 Command::Unlock { open, ranges, sequence: None }
             }
-            11 => Command::SetDeletePending { open, pending: dice.chance(60) },
-            17 if dice.chance(50) => {
-                Command::BreakDirectoryLeases { dir: self.state.file_of(id).unwrap() }
+            11 => Command::SetDeletePending { open, pending: rng.chance(60) },
+            17 if rng.chance(50) => {
+                Command::BreakDirectoryLeases { dir: self.state.file_of_open(id).unwrap() }
             }
             17 => Command::BreakListing { open },
             15..=16 => {
-                Command::AckOplockBreak { open, level: [0, 1, 1, 8, 255][dice.roll(5) as usize] }
+                Command::AckOplockBreak { open, level: [0, 1, 1, 8, 255][rng.below(5) as usize] }
             }
             12..=13 => {
-                let volume = self.state.file_of(id).unwrap().volume;
+                let volume = self.state.file_of_open(id).unwrap().volume;
                 let to = loop {
-                    let to = place(dice);
+                    let to = location(rng);
                     if to.parent.volume == volume {
                         break to;
                     }
                 };
-                let replace = self.dice.chance(30).then(|| self.file_at(&to, false));
-                let replace_if_exists = self.dice.chance(80);
-                let aside = replace.filter(|_| self.has_names()).map(|_| dice::aside(volume));
-                let link = self.has_names() && self.index.is_multiple_of(3);
-                let moves_own_opens = self.has_names();
+                let replace = self.rng.chance(30).then(|| self.file_at(&to, false));
+                let replace_if_exists = self.rng.chance(80);
+                let hidden_location = replace
+                    .filter(|_| self.uses_per_name_operations())
+                    .map(|_| dice::hidden_location(volume));
+                let link = self.uses_per_name_operations() && self.index.is_multiple_of(3);
+                let moves_own_opens = self.uses_per_name_operations();
                 Command::BeginRename {
                     open,
                     to,
                     replace,
                     replace_if_exists,
-                    aside,
+                    hidden_location,
                     link,
                     moves_own_opens,
                 }
             }
-            _ => self.about_kept(open),
+            _ => self.metadata_command(open),
         };
-        (life, command)
+        (incarnation, command)
     }
 
-    fn about_lease(&mut self, life: NodeLife) -> (NodeLife, Command) {
+    fn lease_command(&mut self, incarnation: NodeIncarnation) -> (NodeIncarnation, Command) {
         let breaking: Vec<LeaseId> = self
             .state
             .files()
             .flat_map(|(_, file)| file.leases())
-            .filter(|(_, lease)| lease.notification().is_some() || self.dice.roll(10) == 0)
+            .filter(|(_, lease)| lease.pending_notification().is_some() || self.rng.below(10) == 0)
             .map(|(id, _)| id)
             .collect();
-        let Some(LeaseId { client_guid, key }) = self.dice.pick(&breaking) else {
-            return (life, Command::Tick);
+        let Some(LeaseId { client_guid, key }) = self.rng.pick(&breaking) else {
+            return (incarnation, Command::Tick);
         };
         let (_, lease) = self.state.lease(LeaseId { client_guid, key }).unwrap();
-        let to = lease.breaking.map_or(LeaseState::NONE, |breaking| breaking.to());
+        let to = lease.breaking.map_or(LeaseState::NONE, |breaking| breaking.target());
         let epoch = lease.epoch;
-        let command = match self.dice.roll(5) {
-            0..=1 => Command::BreakSent { life, client_guid, key, epoch },
+        let command = match self.rng.below(5) {
+            0..=1 => Command::BreakSent { incarnation, client_guid, key, epoch },
             2..=3 => match key {
                 LeaseName::Key(key) => Command::AckLeaseBreak { client_guid, key, state: to },
                 LeaseName::Oplock(open) => {
@@ -302,80 +329,82 @@ impl World {
             },
             _ => Command::WithdrawLease { client_guid, key, state: LeaseState::READ },
         };
-        (life, command)
+        (incarnation, command)
     }
 
-    fn about_step(&mut self, life: NodeLife) -> (NodeLife, Command) {
+    fn storage_step_command(&mut self, incarnation: NodeIncarnation) -> (NodeIncarnation, Command) {
         let intents: Vec<IntentId> = self.state.intents().map(|(id, _)| id).collect();
         let duties: Vec<DutyId> = self.state.duties().map(|record| record.duty.id).collect();
         let waits: Vec<SubmitId> = self.state.waits().map(|(_, wait)| wait.submit).collect();
-        match self.dice.roll(10) {
-            0 => match self.dice.pick(&waits) {
+        match self.rng.below(10) {
+            0 => match self.rng.pick(&waits) {
                 Some(wait) => {
-                    let life = NodeLife { node: wait.node, incarnation: wait.incarnation };
-                    (life, Command::CancelWait { wait })
+                    let incarnation = NodeIncarnation { node: wait.node, number: wait.incarnation };
+                    (incarnation, Command::CancelWait { wait })
                 }
-                None => (life, Command::Tick),
+                None => (incarnation, Command::Tick),
             },
-            1..=3 => match self.dice.pick(&duties) {
+            1..=3 => match self.rng.pick(&duties) {
                 Some(duty) => {
                     let owner = self.state.duty(duty).unwrap().owner;
-                    (owner, Command::EndDuty { duty, done: self.dice.chance(80) })
+                    (owner, Command::EndDuty { duty, done: self.rng.chance(80) })
                 }
-                None => (life, Command::Tick),
+                None => (incarnation, Command::Tick),
             },
-            _ => match self.dice.pick(&intents) {
+            _ => match self.rng.pick(&intents) {
                 Some(intent) => {
                     let found = self.state.intent(intent).unwrap();
                     let owner = found.owner;
-                    let place = found.place.clone();
-                    let file = found.target.unwrap_or_else(|| self.file_at(&place, true));
+                    let location = found.location.clone();
+                    let file = found.target.unwrap_or_else(|| self.file_at(&location, true));
                     let action = CreateAction::Created;
-                    let command = match self.dice.roll(10) {
+                    let command = match self.rng.below(10) {
                         0 => Command::FailCreate { intent, untouched: false },
                         1 => Command::EndCreate { intent, file },
-                        _ => Command::GrantCreate { intent, file, action, place },
+                        _ => Command::GrantCreate { intent, file, action, location },
                     };
                     (owner, command)
                 }
-                None => (life, Command::Tick),
+                None => (incarnation, Command::Tick),
             },
         }
     }
 
     fn step(&mut self) {
-        let (life, command) = self.next();
-        let submit = self.submit(life);
+        let (incarnation, command) = self.next_command();
+        let submit = self.submit(incarnation);
         let elapsed_nanos = match command {
-            Command::Tick => self.dice.roll(600) * 1_000_000,
+            Command::Tick => self.rng.below(600) * 1_000_000,
             _ => 0,
         };
-        let entry = Entry { elapsed_nanos, submit, command };
+        let entry = CommandEntry { elapsed_nanos, submit, command };
         self.index += 1;
         let before = self.state.clone();
         let applied = self.state.apply(self.index, &entry);
         let decoded = decode_entry(&encode_entry(&entry)).unwrap();
         assert_eq!(decoded, entry);
-        assert_eq!(self.by_bytes.apply(self.index, &decoded), applied);
-        assert_eq!(self.restored.apply(self.index, &entry), applied);
-        if self.index.is_multiple_of(self.look_every) {
-            assert!(self.state == self.by_bytes && self.state == self.restored);
-            self.state.check().unwrap_or_else(|error| panic!("{}: {entry:?}: {error}", self.index));
+        assert_eq!(self.decoded_replica.apply(self.index, &decoded), applied);
+        assert_eq!(self.restored_replica.apply(self.index, &entry), applied);
+        if self.index.is_multiple_of(self.check_interval) {
+            assert!(self.state == self.decoded_replica && self.state == self.restored_replica);
+            self.state
+                .check_invariants()
+                .unwrap_or_else(|error| panic!("{}: {entry:?}: {error}", self.index));
         }
-        if self.dice.chance(5) {
+        if self.rng.chance(5) {
             let bytes = encode_snapshot(&self.state);
-            self.restored = decode_snapshot(&bytes).unwrap();
-            assert_eq!(self.restored, self.state);
-            assert_eq!(encode_snapshot(&self.restored), bytes);
+            self.restored_replica = decode_snapshot(&bytes).unwrap();
+            assert_eq!(self.restored_replica, self.state);
+            assert_eq!(encode_snapshot(&self.restored_replica), bytes);
         }
-        self.note(&entry, &applied.outcome);
+        self.count_outcome(&entry, &applied.outcome);
         for effect in &applied.effects {
-            if let Effect::Settled { wait, outcome } = effect {
+            if let Effect::WaitResolved { wait, outcome } = effect {
                 assert!(
                     self.waiting.remove(wait) || entry.submit == *wait,
                     "{wait:?} is settled twice"
                 );
-                self.note(&entry, outcome);
+                self.count_outcome(&entry, outcome);
             }
         }
         if matches!(applied.outcome, Outcome::Waiting(_)) && self.state.wait(submit).is_some() {
@@ -384,24 +413,24 @@ impl World {
         let state = &self.state;
         self.waiting.retain(|wait| state.wait(*wait).is_some());
         assert_eq!(self.waiting.len(), state.waits().count());
-        self.compare(&before);
+        self.check_transition(&before);
         self.check_fence(&before, &entry);
     }
 
-    fn note(&mut self, entry: &Entry, outcome: &Outcome) {
+    fn count_outcome(&mut self, entry: &CommandEntry, outcome: &Outcome) {
         let name = match outcome {
             Outcome::Done => "done",
             Outcome::Refused(_) => "refused",
             Outcome::Waiting(_) => "waiting",
-            Outcome::Granted(grant) if grant.attached => "attached",
+            Outcome::Granted(grant) if grant.reattached => "attached",
             Outcome::Granted(_) => "granted",
             Outcome::Intent { .. } => "intent",
             Outcome::OwnedBy { .. } => "owned",
-            Outcome::LeftBehind { .. } => "left",
+            Outcome::AppInstanceConflict { .. } => "left",
             Outcome::Locked { .. } => "locked",
-            Outcome::Broken { .. } => "broken",
+            Outcome::LeasesBroken { .. } => "broken",
             Outcome::Closed { duty: Some(_) } => "closed with a duty",
-            Outcome::Begun { .. } => "begun",
+            Outcome::DutyStarted { .. } => "begun",
             _ => "other",
         };
         *self.outcomes.entry(name).or_default() += 1;
@@ -409,20 +438,24 @@ impl World {
     }
 
     /// Checks what must hold between one state and the next.
-    fn compare(&mut self, before: &State) {
+    fn check_transition(&mut self, before: &ClusterState) {
         assert!(self.state.time() >= before.time());
         for (address, record) in self.state.addresses().iter() {
             // An address changes its holder only after the holder has given it up, or has ended.
-            let then = before.holder_of(address);
-            let asked = before.addresses().get(address).is_some_and(|then| then.leaving.is_some());
+            let then = before.address_holder(address);
+            let requested =
+                before.addresses().get(address).is_some_and(|then| then.moving_to.is_some());
             if let Some(then) = then.filter(|then| record.holder != Some(*then)) {
-                assert!(asked || !self.state.counts(then), "{address} was taken from {then:?}");
+                assert!(
+                    requested || !self.state.is_active(then),
+                    "{address} was taken from {then:?}"
+                );
             }
         }
         for (_, open) in self.state.opens() {
             let Some(earlier) = before.open(open.id) else {
                 if let Some(create_guid) = open.create_guid {
-                    let made = self.made.insert((open.client_guid, create_guid), open.id);
+                    let made = self.created_opens.insert((open.client_guid, create_guid), open.id);
                     assert!(
                         made.and_then(|other| self.state.open(other))
                             // The open may have been given back under another ClientGuid, or have been used. In both
@@ -445,9 +478,9 @@ impl World {
         }
         for (_, open) in before.opens() {
             let gone = self.state.open(open.id).is_none();
-            if let (true, Binding::Disconnected { deadline }) = (gone, open.binding) {
+            if let (true, OpenBinding::Disconnected { deadline }) = (gone, open.binding) {
                 assert!(
-                    !kept::is_promised(open) || deadline <= self.state.time(),
+                    !kept::is_protected_until_deadline(open) || deadline <= self.state.time(),
                     "{} was closed before its deadline",
                     open.id
                 );
@@ -468,9 +501,9 @@ impl World {
     }
 }
 
-fn found(state: &mut State) {
+fn bootstrap(state: &mut ClusterState) {
     let submit = SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: 0 };
-    let timers = Timers {
+    let timers = ClusterTimers {
         break_ack_millis: 900,
         break_ack_persistent_millis: 1_500,
         contender_wait_millis: 4_000,
@@ -501,7 +534,7 @@ fn found(state: &mut State) {
         ..UserSettings::default()
     };
     let commands = [
-        Command::FoundCluster {
+        Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
@@ -514,77 +547,80 @@ fn found(state: &mut State) {
         Command::JudgeVolume { volume: VolumeId(9), unfit: Some("stale names".to_owned()) },
     ];
     for (at, command) in commands.into_iter().enumerate() {
-        let entry = Entry { elapsed_nanos: 0, submit, command };
+        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
         assert_eq!(state.apply(at as u64 + 1, &entry).outcome, Outcome::Done);
     }
 }
 
 /// Begins the newest version, as the first node of a cluster does.
-fn begin_newest(state: &mut State) {
+fn activate_newest_version(state: &mut ClusterState) {
     let node = NodeId(1);
     let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
     let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
     let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
-    let joined = state.apply(7, &Entry { elapsed_nanos: 0, submit, command }).outcome;
+    let joined = state.apply(7, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome;
     let Outcome::Joined { incarnation, .. } = joined else { panic!("{joined:?}") };
     let submit = SubmitId { node, incarnation, sequence: 1 };
-    let command = Command::BeginVersion { version: NEWEST };
-    let begun = state.apply(8, &Entry { elapsed_nanos: 0, submit, command });
-    assert_eq!(begun.outcome, Outcome::Done);
+    let command = Command::ActivateVersion { version: NEWEST };
+    let activated = state.apply(8, &CommandEntry { elapsed_nanos: 0, submit, command });
+    assert_eq!(activated.outcome, Outcome::Done);
 }
 
 /// Gives `steps` commands to the replicas, and returns how often each kind of outcome came. Outcomes are compared after
-/// every command, and whole states after every `look_every`.
-pub fn run(seed: u64, steps: u64, look_every: u64) -> BTreeMap<&'static str, u64> {
-    let mut state = State::default();
-    found(&mut state);
+/// every command, and whole states after every `check_interval`.
+pub fn run(seed: u64, steps: u64, check_interval: u64) -> BTreeMap<&'static str, u64> {
+    let mut state = ClusterState::default();
+    bootstrap(&mut state);
     if seed % 2 == 1 {
-        begin_newest(&mut state);
+        activate_newest_version(&mut state);
     }
-    let mut world = World {
-        dice: Dice(seed),
-        by_bytes: state.clone(),
-        restored: state.clone(),
+    let mut cluster = RandomWorkload {
+        rng: SeededRng(seed),
+        decoded_replica: state.clone(),
+        restored_replica: state.clone(),
         state,
         index: 8,
         sequence: 1,
         counter: 0,
         waiting: BTreeSet::new(),
-        made: BTreeMap::new(),
-        look_every,
+        created_opens: BTreeMap::new(),
+        check_interval,
         outcomes: BTreeMap::new(),
     };
     for _ in 0..steps {
-        world.step();
+        cluster.step();
     }
-    drain(&mut world);
-    world.outcomes
+    drain(&mut cluster);
+    cluster.outcomes
 }
 
 /// Checks that nothing is left after every node has left and time has passed, except storage steps that a node must
 /// still carry out.
-fn drain(world: &mut World) {
-    let apply = |world: &mut World, life: NodeLife, nanos: u64, command: Command| {
-        let submit = world.submit(life);
-        world.index += 1;
-        world.state.apply(world.index, &Entry { elapsed_nanos: nanos, submit, command });
-        world.state.check().unwrap();
+fn drain(cluster: &mut RandomWorkload) {
+    let apply = |cluster: &mut RandomWorkload,
+                 incarnation: NodeIncarnation,
+                 nanos: u64,
+                 command: Command| {
+        let submit = cluster.submit(incarnation);
+        cluster.index += 1;
+        cluster.state.apply(cluster.index, &CommandEntry { elapsed_nanos: nanos, submit, command });
+        cluster.state.check_invariants().unwrap();
     };
-    let nobody = NodeLife { node: NodeId(1), incarnation: Incarnation(0) };
-    for life in world.lives() {
-        apply(world, life, 0, Command::LeaveNode { life });
+    let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
+    for incarnation in cluster.incarnations() {
+        apply(cluster, incarnation, 0, Command::LeaveNode { incarnation });
         // A doomed life cannot leave.
         let proof = FenceProof::Command { exit_status: 0 };
         let volumes = Vec::new();
-        apply(world, nobody, 0, Command::FenceNode { life, proof, volumes });
+        apply(cluster, unjoined, 0, Command::FenceNode { incarnation, proof, volumes });
     }
     for _ in 0..20 {
-        apply(world, nobody, LogTime::STEP_MAX_NANOS, Command::Tick);
+        apply(cluster, unjoined, LogTime::STEP_MAX_NANOS, Command::Tick);
     }
-    assert_eq!(world.state.open_count(), 0);
-    assert_eq!(world.state.waits().count(), 0);
-    let left: Vec<DeadlineRow> = world.state.deadlines().map(|(_, row)| row).collect();
-    assert!(left.is_empty(), "{left:?}");
+    assert_eq!(cluster.state.open_count(), 0);
+    assert_eq!(cluster.state.waits().count(), 0);
+    let remaining: Vec<DeadlineAction> = cluster.state.deadlines().map(|(_, row)| row).collect();
+    assert!(remaining.is_empty(), "{remaining:?}");
 }
 
 /// Plants the bug that `PLANT=<bug>` names, with the feature `planted`. The test must then fail.

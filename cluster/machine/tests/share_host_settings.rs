@@ -1,44 +1,44 @@
 //! Modes and directory leases of a share wait for their version, are checked, and survive a snapshot.
 
 use holdfast_machine::command::{
-    Command, DirectoryLeases, FenceProof, NodeIdentity, ShareSettings, SubmitId, Timers,
+    ClusterTimers, Command, DirectoryLeases, FenceProof, NodeIdentity, ShareSettings, SubmitId,
 };
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Entry, State};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_machine::version::HOST_ACCESS;
 use holdfast_proto::types::{Guid, Incarnation, NodeId};
 
 const NODE: NodeId = NodeId(1);
 
 #[derive(Default)]
-struct Replica {
-    state: State,
+struct TestReplica {
+    state: ClusterState,
     index: u64,
 }
 
-impl Replica {
-    fn at_version(version: u32) -> Replica {
-        let mut replica = Replica::default();
-        replica.apply(Command::FoundCluster {
+impl TestReplica {
+    fn at_version(version: u32) -> TestReplica {
+        let mut replica = TestReplica::default();
+        replica.apply(Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "files".to_owned(),
-            timers: Timers::default(),
+            timers: ClusterTimers::default(),
         });
         let identity = NodeIdentity { machine_version: version, ..NodeIdentity::default() };
         replica.apply(Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined });
-        assert_eq!(replica.apply(Command::BeginVersion { version }), Outcome::Done);
+        assert_eq!(replica.apply(Command::ActivateVersion { version }), Outcome::Done);
         replica
     }
 
     /// Applies the decoded entry, and continues with the state that a snapshot restores.
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let life = self.state.node(NODE).map(|record| record.life(NODE));
-        let incarnation = life.map_or(Incarnation(0), |life| life.incarnation);
+        let life = self.state.node(NODE).map(|record| record.node_incarnation(NODE));
+        let incarnation = life.map_or(Incarnation(0), |life| life.number);
         let submit = SubmitId { node: NODE, incarnation, sequence: self.index };
-        let encoded = encode_entry(&Entry { elapsed_nanos: 0, submit, command });
+        let encoded = encode_entry(&CommandEntry { elapsed_nanos: 0, submit, command });
         let outcome = self.state.apply(self.index, &decode_entry(&encoded).unwrap()).outcome;
         self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
         outcome
@@ -65,9 +65,9 @@ fn host_settings_are_stored_once_their_version_has_begun() {
             replace: false,
         };
         for command in [put, import] {
-            let refused = Replica::at_version(HOST_ACCESS - 1).apply(command.clone());
-            assert_eq!(refused, Outcome::Refused(Refusal::OldVersion));
-            let mut replica = Replica::at_version(HOST_ACCESS);
+            let refused = TestReplica::at_version(HOST_ACCESS - 1).apply(command.clone());
+            assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
+            let mut replica = TestReplica::at_version(HOST_ACCESS);
             assert_eq!(replica.apply(command), Outcome::Done);
             assert_eq!(replica.state.share_by_name("inbox").unwrap().settings, settings);
         }
@@ -76,7 +76,7 @@ fn host_settings_are_stored_once_their_version_has_begun() {
 
 #[test]
 fn modes_with_special_bits_or_without_the_owner_are_refused() {
-    let mut replica = Replica::at_version(HOST_ACCESS);
+    let mut replica = TestReplica::at_version(HOST_ACCESS);
     for settings in [
         ShareSettings { file_mode: Some(0o4755), ..share() },
         ShareSettings { file_mode: Some(0o440), ..share() },
@@ -84,6 +84,6 @@ fn modes_with_special_bits_or_without_the_owner_are_refused() {
         ShareSettings { directory_mode: Some(0o660), ..share() },
     ] {
         let outcome = replica.apply(Command::PutShare { settings, replace: false });
-        assert_eq!(outcome, Outcome::Refused(Refusal::InvalidParameter));
+        assert_eq!(outcome, Outcome::Refused(CommandRefusal::InvalidParameter));
     }
 }

@@ -1,19 +1,19 @@
 //! The result of a volume's examination is kept in snapshots, and until the next examination.
 
-use holdfast_machine::command::{Command, ShareSettings, SubmitId, Timers};
+use holdfast_machine::command::{ClusterTimers, Command, ShareSettings, SubmitId};
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::outcome::{Outcome, Refusal};
-use holdfast_machine::state::{Entry, State, limits};
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_machine::state::{ClusterState, CommandEntry, limits};
 use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
 
 /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
-fn apply(state: &mut State, index: u64, command: Command) -> Outcome {
+fn apply(state: &mut ClusterState, index: u64, command: Command) -> Outcome {
     let submit = SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: index };
-    let entry = Entry { elapsed_nanos: 0, submit, command };
+    let entry = CommandEntry { elapsed_nanos: 0, submit, command };
     let read = decode_entry(&encode_entry(&entry)).unwrap();
     assert_eq!(read, entry);
     let outcome = state.apply(index, &read).outcome;
-    state.check().unwrap();
+    state.check_invariants().unwrap();
     let restored = decode_snapshot(&encode_snapshot(state)).unwrap();
     assert_eq!(restored.unfit_volumes(), state.unfit_volumes());
     *state = restored;
@@ -30,55 +30,58 @@ fn share(name: &str, volume: u64, continuously_available: bool) -> Command {
     Command::PutShare { settings, replace: false }
 }
 
-fn judged(volume: u64, unfit: Option<&str>) -> Command {
+fn fitness_result(volume: u64, unfit: Option<&str>) -> Command {
     Command::JudgeVolume { volume: VolumeId(volume), unfit: unfit.map(str::to_owned) }
 }
 
-fn founding() -> Command {
-    Command::FoundCluster {
+fn bootstrap() -> Command {
+    Command::BootstrapCluster {
         cluster_id: Guid([1; 16]),
         server_guid: Guid([2; 16]),
         name: "holdfast".to_owned(),
-        timers: Timers::default(),
+        timers: ClusterTimers::default(),
     }
 }
 
 #[test]
 fn an_unfit_volume_accepts_no_continuously_available_share() {
-    let mut state = State::default();
-    assert_eq!(apply(&mut state, 1, judged(1, None)), Outcome::Refused(Refusal::NotFound));
-    assert_eq!(apply(&mut state, 2, founding()), Outcome::Done);
+    let mut state = ClusterState::default();
+    assert_eq!(
+        apply(&mut state, 1, fitness_result(1, None)),
+        Outcome::Refused(CommandRefusal::NotFound)
+    );
+    assert_eq!(apply(&mut state, 2, bootstrap()), Outcome::Done);
     assert_eq!(apply(&mut state, 3, share("before", 2, true)), Outcome::Done);
-    assert_eq!(apply(&mut state, 4, judged(2, Some("data: stale"))), Outcome::Done);
-    assert_eq!(apply(&mut state, 5, judged(1, Some("renames"))), Outcome::Done);
-    assert_eq!(apply(&mut state, 6, judged(2, Some("removal"))), Outcome::Done);
+    assert_eq!(apply(&mut state, 4, fitness_result(2, Some("data: stale"))), Outcome::Done);
+    assert_eq!(apply(&mut state, 5, fitness_result(1, Some("renames"))), Outcome::Done);
+    assert_eq!(apply(&mut state, 6, fitness_result(2, Some("removal"))), Outcome::Done);
     assert_eq!(state.unfit_volume(VolumeId(2)), Some("removal"), "the newest counts");
     let before = state.share_by_name("before").unwrap().settings.clone();
-    assert!(!state.is_available(&before), "though it asks for it");
+    assert!(!state.is_continuously_available(&before), "though it asks for it");
 
-    let refused = Outcome::Refused(Refusal::UnfitVolume);
+    let refused = Outcome::Refused(CommandRefusal::UnfitVolume);
     assert_eq!(apply(&mut state, 7, share("a", 2, true)), refused);
     assert_eq!(apply(&mut state, 8, share("b", 2, false)), Outcome::Done);
     assert_eq!(apply(&mut state, 9, share("c", 3, true)), Outcome::Done);
     // Founding the cluster again changes nothing, whatever was recorded since.
-    assert_eq!(apply(&mut state, 10, founding()), Outcome::Done);
-    assert_eq!(apply(&mut state, 11, judged(2, None)), Outcome::Done);
+    assert_eq!(apply(&mut state, 10, bootstrap()), Outcome::Done);
+    assert_eq!(apply(&mut state, 11, fitness_result(2, None)), Outcome::Done);
     assert_eq!(apply(&mut state, 12, share("a", 2, true)), Outcome::Done);
-    assert!(state.is_available(&before));
+    assert!(state.is_continuously_available(&before));
     assert_eq!(state.unfit_volumes().len(), 1);
 }
 
 #[test]
 fn recorded_verdicts_are_limited() {
-    let mut state = State::default();
-    apply(&mut state, 1, founding());
+    let mut state = ClusterState::default();
+    apply(&mut state, 1, bootstrap());
     let long = "x".repeat(limits::TEXT_BYTES + 1);
-    let invalid = Outcome::Refused(Refusal::InvalidParameter);
-    assert_eq!(apply(&mut state, 2, judged(1, Some(&long))), invalid);
+    let invalid = Outcome::Refused(CommandRefusal::InvalidParameter);
+    assert_eq!(apply(&mut state, 2, fitness_result(1, Some(&long))), invalid);
     for volume in 0..limits::UNFIT_VOLUMES as u64 {
-        assert_eq!(apply(&mut state, 3 + volume, judged(volume, Some("x"))), Outcome::Done);
+        assert_eq!(apply(&mut state, 3 + volume, fitness_result(volume, Some("x"))), Outcome::Done);
     }
-    let full = Outcome::Refused(Refusal::InsufficientResources);
-    assert_eq!(apply(&mut state, 1_000, judged(900, Some("x"))), full);
-    assert_eq!(apply(&mut state, 1_001, judged(5, Some("y"))), Outcome::Done);
+    let full = Outcome::Refused(CommandRefusal::InsufficientResources);
+    assert_eq!(apply(&mut state, 1_000, fitness_result(900, Some("x"))), full);
+    assert_eq!(apply(&mut state, 1_001, fitness_result(5, Some("y"))), Outcome::Done);
 }

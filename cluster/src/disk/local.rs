@@ -42,7 +42,7 @@ impl LocalDisk {
         &self.path
     }
 
-    fn at(&self, name: &str) -> io::Result<PathBuf> {
+    fn path_of(&self, name: &str) -> io::Result<PathBuf> {
         check_name(name)?;
         Ok(self.path.join(name))
     }
@@ -69,33 +69,33 @@ impl Disk for LocalDisk {
     }
 
     async fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new().read(true).write(true).open(self.at(name)?)?;
+        let file = OpenOptions::new().read(true).write(true).open(self.path_of(name)?)?;
         Ok(Arc::new(LocalFile(file)))
     }
 
     async fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file =
-            OpenOptions::new().read(true).write(true).create_new(true).open(self.at(name)?)?;
+            OpenOptions::new().read(true).write(true).create_new(true).open(self.path_of(name)?)?;
         Ok(Arc::new(LocalFile(file)))
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        std::fs::rename(self.at(from)?, self.at(to)?)
+        std::fs::rename(self.path_of(from)?, self.path_of(to)?)
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.at(name)?)
+        std::fs::remove_file(self.path_of(name)?)
     }
 
     async fn sync_dir(&self) -> io::Result<()> {
         self.directory.sync_all()
     }
 
-    async fn free(&self) -> io::Result<u64> {
+    async fn free_bytes(&self) -> io::Result<u64> {
         free_bytes(&self.directory)
     }
 
-    fn blocks(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         true
     }
 }

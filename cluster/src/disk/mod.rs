@@ -67,11 +67,11 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// Errors of the operating system.
-    async fn free(&self) -> io::Result<u64>;
+    async fn free_bytes(&self) -> io::Result<u64>;
 
     /// Whether calls block the thread that polls them. If so, every call is complete at its first poll. A task of a
     /// shared runtime must then move the call to a thread that may block.
-    fn blocks(&self) -> bool;
+    fn is_blocking(&self) -> bool;
 }
 
 /// One open file. Offsets and lengths are in bytes.
@@ -113,8 +113,9 @@ pub trait DiskFile: Send + Sync + 'static {
 /// # Errors
 /// `InvalidInput`.
 fn check_name(name: &str) -> io::Result<()> {
-    let harmless = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    if name.is_empty() || name.len() > 200 || name.starts_with('.') || !name.bytes().all(harmless) {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    if name.is_empty() || name.len() > 200 || name.starts_with('.') || !name.bytes().all(is_allowed)
+    {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("file name {name:?}")));
     }
     Ok(())

@@ -15,23 +15,23 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Kv, KvBatch, check_batch, checksum, damaged};
+use super::{KeyValueStore, KvBatch, check_batch, checksum, damaged_value_error};
 use crate::disk::Disk;
 
-const TEMPORARY: &str = "flush.tmp";
+const TEMPORARY_FILE: &str = "flush.tmp";
 const PREFIX: &str = "v-";
-const CHECKSUM: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 /// A key-value store that keeps each value in a file of its own. Used by the simulator, tools and tests.
 pub struct DiskStore {
     disk: Arc<dyn Disk>,
     /// One flush at a time.
-    flushing: tokio::sync::Mutex<()>,
-    memory: Mutex<Memory>,
+    flush_lock: tokio::sync::Mutex<()>,
+    buffer: Mutex<WriteBuffer>,
 }
 
 #[derive(Default)]
-struct Memory {
+struct WriteBuffer {
     /// Writes that are not durable yet, each with its number.
     pending: BTreeMap<Vec<u8>, (u64, Option<Bytes>)>,
     writes: u64,
@@ -39,8 +39,8 @@ struct Memory {
     failure: Option<String>,
 }
 
-impl Memory {
-    fn check(&self) -> io::Result<()> {
+impl WriteBuffer {
+    fn check_not_failed(&self) -> io::Result<()> {
         match &self.failure {
             Some(failure) => Err(io::Error::other(failure.clone())),
             None => Ok(()),
@@ -55,7 +55,7 @@ impl DiskStore {
     /// `InvalidData` if something else is there, and errors of the operating system.
     pub async fn open(disk: Arc<dyn Disk>) -> io::Result<Self> {
         for name in disk.list().await? {
-            if name == TEMPORARY {
+            if name == TEMPORARY_FILE {
                 disk.remove(&name).await?;
             } else if key_of(&name).is_none() {
                 let what = format!("{name} does not belong to a key-value store");
@@ -67,40 +67,40 @@ impl DiskStore {
             disk.open(&name).await?.sync_data().await?;
         }
         disk.sync_dir().await?;
-        Ok(Self { disk, flushing: tokio::sync::Mutex::default(), memory: Mutex::default() })
+        Ok(Self { disk, flush_lock: tokio::sync::Mutex::default(), buffer: Mutex::default() })
     }
 
     async fn read(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let file = match self.disk.open(&name_of(key)).await {
+        let file = match self.disk.open(&file_name_of(key)).await {
             Ok(file) => file,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(e),
         };
         let length = usize::try_from(file.length().await?).map_err(io::Error::other)?;
         let bytes = Bytes::from(file.read_at(0, length).await?);
-        let Some(stored) = bytes.first_chunk::<CHECKSUM>() else {
-            return Err(damaged(key, "its file is cut off"));
+        let Some(stored) = bytes.first_chunk::<CHECKSUM_BYTES>() else {
+            return Err(damaged_value_error(key, "its file is cut off"));
         };
-        let value = bytes.slice(CHECKSUM..);
+        let value = bytes.slice(CHECKSUM_BYTES..);
         if u32::from_le_bytes(*stored) != checksum(key, &value) {
-            return Err(damaged(key, "its checksum differs"));
+            return Err(damaged_value_error(key, "its checksum differs"));
         }
         Ok(Some(value))
     }
 
     async fn save(&self, key: &[u8], value: &Bytes) -> io::Result<()> {
-        let file = self.disk.create(TEMPORARY).await?;
+        let file = self.disk.create(TEMPORARY_FILE).await?;
         file.write_at(0, &checksum(key, value).to_le_bytes()).await?;
-        file.write_at(CHECKSUM as u64, value).await?;
+        file.write_at(CHECKSUM_BYTES as u64, value).await?;
         file.sync_data().await?;
-        self.disk.rename(TEMPORARY, &name_of(key)).await
+        self.disk.rename(TEMPORARY_FILE, &file_name_of(key)).await
     }
 
     async fn save_all(&self, batch: &BTreeMap<Vec<u8>, (u64, Option<Bytes>)>) -> io::Result<()> {
         for (key, (_, value)) in batch {
             match value {
                 Some(value) => self.save(key, value).await?,
-                None => match self.disk.remove(&name_of(key)).await {
+                None => match self.disk.remove(&file_name_of(key)).await {
                     Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                     Ok(()) | Err(_) => {}
                 },
@@ -111,12 +111,12 @@ impl DiskStore {
 }
 
 #[async_trait]
-impl Kv for DiskStore {
+impl KeyValueStore for DiskStore {
     async fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         {
-            let memory = self.memory.lock();
-            memory.check()?;
-            if let Some((_, value)) = memory.pending.get(key) {
+            let buffer = self.buffer.lock();
+            buffer.check_not_failed()?;
+            if let Some((_, value)) = buffer.pending.get(key) {
                 return Ok(value.clone());
             }
         }
@@ -127,9 +127,9 @@ impl Kv for DiskStore {
         let names = self.disk.list().await?;
         let mut keys: std::collections::BTreeSet<Vec<u8>> =
             names.iter().filter_map(|name| key_of(name)).collect();
-        let memory = self.memory.lock();
-        memory.check()?;
-        for (key, (_, value)) in &memory.pending {
+        let buffer = self.buffer.lock();
+        buffer.check_not_failed()?;
+        for (key, (_, value)) in &buffer.pending {
             if value.is_some() {
                 keys.insert(key.clone());
             } else {
@@ -142,38 +142,38 @@ impl Kv for DiskStore {
 
     async fn write(&self, batch: KvBatch) -> io::Result<()> {
         check_batch(&batch)?;
-        let mut memory = self.memory.lock();
-        memory.check()?;
+        let mut buffer = self.buffer.lock();
+        buffer.check_not_failed()?;
         for (key, value) in batch {
-            memory.writes += 1;
-            let number = memory.writes;
-            memory.pending.insert(key, (number, value));
+            buffer.writes += 1;
+            let number = buffer.writes;
+            buffer.pending.insert(key, (number, value));
         }
         Ok(())
     }
 
     async fn flush(&self) -> io::Result<()> {
-        let _one_at_a_time = self.flushing.lock().await;
+        let _one_at_a_time = self.flush_lock.lock().await;
         let batch = {
-            let memory = self.memory.lock();
-            memory.check()?;
-            memory.pending.clone()
+            let buffer = self.buffer.lock();
+            buffer.check_not_failed()?;
+            buffer.pending.clone()
         };
         if let Err(error) = self.save_all(&batch).await {
-            self.memory.lock().failure = Some(format!("an earlier flush failed: {error}"));
+            self.buffer.lock().failure = Some(format!("an earlier flush failed: {error}"));
             return Err(error);
         }
-        let mut memory = self.memory.lock();
+        let mut buffer = self.buffer.lock();
         for (key, (number, _)) in batch {
-            if memory.pending.get(&key).is_some_and(|(now, _)| *now == number) {
-                memory.pending.remove(&key);
+            if buffer.pending.get(&key).is_some_and(|(now, _)| *now == number) {
+                buffer.pending.remove(&key);
             }
         }
         Ok(())
     }
 }
 
-fn name_of(key: &[u8]) -> String {
+fn file_name_of(key: &[u8]) -> String {
     use std::fmt::Write;
     let mut name = PREFIX.to_owned();
     for byte in key {
@@ -190,5 +190,5 @@ fn key_of(name: &str) -> Option<Vec<u8>> {
     }
     let key: Option<Vec<u8>> =
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).ok()).collect();
-    key.filter(|key| name_of(key) == name)
+    key.filter(|key| file_name_of(key) == name)
 }

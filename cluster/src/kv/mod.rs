@@ -4,7 +4,7 @@
 //! byte-level [`crate::disk`], so that the simulator can cut its power.
 //!
 //! The rules of both:
-//! - a write is visible to readers when it returns, and durable once a [`Kv::flush`] that began after
+//! - a write is visible to readers when it returns, and durable once a [`KeyValueStore::flush`] that began after
 //!   it has returned;
 //! - a power cut before that may keep any of the writes since the last flush and lose the others, key by key. What must
 //!   change together belongs under one key, or behind a key that is flushed last;
@@ -34,7 +34,7 @@ pub type KvBatch = Vec<(Vec<u8>, Option<Bytes>)>;
 
 /// A store of values under keys. Cheap to share; all methods may be called from several tasks.
 #[async_trait]
-pub trait Kv: Send + Sync + 'static {
+pub trait KeyValueStore: Send + Sync + 'static {
     /// The value of a key.
     ///
     /// # Errors
@@ -92,7 +92,7 @@ fn checksum(key: &[u8], value: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc, key), value)
 }
 
-fn damaged(key: &[u8], what: &str) -> io::Error {
+fn damaged_value_error(key: &[u8], what: &str) -> io::Error {
     let key = key.escape_ascii();
     io::Error::new(io::ErrorKind::InvalidData, format!("the value of \"{key}\" is damaged: {what}"))
 }

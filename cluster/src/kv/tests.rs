@@ -17,7 +17,7 @@ fn put(key: &str, value: &Bytes) -> KvBatch {
     vec![(key.as_bytes().to_vec(), Some(value.clone()))]
 }
 
-async fn suite(kv: &dyn Kv) {
+async fn suite(kv: &dyn KeyValueStore) {
     assert_eq!(kv.get(b"a").await.unwrap(), None);
     let small = value(1, 10);
     let empty = Bytes::new();
@@ -125,9 +125,9 @@ async fn damage_is_noticed() {
     kv.flush().await.unwrap();
     let (name, length) = disk.files()[0].clone();
     for offset in [0, 500, length - 1] {
-        disk.decay(&name, offset, 1);
+        disk.corrupt_byte(&name, offset, 1);
         assert_eq!(kv.get(b"a").await.unwrap_err().kind(), io::ErrorKind::InvalidData);
-        disk.decay(&name, offset, 1);
+        disk.corrupt_byte(&name, offset, 1);
     }
     disk.boot().create("something").await.unwrap();
     assert!(DiskStore::open(disk.boot()).await.is_err());

@@ -12,31 +12,31 @@ use crate::wal::WalConfig;
 
 /// How a node takes part in its cluster.
 #[derive(Clone, Debug)]
-pub struct NodeConfig {
+pub struct MemberConfig {
     /// This node's id: the one for which its data directory was made.
     pub node: NodeId,
     /// What the node reports about itself when it joins.
     pub identity: NodeIdentity,
     /// How the nodes authenticate each other.
     pub security: PeerSecurity,
-    pub timing: Timing,
-    pub snapshots: Snapshots,
+    pub timing: RaftTiming,
+    pub snapshots: SnapshotConfig,
     /// If set, the node decides alone in directories that no other node uses. When another node has needed such a
     /// directory, this one does not ask for it again for that time, and for twice as long after each further time.
-    pub delegation: Option<Duration>,
+    pub delegation_backoff: Option<Duration>,
 }
 
 /// Raft's timers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Timing {
+pub struct RaftTiming {
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
 }
 
-impl Default for Timing {
-    fn default() -> Timing {
-        Timing {
+impl Default for RaftTiming {
+    fn default() -> RaftTiming {
+        RaftTiming {
             heartbeat: Duration::from_millis(50),
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
@@ -46,11 +46,11 @@ impl Default for Timing {
 
 /// When snapshots are made, and how much of the log stays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Snapshots {
+pub struct SnapshotConfig {
     /// A snapshot is made after this many entries.
-    pub every: u64,
+    pub interval_entries: u64,
     /// Entries before the snapshot that stay, for nodes that were away for a short time.
-    pub keep: u64,
+    pub retained_entries: u64,
     /// Size of the log in bytes above which snapshots are made, and entries purged, earlier than the numbers above say.
     /// The last segment, and what arrives while a snapshot is made, are not included.
     pub log_bytes: u64,
@@ -58,22 +58,27 @@ pub struct Snapshots {
     pub segment_bytes: u64,
 }
 
-impl Default for Snapshots {
-    fn default() -> Snapshots {
+impl Default for SnapshotConfig {
+    fn default() -> SnapshotConfig {
         let segment_bytes = WalConfig::default().segment_bytes;
-        Snapshots { every: 20_000, keep: 5_000, log_bytes: 256 << 20, segment_bytes }
+        SnapshotConfig {
+            interval_entries: 20_000,
+            retained_entries: 5_000,
+            log_bytes: 256 << 20,
+            segment_bytes,
+        }
     }
 }
 
-impl NodeConfig {
+impl MemberConfig {
     /// The settings in openraft's form. An arbiter lets others stand for election first.
     ///
     /// # Errors
     /// The timers contradict each other.
-    pub fn raft(&self, arbiter: bool) -> Result<Config, openraft::ConfigError> {
-        let Timing { election_min, election_max, .. } = self.timing;
+    pub fn to_raft_config(&self, arbiter: bool) -> Result<Config, openraft::ConfigError> {
+        let RaftTiming { election_min, election_max, .. } = self.timing;
         // An arbiter stands for election last, but while the others may still trust their leader.
-        let patience = match arbiter {
+        let election_timeout_min = match arbiter {
             true => election_max - (election_max - election_min) / 8,
             false => election_min,
         };
@@ -81,7 +86,7 @@ impl NodeConfig {
         let config = Config {
             cluster_name: "holdfast".to_owned(),
             heartbeat_interval: millis(self.timing.heartbeat),
-            election_timeout_min: millis(patience),
+            election_timeout_min: millis(election_timeout_min),
             election_timeout_max: millis(election_max),
             enable_pre_vote: Some(true),
             // A leader that starts again in its old term would reuse the log ids of entries that it lost with its last
@@ -91,9 +96,10 @@ impl NodeConfig {
                 false => Some(false),
             },
             max_payload_entries: MAX_APPEND_ENTRIES,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshots.every),
-            max_in_snapshot_log_to_keep: self.snapshots.keep,
-            replication_lag_threshold: self.snapshots.every + self.snapshots.keep,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshots.interval_entries),
+            max_in_snapshot_log_to_keep: self.snapshots.retained_entries,
+            replication_lag_threshold: self.snapshots.interval_entries
+                + self.snapshots.retained_entries,
             install_snapshot_timeout: 60_000,
             // Short at first: a restarted node needs the log before it can fence its earlier process.
             backoff: format!("{}100ms 200ms ..400ms", "50ms ".repeat(30)),

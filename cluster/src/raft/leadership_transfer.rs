@@ -16,65 +16,70 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
 use super::Raft;
-use super::network::{Body, Links, transfer_to};
+use super::network::{FrameBody, PeerLinks, encode_transfer_request};
 use super::storage::type_config::{LogId, NodeId, TypeConfig, Vote};
-use crate::members::Member;
+use crate::members::MemberInfo;
 use crate::sometimes;
 
 /// Number of election time-outs that other nodes have to take over.
-const ELECTIONS: u64 = 4;
+const TRANSFER_ELECTION_TIMEOUTS: u64 = 4;
 /// After this time, the other nodes have elected a leader by themselves.
-const RESIGNATION_LIMIT: Duration = Duration::from_secs(1);
+const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Begins to transfer leadership to `heir`. Does nothing if this node does not lead.
+/// Begins to transfer leadership to `successor`. Does nothing if this node does not lead.
 ///
 /// # Errors
 /// Raft has stopped.
-pub async fn begin(raft: &Raft, heir: NodeId) -> Result<(), Fatal<TypeConfig>> {
+pub async fn start_transfer(raft: &Raft, successor: NodeId) -> Result<(), Fatal<TypeConfig>> {
     let Ok(term) = raft.as_leader().map(|leader| leader.term()) else { return Ok(()) };
     // The task comes first, because the caller may stop waiting after Raft has taken the request.
-    tokio::spawn(step_down_if_overdue(raft.clone(), term, heir));
-    raft.trigger().transfer_leader(heir).await
+    tokio::spawn(step_down_if_overdue(raft.clone(), term, successor));
+    raft.trigger().transfer_leader(successor).await
 }
 
-/// Tells the other voters that the leader of `term`, which was an earlier process of the node `own`, has ended. One of them
+/// Tells the other voters that the leader of `term`, which was an earlier process of the node `own_id`, has ended. One of them
 /// then stands for election at once. Otherwise they would trust the leader for an election timeout, and wait for another.
 ///
 /// The caller holds the lock of the data directory, so the earlier process grants no more node leases. Nodes that have
 /// seen a later term ignore the message. If it is lost, they time out as usual.
 pub async fn resign_for_predecessor(
-    own: NodeId,
+    own_id: NodeId,
     term: u64,
-    members: Vec<Member>,
-    links: Arc<Links>,
+    members: Vec<MemberInfo>,
+    links: Arc<PeerLinks>,
 ) {
-    let others = members.iter().filter(|member| member.votes && member.node.0 != own);
+    let others = members.iter().filter(|member| member.is_voter && member.node.0 != own_id);
     // This node is no heir: it has no connections yet, and may be about to fail again.
-    let Some(heir) = others.clone().find(|member| !member.arbiter) else { return };
+    let Some(successor) = others.clone().find(|member| !member.is_arbiter) else { return };
     sometimes!("restarted_leader_resigns");
-    let request = TransferLeaderRequest::new(Vote::new_committed(term, own), heir.node.0, None);
-    let notify = async |member: &Member| {
+    let request =
+        TransferLeaderRequest::new(Vote::new_committed(term, own_id), successor.node.0, None);
+    let notify = async |member: &MemberInfo| {
         let Some(link) = links.get(member.node.0) else { return };
-        let body = Body::TransferLeader(transfer_to(&request));
-        if let Err(error) = link.call(body, RESIGNATION_LIMIT).await {
+        let body = FrameBody::TransferLeader(encode_transfer_request(&request));
+        if let Err(error) = link.call(body, RESIGNATION_TIMEOUT).await {
             tracing::debug!(node = %member.node, %error, "cannot tell a node that its leader has ended");
         }
     };
     join_all(others.map(notify)).await;
 }
 
-async fn step_down_if_overdue(raft: Raft, term: u64, heir: NodeId) {
-    sleep(Duration::from_millis(raft.config().election_timeout_max * ELECTIONS)).await;
+async fn step_down_if_overdue(raft: Raft, term: u64, successor: NodeId) {
+    sleep(Duration::from_millis(raft.config().election_timeout_max * TRANSFER_ELECTION_TIMEOUTS))
+        .await;
     if !raft.as_leader().is_ok_and(|leader| leader.term() == term) {
         return;
     }
     sometimes!("transfer_of_leadership_is_overdue");
-    tracing::warn!(heir, "no other node has taken over leadership: standing for election again");
+    tracing::warn!(
+        heir = successor,
+        "no other node has taken over leadership: standing for election again"
+    );
     // openraft has no call to step down, so this node votes for the heir in the next term. The vote is not sent.
     // If the heir asks for it, its log is compared as usual.
     let last_index = raft.metrics().borrow_watched().last_log_index;
     let request = VoteRequest {
-        vote: Vote::new(term + 1, heir),
+        vote: Vote::new(term + 1, successor),
         last_log_id: last_index.map(|index| LogId::new_term_index(term, index)),
         leadership_transfer: true,
     };
@@ -95,7 +100,7 @@ mod tests {
     use crate::kv::DiskStore;
     use crate::raft::log_health::LogHealth;
     use crate::raft::network::NoLinks;
-    use crate::raft::replica::Replica;
+    use crate::raft::replica::LocalReplica;
     use crate::raft::storage::log_store::LogStore;
     use crate::raft::storage::snapshot_store::SnapshotStore;
     use crate::raft::storage::state_machine::StateMachine;
@@ -103,7 +108,7 @@ mod tests {
     use crate::version;
     use crate::wal::{Wal, WalConfig, WalIdentity};
 
-    const PATIENCE: Option<Duration> = Some(Duration::from_secs(30));
+    const TIMEOUT: Option<Duration> = Some(Duration::from_secs(30));
 
     /// Node 1, which is the only voter and leads.
     async fn only_voter() -> Raft {
@@ -114,14 +119,14 @@ mod tests {
         let log = LogStore::open(disk.boot(), identity, sizes).await.unwrap();
         let kv = DiskStore::open(SimDisk::new(2, SimLatency::NONE).boot()).await.unwrap();
         let snapshots = Arc::new(SnapshotStore::new(Arc::new(kv)));
-        let (replica, _effects) = Replica::new(types::NodeId(1));
+        let (replica, _effects) = LocalReplica::new(types::NodeId(1));
         let health = LogHealth::new(log.wal().clone());
         let machine =
             StateMachine::open(version::NEWEST, Guid([1; 16]), replica, snapshots, health);
         let raft = Raft::new(1, Arc::default(), NoLinks, log, machine.await.unwrap());
         let raft = raft.await.unwrap();
         raft.initialize(BTreeMap::from([(1, PeerNode::default())])).await.unwrap();
-        raft.wait(PATIENCE).applied_index_at_least(Some(1), "the first term").await.unwrap();
+        raft.wait(TIMEOUT).applied_index_at_least(Some(1), "the first term").await.unwrap();
         raft
     }
 
@@ -129,10 +134,10 @@ mod tests {
     async fn a_leader_serves_again_if_no_node_takes_over() {
         let raft = only_voter().await;
 
-        begin(&raft, 2).await.unwrap();
+        start_transfer(&raft, 2).await.unwrap();
         assert!(raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err());
 
-        raft.wait(PATIENCE).applied_index_at_least(Some(2), "a new term").await.unwrap();
+        raft.wait(TIMEOUT).applied_index_at_least(Some(2), "a new term").await.unwrap();
         raft.ensure_linearizable(ReadPolicy::ReadIndex).await.unwrap();
     }
 }

@@ -21,30 +21,30 @@ use futures::future::join;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
-use super::node_lease::lessor::Lessor;
-use super::stalls::Stalls;
+use super::node_lease::grantor::LeaseGrantor;
+use super::stalls::StallDetector;
 use super::{Raft, leadership_transfer};
-use crate::command::{Command, NodeLife};
-use crate::durations::Durations;
-use crate::raft::membership::folder_identity::FolderIdentities;
-use crate::raft::membership::{Roster, heirs};
-use crate::raft::submit::submitter::Submitter;
+use crate::command::{Command, NodeIncarnation};
+use crate::durations::DurationHistogram;
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::membership::{MemberRoster, leadership_successors};
+use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
-use crate::wal::{Space, Wal, WalError};
+use crate::wal::{SpaceStatus, Wal, WalError};
 
 /// How often the log is checked.
-const ROUND: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// How often a node does so that neither leads nor writes.
-const CALM_ROUND: Duration = Duration::from_millis(100);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often free space and the size of the log are checked.
-const SPACE_ROUND: Duration = Duration::from_millis(500);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of these checks after which it is saved how far the other nodes' logs reach.
-const SPACE_ROUNDS_OF_A_SAVE: u32 = 120;
+const SPACE_CHECKS_PER_SAVE: u32 = 120;
 /// Number of rounds that another node has to take over leadership.
-const HEIR_ROUNDS: u32 = 40;
+const TRANSFER_COOLDOWN_CHECKS: u32 = 40;
 /// How long Raft may take to accept a request.
-const TELL_LIMIT: Duration = Duration::from_secs(1);
+const RAFT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The condition of this node's log.
 pub struct LogHealth {
@@ -60,10 +60,10 @@ impl LogHealth {
     }
 
     /// Why this node should not lead, for administrators.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn unfit_reason(&self) -> Option<String> {
         match self.wal.space().trouble() {
-            Some(why) => Some(format!(
-                "{why}; new opens, locks and settings are refused until there is free space"
+            Some(reason) => Some(format!(
+                "{reason}; new opens, locks and settings are refused until there is free space"
             )),
             None if self.slow.load(Ordering::Acquire) => Some(
                 "a write to the Raft log takes longer than an election, because its disk is slow: this \
@@ -81,19 +81,21 @@ impl LogHealth {
 
     /// Whether `command` may be proposed. With enough room, every command may. With little room, only one that ends
     /// something or restores what was promised before. With almost none, only one that ends something.
-    pub fn lets_pass(&self, command: &Command) -> bool {
-        self.has_room() || command.only_ends() || command.restores() && self.wal.has_some_room()
+    pub fn has_space_for_command(&self, command: &Command) -> bool {
+        self.has_ample_space()
+            || command.only_winds_down()
+            || command.restores_state() && self.wal.has_space_above_critical()
     }
 
     /// Whether there is room for more than indispensable writes.
-    pub fn has_room(&self) -> bool {
-        self.wal.space() == Space::Ample
+    pub fn has_ample_space(&self) -> bool {
+        self.wal.space() == SpaceStatus::Ample
     }
 
     /// Whether there is room for a snapshot of that many bytes. The store may keep it more than once while saving it,
     /// and fails for good if it finds no room.
-    pub fn has_room_for_snapshot(&self, bytes: u64) -> bool {
-        self.wal.has_room_for(bytes.saturating_mul(4))
+    pub fn has_space_for_snapshot(&self, bytes: u64) -> bool {
+        self.wal.has_space_for(bytes.saturating_mul(4))
     }
 
     /// Returns once everything that was handed to the log so far is durable.
@@ -110,15 +112,15 @@ impl LogHealth {
     }
 
     /// How long all syncs took.
-    pub fn syncs(&self) -> Arc<Durations> {
-        self.wal.syncs()
+    pub fn sync_latencies(&self) -> Arc<DurationHistogram> {
+        self.wal.sync_latencies()
     }
 
     /// Why this node accepts no entries from the leader; none if it does.
-    pub fn refuses_entries(&self) -> Option<String> {
+    pub fn append_refusal(&self) -> Option<String> {
         match self.wal.space() {
-            Space::Full(why) => Some(why),
-            Space::Ample | Space::Low(_) => None,
+            SpaceStatus::Full(reason) => Some(reason),
+            SpaceStatus::Ample | SpaceStatus::Low(_) => None,
         }
     }
 
@@ -129,16 +131,16 @@ impl LogHealth {
 }
 
 /// Watches over the log while the node runs.
-pub struct LogWatch {
-    pub known: Arc<FolderIdentities>,
+pub struct LogMonitor {
+    pub identities: Arc<PeerIdentities>,
     /// This node's id, and a number that identifies its process.
-    pub own: (u64, u64),
+    pub own_process: (u64, u64),
     pub health: Arc<LogHealth>,
-    pub submitter: Arc<Submitter>,
-    pub grants: Arc<Lessor>,
-    pub roster: Arc<Roster>,
+    pub submitter: Arc<CommandSubmitter>,
+    pub grantor: Arc<LeaseGrantor>,
+    pub roster: Arc<MemberRoster>,
     /// The log is slow if a write takes longer than this.
-    pub patience: Duration,
+    pub slow_write_threshold: Duration,
     /// True for an arbiter, which leads only as long as no other node can.
     pub arbiter: bool,
     /// True while the node votes without a life. It then leads as an arbiter does.
@@ -148,12 +150,12 @@ pub struct LogWatch {
 }
 
 /// A request on its way to the disk. How long it takes shows how fast the disk is.
-struct Probe {
+struct WriteProbe {
     request: u64,
-    rounds: u32,
+    checks: u32,
 }
 
-impl LogWatch {
+impl LogMonitor {
     /// Runs until the node closes.
     pub async fn run(self) {
         // Free space is read on a thread that may start late, from a disk that may hang. A leader in trouble must be
@@ -163,62 +165,66 @@ impl LogWatch {
 
     async fn watch_fitness(&self) {
         let mut probe = None;
-        let mut heir_rounds = 0;
-        let mut stalls = Stalls::default();
+        let mut cooldown_checks = 0;
+        let mut stall_detector = StallDetector::default();
         loop {
-            let begun = Instant::now();
-            let round = self.round();
-            shared_ticks::sleep(round).await;
-            let stalled = stalls.count(round, begun.elapsed());
+            let started_at = Instant::now();
+            let interval = self.check_interval();
+            shared_ticks::sleep(interval).await;
+            let stalled = stall_detector.record_tick(interval, started_at.elapsed());
             self.health.stalled.store(stalled, Ordering::Release);
-            self.measure(&mut probe);
-            heir_rounds = match self.reason_to_give_up() {
-                Some(why) if heir_rounds == 0 => match self.give_up_leadership(&why).await {
-                    true => HEIR_ROUNDS,
-                    false => 0,
-                },
-                Some(_) | None => heir_rounds.saturating_sub(1),
+            self.check_write_latency(&mut probe);
+            cooldown_checks = match self.reason_to_step_down() {
+                Some(reason) if cooldown_checks == 0 => {
+                    match self.transfer_leadership(&reason).await {
+                        true => TRANSFER_COOLDOWN_CHECKS,
+                        false => 0,
+                    }
+                }
+                Some(_) | None => cooldown_checks.saturating_sub(1),
             };
         }
     }
 
     /// The time until the next check. A node that does nothing can wait: its disk shows nothing, and it delays nobody.
-    fn round(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         let progress = self.health.wal.progress();
-        let is_idle = progress.settled == progress.requested && self.raft().as_leader().is_err();
+        let is_idle = progress.completed == progress.requested && self.raft().as_leader().is_err();
         match is_idle && !self.health.stalled.load(Ordering::Acquire) {
-            true => CALM_ROUND,
-            false => ROUND,
+            true => IDLE_CHECK_INTERVAL,
+            false => CHECK_INTERVAL,
         }
     }
 
     async fn watch_space(&self) {
         for round in 1u32.. {
-            self.look_at_space().await;
-            self.keep_to_size().await;
-            self.known.logs.note_followers(self.raft(), self.own);
-            if round.is_multiple_of(SPACE_ROUNDS_OF_A_SAVE)
-                && let Err(error) = self.known.save_logs().await
+            self.refresh_free_space().await;
+            self.enforce_size_limit().await;
+            self.identities.log_ends.record_followers(self.raft(), self.own_process);
+            if round.is_multiple_of(SPACE_CHECKS_PER_SAVE)
+                && let Err(error) = self.identities.save_log_ends().await
             {
                 tracing::warn!(%error, "cannot save how far the logs of the other nodes reach");
             }
-            shared_ticks::sleep(SPACE_ROUND).await;
+            shared_ticks::sleep(SPACE_CHECK_INTERVAL).await;
         }
     }
 
     /// Checks whether the disk is slow. Counts rounds instead of time, because the disk is not slow if the process
     /// stood still.
-    fn measure(&self, probe: &mut Option<Probe>) {
+    fn check_write_latency(&self, probe: &mut Option<WriteProbe>) {
         let progress = self.health.wal.progress();
-        if probe.as_ref().is_some_and(|probe| probe.request <= progress.settled) {
+        if probe.as_ref().is_some_and(|probe| probe.request <= progress.completed) {
             *probe = None;
         }
         if let Some(probe) = probe {
-            probe.rounds += 1;
-        } else if progress.settled < progress.requested {
-            *probe = Some(Probe { request: progress.requested, rounds: 0 });
+            probe.checks += 1;
+        } else if progress.completed < progress.requested {
+            *probe = Some(WriteProbe { request: progress.requested, checks: 0 });
         }
-        let slow = probe.as_ref().is_some_and(|probe| ROUND * probe.rounds > self.patience);
+        let slow = probe
+            .as_ref()
+            .is_some_and(|probe| CHECK_INTERVAL * probe.checks > self.slow_write_threshold);
         if self.health.slow.swap(slow, Ordering::AcqRel) != slow {
             // A node that cannot save its vote in time would only disturb the others by asking for theirs.
             self.raft().runtime_config().elect(!slow);
@@ -229,62 +235,66 @@ impl LogWatch {
         }
     }
 
-    async fn look_at_space(&self) {
-        if let Err(error) = self.health.wal.look_at_space().await {
+    async fn refresh_free_space(&self) {
+        if let Err(error) = self.health.wal.refresh_free_space().await {
             tracing::warn!(%error, "cannot read the free space of the Raft log's disk");
         }
     }
 
     /// Purges entries if the log exceeds its size. Has a snapshot made first if the saved one does not cover them.
-    async fn keep_to_size(&self) {
-        let Some(upto) = self.health.wal.purge_for_size(self.log_bytes) else { return };
+    async fn enforce_size_limit(&self) {
+        let Some(upto) = self.health.wal.purge_index_for_size(self.log_bytes) else { return };
         let saved = self.raft().metrics().borrow_watched().snapshot.map(|id| id.index());
         let trigger = self.raft().trigger();
-        let told = async {
+        let result = async {
             if saved.is_none_or(|saved| saved < upto) {
                 trigger.snapshot().await?;
             }
             trigger.purge_log(upto).await
         };
-        if let Ok(Err(fatal)) = timeout(TELL_LIMIT, told).await {
+        if let Ok(Err(fatal)) = timeout(RAFT_REQUEST_TIMEOUT, result).await {
             tracing::debug!(%fatal, "cannot purge the Raft log: Raft has stopped");
         }
     }
 
-    fn reason_to_give_up(&self) -> Option<String> {
+    fn reason_to_step_down(&self) -> Option<String> {
         let arbiter =
             || self.arbiter.then(|| "an arbiter leads only while no other node can".to_owned());
         let waits = self.waits_for_storage.load(Ordering::Acquire);
         let without_storage = || waits.then(|| "this node waits for its storage".to_owned());
-        self.health.trouble().or_else(arbiter).or_else(without_storage)
+        self.health.unfit_reason().or_else(arbiter).or_else(without_storage)
     }
 
     /// Hands leadership over to a fit node. False if this node does not lead, or no other is known to be fit.
-    async fn give_up_leadership(&self, why: &str) -> bool {
+    async fn transfer_leadership(&self, reason: &str) -> bool {
         if self.raft().as_leader().is_err() {
             return false;
         }
-        let Some(heir) = self.heir() else { return false };
+        let Some(successor) = self.successor() else { return false };
         sometimes!("unfit_leader_gives_up");
-        tracing::warn!(%why, heir = heir.node.0, "handing leadership over to another node");
-        let told = timeout(TELL_LIMIT, leadership_transfer::begin(self.raft(), heir.node.0)).await;
-        !matches!(told, Ok(Err(_)))
+        tracing::warn!(why = %reason, heir = successor.node.0, "handing leadership over to another node");
+        let result = timeout(
+            RAFT_REQUEST_TIMEOUT,
+            leadership_transfer::start_transfer(self.raft(), successor.node.0),
+        )
+        .await;
+        !matches!(result, Ok(Err(_)))
     }
 
     /// The next leader: of the live voters with a fit log, the one that has most of this node's log.
-    fn heir(&self) -> Option<NodeLife> {
+    fn successor(&self) -> Option<NodeIncarnation> {
         let state = self.submitter.replica.state();
         let metrics = self.raft().metrics().borrow_watched().clone();
-        let matched = |life: &NodeLife| {
+        let matched = |incarnation: &NodeIncarnation| {
             metrics
                 .replication
                 .as_ref()
-                .and_then(|all| *all.get(&life.node.0)?)
+                .and_then(|all| *all.get(&incarnation.node.0)?)
                 .map(|id| id.index())
         };
-        heirs(&self.roster.members(), &state, self.submitter.node)
+        leadership_successors(&self.roster.members(), &state, self.submitter.node)
             .into_iter()
-            .filter(|life| self.grants.is_fit(*life))
+            .filter(|incarnation| self.grantor.is_fit_to_lead(*incarnation))
             .max_by_key(matched)
     }
 
@@ -298,7 +308,7 @@ mod tests {
     use holdfast_proto::types::{NodeId, SessionId};
 
     use super::*;
-    use crate::command::{EndHow, FenceProof, NodeIdentity};
+    use crate::command::{FenceProof, NodeIdentity, SessionEndReason};
     use crate::disk::sim::{SimDisk, SimLatency};
     use crate::wal::{WalConfig, WalIdentity};
 
@@ -313,19 +323,22 @@ mod tests {
         let wal = Wal::open(disk.boot(), identity, config).await.unwrap();
         wal.flush().await.unwrap();
         disk.set_capacity(disk.files().iter().map(|(_, length)| length).sum::<u64>() + free);
-        wal.look_at_space().await.unwrap();
+        wal.refresh_free_space().await.unwrap();
         let health = LogHealth::new(wal);
-        let restores = health.lets_pass(&Command::Tick);
+        let restores = health.has_space_for_command(&Command::Tick);
         let join = Command::JoinNode {
             node: NodeId(1),
             identity: NodeIdentity::default(),
             proof: FenceProof::Rejoined,
         };
-        let end = Command::EndSession { session: SessionId(1), how: EndHow::LogOff };
-        let ends = health.lets_pass(&end);
-        assert_eq!(health.lets_pass(&join), ends, "a join ends the life before");
+        let end = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
+        let ends = health.has_space_for_command(&end);
+        assert_eq!(health.has_space_for_command(&join), ends, "a join ends the life before");
         [
-            health.lets_pass(&Command::SetEncryption { required: true, accept_unencrypted: false }),
+            health.has_space_for_command(&Command::SetEncryption {
+                required: true,
+                accept_unencrypted: false,
+            }),
             restores,
             ends,
         ]

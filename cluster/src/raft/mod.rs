@@ -14,41 +14,42 @@
 //! - `startup` starts a `node` from its data directory.
 
 pub mod config;
-mod deciding;
 mod leadership_transfer;
-mod local_machine;
 mod log_health;
+pub mod member;
 mod membership;
-mod network;
-pub mod node;
+pub(crate) mod network;
 mod node_lease;
 mod replica;
+mod router;
 pub mod runtime;
-mod shutdown;
 mod stalls;
 pub mod startup;
 pub mod storage;
 pub mod submit;
+mod task_scope;
 
 #[cfg(fuzzing)]
 pub use network::any_bytes;
 
-pub use crate::raft::startup::folder::{Folder, FolderError, Founding};
-pub use crate::raft::startup::recovery::{RecoveryError, Survivor};
-pub use crate::raft::startup::start::{Ports, StartError, Started};
-pub use crate::raft::startup::starting_view::StartingView;
+pub use crate::raft::startup::data_directory::{
+    BootstrapConfig, DataDirectoryRecord, DirectoryRecordError,
+};
+pub use crate::raft::startup::recovery::{RecoveryError, SurvivingNode};
+pub use crate::raft::startup::start::{MemberPorts, StartError, StartedMember};
 #[cfg(not(madsim))]
 pub use crate::raft::startup::thread::ClusterThread;
-pub use config::{NodeConfig, Snapshots, Timing};
+pub use crate::raft::startup::view::StartupView;
+pub use config::{MemberConfig, RaftTiming, SnapshotConfig};
+pub use member::ClusterMember;
 #[cfg(not(madsim))]
-pub use network::{CredentialsError, ParcelId, Parcels, PeerCredentials, fetch_parcel};
+pub use network::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
 pub use network::{PeerSecurity, peer_name};
-pub use node::Node;
 pub use node_lease::{
-    DRAIN as NODE_LEASE_DRAIN, LENGTH as NODE_LEASE, RENEWAL as NODE_LEASE_RENEWAL,
-    TIMED as NODE_LEASE_TIMED,
+    DRAIN_TIMEOUT as NODE_LEASE_DRAIN, LENGTH as NODE_LEASE,
+    RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
 };
-pub use replica::Effects;
+pub use replica::EffectReceiver;
 
 /// Raft, as instantiated here.
 type Raft = openraft::Raft<

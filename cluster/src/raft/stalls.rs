@@ -7,28 +7,28 @@
 use std::time::Duration;
 
 /// Lateness that must add up before the process counts as stalled. A node that was late once does not reach it.
-const TOO_LATE: Duration = Duration::from_millis(250);
+const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 /// The most lateness that one round adds, because a single long stop says nothing about what follows.
-const ROUND_MAX: Duration = Duration::from_millis(100);
+const LATENESS_PER_TICK_MAX: Duration = Duration::from_millis(100);
 /// The most lateness that adds up. Limits how long a node must run well until it does not count as stalled any more.
 const LATENESS_MAX: Duration = Duration::from_secs(1);
 
 /// How late a periodic timer has been.
 #[derive(Default)]
-pub struct Stalls {
+pub struct StallDetector {
     lateness: Duration,
     stalled: bool,
 }
 
-impl Stalls {
-    /// Counts a round that was to last for `round` and lasted for `took`. True while the process
+impl StallDetector {
+    /// Counts a round that was to last for `interval` and lasted for `elapsed`. True while the process
     /// stands still for more than half of the time.
-    pub fn count(&mut self, round: Duration, took: Duration) -> bool {
-        let late = took.saturating_sub(round).min(ROUND_MAX);
-        self.lateness = (self.lateness + late).saturating_sub(round).min(LATENESS_MAX);
+    pub fn record_tick(&mut self, interval: Duration, elapsed: Duration) -> bool {
+        let late = elapsed.saturating_sub(interval).min(LATENESS_PER_TICK_MAX);
+        self.lateness = (self.lateness + late).saturating_sub(interval).min(LATENESS_MAX);
         self.stalled = match self.stalled {
             true => !self.lateness.is_zero(),
-            false => self.lateness >= TOO_LATE,
+            false => self.lateness >= STALL_THRESHOLD,
         };
         self.stalled
     }
@@ -38,25 +38,26 @@ impl Stalls {
 mod tests {
     use super::*;
 
-    const ROUND: Duration = Duration::from_millis(25);
+    const INTERVAL: Duration = Duration::from_millis(25);
 
-    fn counted(stalls: &mut Stalls, millis: &[u64], times: usize) -> Vec<bool> {
+    fn counted(detector: &mut StallDetector, millis: &[u64], times: usize) -> Vec<bool> {
         let rounds = millis.iter().cycle().take(millis.len() * times);
-        rounds.map(|took| stalls.count(ROUND, Duration::from_millis(*took))).collect()
+        rounds.map(|took| detector.record_tick(INTERVAL, Duration::from_millis(*took))).collect()
     }
 
     #[test]
     fn a_process_counts_as_stalled_until_it_has_run_well_for_a_while() {
-        let mut stalls = Stalls::default();
-        assert_eq!(counted(&mut stalls, &[100], 6), [false, false, false, false, true, true]);
-        assert!(counted(&mut stalls, &[26], 11).iter().all(|stalled| *stalled));
-        assert_eq!(counted(&mut stalls, &[25], 3).last(), Some(&false));
+        let mut detector = StallDetector::default();
+        assert_eq!(counted(&mut detector, &[100], 6), [false, false, false, false, true, true]);
+        assert!(counted(&mut detector, &[26], 11).iter().all(|stalled| *stalled));
+        assert_eq!(counted(&mut detector, &[25], 3).last(), Some(&false));
     }
 
     #[test]
     fn one_long_stop_or_slightly_late_timers_are_no_stall() {
-        let mut stalls = Stalls::default();
-        let busy = [counted(&mut stalls, &[9000], 1), counted(&mut stalls, &[45], 100)].concat();
+        let mut detector = StallDetector::default();
+        let busy =
+            [counted(&mut detector, &[9000], 1), counted(&mut detector, &[45], 100)].concat();
         assert!(!busy.contains(&true));
     }
 }

@@ -49,24 +49,24 @@ pub enum WalError {
         reason: String,
     },
     /// An operation of the disk failed. If it was a write or a sync, the log accepts nothing more.
-    #[error("{doing}: {source}")]
+    #[error("{operation}: {source}")]
     Io {
         /// What was being done, and to which file.
-        doing: String,
+        operation: String,
         /// What the operating system said.
         source: Arc<io::Error>,
     },
     /// A write found no room on the disk. It may be repeated, because nothing relies on what was written.
-    #[error("{doing}: {source}")]
+    #[error("{operation}: {source}")]
     Full {
         /// What was being done, and to which file.
-        doing: String,
+        operation: String,
         /// What the operating system said.
         source: Arc<io::Error>,
     },
     /// An append that does not follow the last entry.
     #[error("entry {found} does not follow the last one: {expected} was expected")]
-    Hole {
+    NonContiguous {
         /// The index after the last entry.
         expected: u64,
         /// The index given.
@@ -84,17 +84,17 @@ pub enum WalError {
 }
 
 impl WalError {
-    pub(super) fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> WalError {
-        let doing = doing.into();
-        move |source| WalError::Io { doing, source: Arc::new(source) }
+    pub(super) fn io(operation: impl Into<String>) -> impl FnOnce(io::Error) -> WalError {
+        let operation = operation.into();
+        move |source| WalError::Io { operation, source: Arc::new(source) }
     }
 
     /// For operations other than a sync: distinguishes a full disk from one that fails.
-    pub(super) fn io_or_full(doing: impl Into<String>) -> impl FnOnce(io::Error) -> WalError {
-        let doing = doing.into();
+    pub(super) fn io_or_full(operation: impl Into<String>) -> impl FnOnce(io::Error) -> WalError {
+        let operation = operation.into();
         move |source| match is_full(&source) {
-            true => WalError::Full { doing, source: Arc::new(source) },
-            false => WalError::Io { doing, source: Arc::new(source) },
+            true => WalError::Full { operation, source: Arc::new(source) },
+            false => WalError::Io { operation, source: Arc::new(source) },
         }
     }
 
@@ -113,7 +113,9 @@ impl From<WalError> for io::Error {
         let kind = match &error {
             WalError::Io { source, .. } | WalError::Full { source, .. } => source.kind(),
             WalError::Corrupt { .. } => io::ErrorKind::InvalidData,
-            WalError::Hole { .. } | WalError::TooLarge { .. } => io::ErrorKind::InvalidInput,
+            WalError::NonContiguous { .. } | WalError::TooLarge { .. } => {
+                io::ErrorKind::InvalidInput
+            }
             WalError::NotCreated => io::ErrorKind::NotFound,
             WalError::NotEmpty { .. } => io::ErrorKind::AlreadyExists,
             WalError::UnknownFile { .. } | WalError::Foreign { .. } | WalError::Closed => {

@@ -20,44 +20,44 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::index::{DiskBody, LogIndex, SegmentOffset};
-use super::operation::{self, Completion, Operation, Request};
-use super::record::{self, Record};
-use super::reserve::Reserve;
-use super::space::SpaceWatch;
-use super::writer::{Group, Writer};
-use super::{Position, SharedIndex, WalConfig, WalError, WalIdentity, recovery, segment};
+use super::operation::{self, WalCompletion, WalOperation, WalRequest};
+use super::record::{self, WalRecord};
+use super::reserve::SpaceReserve;
+use super::space::SpaceTracker;
+use super::writer::{SegmentWriter, WriteGroup};
+use super::{LogPosition, SharedIndex, WalConfig, WalError, WalIdentity, recovery, segment};
 use crate::blocking::blocking;
 use crate::disk::Disk;
-use crate::durations::Durations;
+use crate::durations::DurationHistogram;
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// How often a write that found no room is repeated, and a missing reserve is made again.
-const TRY_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What the handles and the flusher share. Locks are taken in the order of declaration.
-pub(super) struct Shared {
+pub(super) struct WalShared {
     pub(super) index: SharedIndex,
-    pub(super) space: SpaceWatch,
+    pub(super) space: SpaceTracker,
     /// The number of the last request that is durable, or never will be.
-    settled: AtomicU64,
+    completed_requests: AtomicU64,
     sync_micros: AtomicU64,
     /// The durations of all groups, for monitoring.
-    pub(super) syncs: Arc<Durations>,
+    pub(super) sync_latencies: Arc<DurationHistogram>,
     failure: Mutex<Option<WalError>>,
     failed: Notify,
     disk: Arc<dyn Disk>,
     identity: WalIdentity,
 }
 
-impl Shared {
+impl WalShared {
     fn new(index: LogIndex, disk: Arc<dyn Disk>, identity: WalIdentity) -> Self {
         Self {
             index: Mutex::new(index),
-            space: SpaceWatch::default(),
-            settled: AtomicU64::new(0),
+            space: SpaceTracker::default(),
+            completed_requests: AtomicU64::new(0),
             sync_micros: AtomicU64::new(0),
-            syncs: Arc::default(),
+            sync_latencies: Arc::default(),
             failure: Mutex::new(None),
             failed: Notify::new(),
             disk,
@@ -66,8 +66,8 @@ impl Shared {
     }
 
     /// How many requests are settled: durable, or failed for good.
-    pub(super) fn settled(&self) -> u64 {
-        self.settled.load(Ordering::Acquire)
+    pub(super) fn completed_requests(&self) -> u64 {
+        self.completed_requests.load(Ordering::Acquire)
     }
 
     pub(super) fn sync_time(&self) -> Duration {
@@ -75,17 +75,17 @@ impl Shared {
     }
 
     /// Includes the duration of one group in the average. Called only by the flusher.
-    fn note_sync(&self, took: Duration) {
-        self.syncs.note(took);
+    fn record_sync(&self, took: Duration) {
+        self.sync_latencies.record(took);
         let before = self.sync_micros.load(Ordering::Relaxed);
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX / 16);
         self.sync_micros.store((before * 15 + took) / 16, Ordering::Relaxed);
     }
 
     /// How many bytes the disk has left.
-    pub(super) async fn free(&self) -> Result<u64, WalError> {
+    pub(super) async fn free_bytes(&self) -> Result<u64, WalError> {
         let disk = self.disk.clone();
-        run_on_disk(self.disk.clone(), async move { disk.free().await })
+        run_on_disk(self.disk.clone(), async move { disk.free_bytes().await })
             .await?
             .map_err(WalError::io("asking for the log's free space"))
     }
@@ -115,24 +115,24 @@ impl Shared {
     /// Reads an entry's body back from its segment.
     pub(super) async fn read_back(
         &self,
-        position: Position,
-        place: SegmentOffset,
+        position: LogPosition,
+        location: SegmentOffset,
         from: DiskBody,
     ) -> Result<bytes::Bytes, WalError> {
         sometimes!("entry_is_read_back_from_the_disk");
-        let name = segment::name(place.segment);
+        let name = segment::name(location.segment);
         let Some(file) = from.file else {
-            return Err(WalError::corrupt(&name, place.offset, "the segment is not open"));
+            return Err(WalError::corrupt(&name, location.offset, "the segment is not open"));
         };
         let size = record::entry_size(from.length);
-        let reading = async move { file.read_at(place.offset, size).await };
+        let reading = async move { file.read_at(location.offset, size).await };
         let bytes = run_on_disk(self.disk.clone(), reading)
             .await?
             .map_err(WalError::io(format!("reading {name}")))?;
-        let salt = segment::salt(self.identity, place.segment);
-        match record::decode(&bytes, place.offset, 0, salt).map(|found| found.record) {
-            Ok(Record::Entry(entry)) if entry.position == position => Ok(entry.body),
-            _ => Err(WalError::corrupt(&name, place.offset, "an entry does not read back")),
+        let salt = segment::salt(self.identity, location.segment);
+        match record::decode(&bytes, location.offset, 0, salt).map(|found| found.record) {
+            Ok(WalRecord::Entry(entry)) if entry.position == position => Ok(entry.body),
+            _ => Err(WalError::corrupt(&name, location.offset, "an entry does not read back")),
         }
     }
 }
@@ -142,7 +142,7 @@ pub(super) async fn run_on_disk<T: Send + 'static>(
     disk: Arc<dyn Disk>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, WalError> {
-    if !disk.blocks() {
+    if !disk.is_blocking() {
         return Ok(work.await);
     }
     // Calls of a disk that blocks are complete when they return.
@@ -160,10 +160,10 @@ pub(super) fn start(
     disk: Arc<dyn Disk>,
     identity: WalIdentity,
     config: WalConfig,
-    requests: mpsc::Receiver<Request>,
-    opened: oneshot::Sender<Result<Arc<Shared>, WalError>>,
+    requests: mpsc::Receiver<WalRequest>,
+    opened: oneshot::Sender<Result<Arc<WalShared>, WalError>>,
 ) -> Result<(), WalError> {
-    let blocks = disk.blocks();
+    let is_blocking = disk.is_blocking();
     let flusher = async move {
         let (index, writer) = match recovery::open(disk.clone(), identity, &config).await {
             Ok(found) => found,
@@ -172,18 +172,18 @@ pub(super) fn start(
                 return;
             }
         };
-        index_opened(&index);
-        let shared = Arc::new(Shared::new(index, disk, identity));
-        let reserve = Reserve::new(config.reserve_bytes);
-        let flusher = Flusher { writer, reserve, requests, group_bytes: config.group_bytes };
+        log_opened(&index);
+        let shared = Arc::new(WalShared::new(index, disk, identity));
+        let reserve = SpaceReserve::new(config.reserve_bytes);
+        let flusher = WalFlusher { writer, reserve, requests, group_bytes: config.group_bytes };
         // If the caller of `open` was dropped, the queue is closed too, and the loop ends at once.
         let _ = opened.send(Ok(shared.clone()));
         flusher.run(shared).await;
     };
-    launch(blocks, flusher)
+    launch(is_blocking, flusher)
 }
 
-fn index_opened(index: &LogIndex) {
+fn log_opened(index: &LogIndex) {
     let state = index.state();
     tracing::info!(
         ?state.vote, ?state.purged, ?state.last, ?state.committed,
@@ -193,10 +193,10 @@ fn index_opened(index: &LogIndex) {
 
 #[cfg(not(madsim))]
 fn launch(
-    blocks: bool,
+    is_blocking: bool,
     flusher: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WalError> {
-    if !blocks {
+    if !is_blocking {
         tokio::spawn(flusher);
         return Ok(());
     }
@@ -213,7 +213,7 @@ fn launch(
 
 #[cfg(madsim)]
 fn launch(
-    _blocks: bool,
+    _is_blocking: bool,
     flusher: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WalError> {
     tokio::spawn(flusher);
@@ -221,68 +221,68 @@ fn launch(
 }
 
 /// Reports a failure if the flusher ends in any way but the intended ones.
-struct Watch {
-    shared: Arc<Shared>,
-    ended_well: bool,
+struct FlusherGuard {
+    shared: Arc<WalShared>,
+    exited_cleanly: bool,
 }
 
-impl Drop for Watch {
+impl Drop for FlusherGuard {
     fn drop(&mut self) {
-        if !self.ended_well {
+        if !self.exited_cleanly {
             let source = Arc::new(io::Error::other("it ended unexpectedly"));
-            self.shared.fail(WalError::Io { doing: "running the flusher".to_owned(), source });
+            self.shared.fail(WalError::Io { operation: "running the flusher".to_owned(), source });
         }
     }
 }
 
 /// Requests that go to the disk together.
 #[derive(Default)]
-struct Batch {
-    operations: Vec<Operation>,
-    done: Vec<Completion>,
-    weight: usize,
+struct RequestBatch {
+    operations: Vec<WalOperation>,
+    completions: Vec<WalCompletion>,
+    bytes: usize,
     /// Number of the last request.
-    last: u64,
+    last_request: u64,
     closes: bool,
 }
 
-impl Batch {
-    fn push(&mut self, request: Request) {
-        self.weight += request.operation.weight();
-        self.last = request.number;
-        self.closes |= matches!(request.operation, Operation::Close);
+impl RequestBatch {
+    fn push(&mut self, request: WalRequest) {
+        self.bytes += request.operation.estimated_bytes();
+        self.last_request = request.number;
+        self.closes |= matches!(request.operation, WalOperation::Close);
         self.operations.push(request.operation);
-        self.done.push(request.done);
+        self.completions.push(request.done);
     }
 
     /// Planted bug: votes are completed before their sync.
-    fn answer_votes(&mut self) {
-        for (operation, done) in self.operations.iter().zip(&mut self.done) {
-            if matches!(operation, Operation::Vote(_)) {
-                std::mem::replace(done, operation::nobody())(Ok(()));
+    fn complete_votes(&mut self) {
+        for (operation, done) in self.operations.iter().zip(&mut self.completions) {
+            if matches!(operation, WalOperation::Vote(_)) {
+                std::mem::replace(done, operation::no_op_completion())(Ok(()));
             }
         }
     }
 
     fn complete(self, outcome: &Result<(), WalError>) {
-        for done in self.done {
+        for done in self.completions {
             done(outcome.clone());
         }
     }
 }
 
-struct Flusher {
-    writer: Writer,
-    reserve: Reserve,
-    requests: mpsc::Receiver<Request>,
+struct WalFlusher {
+    writer: SegmentWriter,
+    reserve: SpaceReserve,
+    requests: mpsc::Receiver<WalRequest>,
     group_bytes: usize,
 }
 
-impl Flusher {
-    async fn run(mut self, shared: Arc<Shared>) {
-        let mut watch = Watch { shared: shared.clone(), ended_well: false };
+impl WalFlusher {
+    async fn run(mut self, shared: Arc<WalShared>) {
+        let mut guard = FlusherGuard { shared: shared.clone(), exited_cleanly: false };
         let mut end = WalError::Closed;
-        if let Err(failure) = self.work(&shared).await {
+        if let Err(failure) = self.write_until_closed(&shared).await {
             tracing::error!(%failure, "the Raft log has failed: this process has to end");
             shared.fail(failure.clone());
             end = failure;
@@ -291,20 +291,20 @@ impl Flusher {
         while let Some(request) = self.requests.recv().await {
             (request.done)(Err(end.clone()));
         }
-        watch.ended_well = true;
+        guard.exited_cleanly = true;
     }
 
     /// Writes until the log is closed or all of its handles are dropped.
-    async fn work(&mut self, shared: &Shared) -> Result<(), WalError> {
-        self.make_reserve(shared).await?;
-        while let Some(mut batch) = self.next(shared).await? {
+    async fn write_until_closed(&mut self, shared: &WalShared) -> Result<(), WalError> {
+        self.create_reserve(shared).await?;
+        while let Some(mut batch) = self.next_batch(shared).await? {
             let closes = batch.closes;
             let outcome = self.flush(shared, &mut batch).await;
             if let Err(failure) = &outcome {
                 // Stored before the callers are notified, so that their next calls find the failure.
                 shared.fail(failure.clone());
             }
-            shared.settled.store(batch.last, Ordering::Release);
+            shared.completed_requests.store(batch.last_request, Ordering::Release);
             batch.complete(&outcome);
             outcome?;
             if closes {
@@ -316,42 +316,46 @@ impl Flusher {
     }
 
     /// Waits for the next batch. While the reserve is missing, tries to make it in between, however busy the log is.
-    async fn next(&mut self, shared: &Shared) -> Result<Option<Batch>, WalError> {
-        while !self.reserve.is_held() {
-            let left = TRY_AGAIN.saturating_sub(self.reserve.missing_for());
-            if !left.is_zero()
-                && let Ok(batch) = timeout(left, self.gather()).await
+    async fn next_batch(&mut self, shared: &WalShared) -> Result<Option<RequestBatch>, WalError> {
+        while !self.reserve.is_allocated() {
+            let remaining = RETRY_INTERVAL.saturating_sub(self.reserve.missing_for());
+            if !remaining.is_zero()
+                && let Ok(batch) = timeout(remaining, self.receive_batch()).await
             {
                 return Ok(batch);
             }
-            self.make_reserve(shared).await?;
+            self.create_reserve(shared).await?;
         }
-        Ok(self.gather().await)
+        Ok(self.receive_batch().await)
     }
 
-    async fn make_reserve(&mut self, shared: &Shared) -> Result<(), WalError> {
-        let missing = self.reserve.make(self.writer.disk()).await?;
-        let why = |why| format!("no room for the reserve of the log: {why}");
-        shared.space.set_unreserved(missing.map(why));
+    async fn create_reserve(&mut self, shared: &WalShared) -> Result<(), WalError> {
+        let missing = self.reserve.allocate(self.writer.disk()).await?;
+        let reason = |reason| format!("no room for the reserve of the log: {reason}");
+        shared.space.set_reserve_missing(missing.map(reason));
         Ok(())
     }
 
     /// Waits for a request, and takes others that are queued already.
-    async fn gather(&mut self) -> Option<Batch> {
-        let mut batch = Batch::default();
+    async fn receive_batch(&mut self) -> Option<RequestBatch> {
+        let mut batch = RequestBatch::default();
         batch.push(self.requests.recv().await?);
-        while batch.weight < self.group_bytes && !batch.closes {
+        while batch.bytes < self.group_bytes && !batch.closes {
             let Ok(request) = self.requests.try_recv() else { break };
             batch.push(request);
         }
         Some(batch)
     }
 
-    async fn flush(&mut self, shared: &Shared, batch: &mut Batch) -> Result<(), WalError> {
+    async fn flush(
+        &mut self,
+        shared: &WalShared,
+        batch: &mut RequestBatch,
+    ) -> Result<(), WalError> {
         let group = loop {
-            match self.writer.begin(shared).await {
-                Err(full @ WalError::Full { .. }) => self.find_room(shared, full).await?,
-                begun => break begun?,
+            match self.writer.start_group(shared).await {
+                Err(full @ WalError::Full { .. }) => self.make_space(shared, full).await?,
+                started_at => break started_at?,
             }
         };
         let group = fill(group, shared, batch);
@@ -359,68 +363,68 @@ impl Flusher {
             return Ok(());
         }
         if planted::is(PlantedBug::VoteNotSynced) {
-            batch.answer_votes();
+            batch.complete_votes();
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             match self.writer.write(&group).await {
-                Err(full @ WalError::Full { .. }) => self.find_room(shared, full).await?,
+                Err(full @ WalError::Full { .. }) => self.make_space(shared, full).await?,
                 written => break written?,
             }
         }
-        shared.space.set_blocked(None);
+        shared.space.set_write_blocked(None);
         if planted::is(PlantedBug::AckBeforeSync) {
-            for done in std::mem::take(&mut batch.done) {
+            for done in std::mem::take(&mut batch.completions) {
                 done(Ok(()));
             }
         }
-        let places = self.writer.sync(shared, group).await?;
-        shared.note_sync(begun.elapsed());
-        shared.index.lock().placed(&places);
+        let locations = self.writer.sync(shared, group).await?;
+        shared.record_sync(started_at.elapsed());
+        shared.index.lock().set_locations(&locations);
         Ok(())
     }
 
     /// Makes room for a write that found none: gives up the reserve, or waits.
     ///
     /// # Errors `Full` if all handles of the log are dropped, because nothing can be purged then.
-    async fn find_room(&mut self, shared: &Shared, full: WalError) -> Result<(), WalError> {
+    async fn make_space(&mut self, shared: &WalShared, full: WalError) -> Result<(), WalError> {
         if self.reserve.release(self.writer.disk()).await? {
             sometimes!("log_uses_its_reserve");
-            shared.space.set_unreserved(Some(format!("the log's reserve is in use: {full}")));
+            shared.space.set_reserve_missing(Some(format!("the log's reserve is in use: {full}")));
             return Ok(());
         }
         sometimes!("log_waits_for_room");
-        shared.space.set_blocked(Some(format!("the log's disk is full: {full}")));
+        shared.space.set_write_blocked(Some(format!("the log's disk is full: {full}")));
         if self.requests.is_closed() {
             return Err(full);
         }
-        sleep(TRY_AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 }
 
 /// Puts a batch into a group: its operations in their order, then the commit mark. The entries that the mark covers are
 /// in this group or an earlier one.
-fn fill(mut group: Group, shared: &Shared, batch: &Batch) -> Group {
+fn fill(mut group: WriteGroup, shared: &WalShared, batch: &RequestBatch) -> WriteGroup {
     for operation in &batch.operations {
         match operation {
-            Operation::Entries(entries) => {
+            WalOperation::Entries(entries) => {
                 for entry in entries {
-                    group.push(&Record::Entry(entry.clone()));
+                    group.push(&WalRecord::Entry(entry.clone()));
                 }
             }
-            Operation::Vote(vote) => group.push(&Record::Vote(*vote)),
-            Operation::Truncate { first } => group.push(&Record::Truncate { first: *first }),
-            Operation::Purge(upto) => group.push(&Record::Purge(*upto)),
-            Operation::Close => {}
+            WalOperation::Vote(vote) => group.push(&WalRecord::Vote(*vote)),
+            WalOperation::Truncate { first } => group.push(&WalRecord::Truncate { first: *first }),
+            WalOperation::Purge(upto) => group.push(&WalRecord::Purge(*upto)),
+            WalOperation::Close => {}
         }
     }
-    let mark = shared.index.lock().commit_mark(batch.last);
-    if let Some(mark) = mark
+    let commit = shared.index.lock().commit_position_to_write(batch.last_request);
+    if let Some(commit) = commit
         && (!group.is_empty() || batch.closes)
-        && group.marks().committed != Some(mark)
+        && group.metadata().committed != Some(commit)
     {
-        group.push(&Record::Commit(mark));
+        group.push(&WalRecord::Commit(commit));
     }
     group
 }

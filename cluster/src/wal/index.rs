@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{LogEntry, Position, VoteMark, WalError, WalState};
+use super::{LogEntry, LogPosition, StoredVote, WalError, WalState};
 use crate::disk::DiskFile;
 
 /// The position of a record on the disk.
@@ -23,18 +23,18 @@ pub(super) struct SegmentOffset {
     pub(super) offset: u64,
 }
 
-struct Slot {
+struct EntrySlot {
     term: u64,
     /// Bytes of the body, in memory or not.
     length: usize,
     body: Option<Bytes>,
-    place: Option<SegmentOffset>,
+    location: Option<SegmentOffset>,
 }
 
 /// Where the body of an entry is.
 pub(super) enum SlotBody {
     Cached(Bytes),
-    OnDisk { place: SegmentOffset, file: DiskBody },
+    OnDisk { location: SegmentOffset, file: DiskBody },
 }
 
 /// The file that holds a body which is no longer in memory.
@@ -46,17 +46,17 @@ pub(super) struct DiskBody {
 
 /// The log's state in memory, as readers see it: marks, the positions of all entries, and the newest bodies.
 pub(super) struct LogIndex {
-    pub(super) vote: Option<VoteMark>,
-    pub(super) committed: Option<Position>,
-    pub(super) purged: Option<Position>,
+    pub(super) vote: Option<StoredVote>,
+    pub(super) committed: Option<LogPosition>,
+    pub(super) purged: Option<LogPosition>,
     /// The segments' open files, so that reading needs no look-up and works while they are removed.
     pub(super) files: BTreeMap<u64, Arc<dyn DiskFile>>,
     /// Bytes and highest entry of each segment, as far as they are durable.
     pub(super) sizes: BTreeMap<u64, (u64, Option<u64>)>,
     /// Index of the first slot; meaningless while there is none.
     first: u64,
-    slots: VecDeque<Slot>,
-    cached: usize,
+    slots: VecDeque<EntrySlot>,
+    cached_bytes: usize,
     cache_limit: usize,
     /// Number of slots, from the front, whose bodies are no longer in memory.
     evicted: usize,
@@ -75,7 +75,7 @@ impl LogIndex {
             sizes: BTreeMap::new(),
             first: 0,
             slots: VecDeque::new(),
-            cached: 0,
+            cached_bytes: 0,
             cache_limit,
             evicted: 0,
             requests: 0,
@@ -92,18 +92,18 @@ impl LogIndex {
         }
     }
 
-    pub(super) fn last_entry(&self) -> Option<Position> {
+    pub(super) fn last_entry(&self) -> Option<LogPosition> {
         let slot = self.slots.back()?;
-        Some(Position { term: slot.term, index: self.first + self.slots.len() as u64 - 1 })
+        Some(LogPosition { term: slot.term, index: self.first + self.slots.len() as u64 - 1 })
     }
 
     pub(super) fn first_entry(&self) -> Option<u64> {
         (!self.slots.is_empty()).then_some(self.first)
     }
 
-    pub(super) fn position_at(&self, index: u64) -> Option<Position> {
+    pub(super) fn position_at(&self, index: u64) -> Option<LogPosition> {
         let slot = self.slots.get(self.slot_of(index)?)?;
-        Some(Position { term: slot.term, index })
+        Some(LogPosition { term: slot.term, index })
     }
 
     fn slot_of(&self, index: u64) -> Option<usize> {
@@ -118,7 +118,7 @@ impl LogIndex {
 
     /// The entry up to which the log must be purged so that the rest takes at most `limit` bytes. The last segment
     /// stays in any case. None if no purge is needed or possible.
-    pub(super) fn purge_for_size(&self, limit: u64) -> Option<u64> {
+    pub(super) fn purge_index_for_size(&self, limit: u64) -> Option<u64> {
         let mut total: u64 = self.sizes.values().map(|(bytes, _)| bytes).sum();
         let mut upto = None;
         let (last, _) = self.sizes.last_key_value()?;
@@ -137,13 +137,13 @@ impl LogIndex {
         self.requests
     }
 
-    pub(super) fn note_committed(&mut self, position: Position) {
+    pub(super) fn set_committed(&mut self, position: LogPosition) {
         self.committed = Some(position);
         self.committed_after = self.requests;
     }
 
     /// The commit mark, if all entries that it covers are among the first `written` requests.
-    pub(super) fn commit_mark(&self, written: u64) -> Option<Position> {
+    pub(super) fn commit_position_to_write(&self, written: u64) -> Option<LogPosition> {
         self.committed.filter(|_| self.committed_after <= written)
     }
 
@@ -158,7 +158,7 @@ impl LogIndex {
             if let Some(expected) = expected
                 && expected != found
             {
-                return Err(WalError::Hole { expected, found });
+                return Err(WalError::NonContiguous { expected, found });
             }
             expected = Some(found + 1);
         }
@@ -171,18 +171,22 @@ impl LogIndex {
     /// Adds an entry found on the disk.
     ///
     /// # Errors
-    /// `Hole` if it does not follow the last one.
-    pub(super) fn replay(&mut self, entry: LogEntry, place: SegmentOffset) -> Result<(), WalError> {
+    /// `NonContiguous` if it does not follow the last one.
+    pub(super) fn replay(
+        &mut self,
+        entry: LogEntry,
+        location: SegmentOffset,
+    ) -> Result<(), WalError> {
         let found = entry.position.index;
         if let Some(last) = self.last_entry()
             && last.index + 1 != found
         {
-            return Err(WalError::Hole { expected: last.index + 1, found });
+            return Err(WalError::NonContiguous { expected: last.index + 1, found });
         }
         if self.purged.is_some_and(|purged| found <= purged.index) {
-            return Err(WalError::Hole { expected: self.first_after_purge(), found });
+            return Err(WalError::NonContiguous { expected: self.first_after_purge(), found });
         }
-        self.push(entry, Some(place));
+        self.push(entry, Some(location));
         self.evict();
         Ok(())
     }
@@ -192,16 +196,16 @@ impl LogIndex {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    fn push(&mut self, entry: LogEntry, place: Option<SegmentOffset>) {
+    fn push(&mut self, entry: LogEntry, location: Option<SegmentOffset>) {
         if self.slots.is_empty() {
             self.first = entry.position.index;
         }
-        self.cached += entry.body.len();
-        self.slots.push_back(Slot {
+        self.cached_bytes += entry.body.len();
+        self.slots.push_back(EntrySlot {
             term: entry.position.term,
             length: entry.body.len(),
             body: Some(entry.body),
-            place,
+            location,
         });
     }
 
@@ -213,7 +217,7 @@ impl LogIndex {
         self.evicted = self.evicted.min(self.slots.len());
     }
 
-    pub(super) fn purge(&mut self, upto: Position) {
+    pub(super) fn purge(&mut self, upto: LogPosition) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
         }
@@ -225,22 +229,22 @@ impl LogIndex {
         self.purged = Some(upto);
     }
 
-    fn drop_slot(&mut self, pop: impl FnOnce(&mut VecDeque<Slot>) -> Option<Slot>) {
-        if let Some(Slot { body: Some(body), .. }) = pop(&mut self.slots) {
-            self.cached -= body.len();
+    fn drop_slot(&mut self, pop: impl FnOnce(&mut VecDeque<EntrySlot>) -> Option<EntrySlot>) {
+        if let Some(EntrySlot { body: Some(body), .. }) = pop(&mut self.slots) {
+            self.cached_bytes -= body.len();
         }
     }
 
     /// Records where entries are on the disk, now that they are durable. Entries that were truncated or purged
     /// meanwhile are skipped.
-    pub(super) fn placed(&mut self, places: &[(Position, SegmentOffset)]) {
-        for (position, place) in places {
+    pub(super) fn set_locations(&mut self, locations: &[(LogPosition, SegmentOffset)]) {
+        for (position, location) in locations {
             let Some(slot) = self.slot_of(position.index).and_then(|at| self.slots.get_mut(at))
             else {
                 continue;
             };
             if slot.term == position.term {
-                slot.place = Some(*place);
+                slot.location = Some(*location);
             }
         }
         self.evict();
@@ -248,19 +252,20 @@ impl LogIndex {
 
     /// Drops the oldest bodies from memory until the rest fits.
     fn evict(&mut self) {
-        while self.cached > self.cache_limit {
-            let Some(slot) = self.slots.get_mut(self.evicted).filter(|slot| slot.place.is_some())
+        while self.cached_bytes > self.cache_limit {
+            let Some(slot) =
+                self.slots.get_mut(self.evicted).filter(|slot| slot.location.is_some())
             else {
                 return;
             };
-            self.cached -= slot.body.take().map_or(0, |body| body.len());
+            self.cached_bytes -= slot.body.take().map_or(0, |body| body.len());
             self.evicted += 1;
         }
     }
 
     /// The entries from `from` up to, not including, `to`; as many as `limit` bytes allow, and one
     /// at least.
-    pub(super) fn collect(&self, from: u64, to: u64, limit: usize) -> Vec<(Position, SlotBody)> {
+    pub(super) fn collect(&self, from: u64, to: u64, limit: usize) -> Vec<(LogPosition, SlotBody)> {
         let from = from.max(self.first);
         let end = self.first + self.slots.len() as u64;
         let mut found = Vec::new();
@@ -271,18 +276,18 @@ impl LogIndex {
             if total > limit && !found.is_empty() {
                 break;
             }
-            found.push((Position { term: slot.term, index }, self.body_of(slot)));
+            found.push((LogPosition { term: slot.term, index }, self.body_of(slot)));
         }
         found
     }
 
-    fn body_of(&self, slot: &Slot) -> SlotBody {
-        match (&slot.body, slot.place) {
+    fn body_of(&self, slot: &EntrySlot) -> SlotBody {
+        match (&slot.body, slot.location) {
             (Some(body), _) => SlotBody::Cached(body.clone()),
-            (None, Some(place)) => SlotBody::OnDisk {
-                place,
+            (None, Some(location)) => SlotBody::OnDisk {
+                location,
                 file: DiskBody {
-                    file: self.files.get(&place.segment).cloned(),
+                    file: self.files.get(&location.segment).cloned(),
                     length: slot.length,
                 },
             },
@@ -292,8 +297,8 @@ impl LogIndex {
 
     /// Bytes of bodies in memory.
     #[cfg(test)]
-    pub(super) fn cached(&self) -> usize {
-        self.cached
+    pub(super) fn cached_bytes(&self) -> usize {
+        self.cached_bytes
     }
 }
 
@@ -302,7 +307,7 @@ mod tests {
     use super::*;
 
     fn entry(term: u64, index: u64) -> LogEntry {
-        LogEntry { position: Position { term, index }, body: Bytes::from(vec![index as u8; 10]) }
+        LogEntry { position: LogPosition { term, index }, body: Bytes::from(vec![index as u8; 10]) }
     }
 
     fn filled() -> LogIndex {
@@ -316,25 +321,25 @@ mod tests {
         let mut index = filled();
         assert!(matches!(
             index.append(vec![entry(1, 11)]),
-            Err(WalError::Hole { expected: 10, found: 11 })
+            Err(WalError::NonContiguous { expected: 10, found: 11 })
         ));
         assert!(index.append(vec![entry(1, 10), entry(1, 12)]).is_err());
-        assert_eq!(index.last_entry(), Some(Position { term: 1, index: 9 }));
+        assert_eq!(index.last_entry(), Some(LogPosition { term: 1, index: 9 }));
     }
 
     #[test]
     fn truncation_and_purge_keep_the_rest() {
         let mut index = filled();
         index.truncate_from(7);
-        index.purge(Position { term: 1, index: 2 });
+        index.purge(LogPosition { term: 1, index: 2 });
         let found: Vec<u64> =
             index.collect(0, 100, usize::MAX).into_iter().map(|(p, _)| p.index).collect();
         assert_eq!(found, [3, 4, 5, 6]);
-        index.purge(Position { term: 1, index: 1 });
-        assert_eq!(index.state().purged, Some(Position { term: 1, index: 2 }));
-        index.purge(Position { term: 2, index: 20 });
-        assert_eq!(index.state().last, Some(Position { term: 2, index: 20 }));
-        assert_eq!(index.cached(), 0);
+        index.purge(LogPosition { term: 1, index: 1 });
+        assert_eq!(index.state().purged, Some(LogPosition { term: 1, index: 2 }));
+        index.purge(LogPosition { term: 2, index: 20 });
+        assert_eq!(index.state().last, Some(LogPosition { term: 2, index: 20 }));
+        assert_eq!(index.cached_bytes(), 0);
         index.append(vec![entry(2, 21)]).unwrap();
         index.truncate_from(0);
         assert_eq!(index.last_entry(), None);
@@ -345,12 +350,14 @@ mod tests {
     fn only_written_bodies_are_evicted_oldest_first() {
         let mut index = LogIndex::new(45);
         index.append((0..10).map(|i| entry(1, i)).collect()).unwrap();
-        assert_eq!(index.cached(), 100);
-        let places: Vec<_> = (0..8)
-            .map(|i| (Position { term: 1, index: i }, SegmentOffset { segment: 1, offset: i * 8 }))
+        assert_eq!(index.cached_bytes(), 100);
+        let locations: Vec<_> = (0..8)
+            .map(|i| {
+                (LogPosition { term: 1, index: i }, SegmentOffset { segment: 1, offset: i * 8 })
+            })
             .collect();
-        index.placed(&places);
-        assert_eq!(index.cached(), 40);
+        index.set_locations(&locations);
+        assert_eq!(index.cached_bytes(), 40);
         let on_disk = index
             .collect(0, 10, usize::MAX)
             .into_iter()
@@ -360,7 +367,7 @@ mod tests {
         assert_eq!(on_disk, [0, 1, 2, 3, 4, 5]);
         index.truncate_from(3);
         index.append((3..6).map(|i| entry(2, i)).collect()).unwrap();
-        assert_eq!(index.cached(), 30);
+        assert_eq!(index.cached_bytes(), 30);
     }
 
     #[test]
@@ -375,8 +382,8 @@ mod tests {
     fn a_commit_mark_waits_for_its_entries() {
         let mut index = filled();
         let number = index.next_request();
-        index.note_committed(Position { term: 1, index: 9 });
-        assert_eq!(index.commit_mark(number - 1), None);
-        assert!(index.commit_mark(number).is_some());
+        index.set_committed(LogPosition { term: 1, index: 9 });
+        assert_eq!(index.commit_position_to_write(number - 1), None);
+        assert!(index.commit_position_to_write(number).is_some());
     }
 }

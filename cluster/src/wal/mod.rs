@@ -47,15 +47,15 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 pub use error::WalError;
-pub use operation::Completion;
+pub use operation::WalCompletion;
 pub use record::MAX_BODY;
-pub use space::Space;
+pub use space::SpaceStatus;
 
 use crate::disk::Disk;
-use crate::durations::Durations;
-use flusher::Shared;
+use crate::durations::DurationHistogram;
+use flusher::WalShared;
 use index::{LogIndex, SlotBody};
-use operation::{Operation, Request};
+use operation::{WalOperation, WalRequest};
 
 /// Which node of which cluster a log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl Default for WalConfig {
 
 /// The position of an entry in the log. Two entries with equal positions are the same entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct LogPosition {
     /// The term of the leader that proposed it.
     pub term: u64,
     /// Its place in the log.
@@ -125,14 +125,14 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
     /// Term and index of the entry.
-    pub position: Position,
+    pub position: LogPosition,
     /// At most [`MAX_BODY`] bytes.
     pub body: Bytes,
 }
 
 /// A vote that this node gave, or the leadership that a quorum confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VoteMark {
+pub struct StoredVote {
     /// The term voted in.
     pub term: u64,
     /// The node voted for.
@@ -145,30 +145,30 @@ pub struct VoteMark {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalState {
     /// The last vote.
-    pub vote: Option<VoteMark>,
+    pub vote: Option<StoredVote>,
     /// The last commit mark: some entry known to be committed, not necessarily the newest such.
-    pub committed: Option<Position>,
+    pub committed: Option<LogPosition>,
     /// The last entry that was purged.
-    pub purged: Option<Position>,
+    pub purged: Option<LogPosition>,
     /// The last entry, or the purge mark if there is none.
-    pub last: Option<Position>,
+    pub last: Option<LogPosition>,
 }
 
 /// An open log. Clones are the same log.
 #[derive(Clone)]
 pub struct Wal {
-    shared: Arc<Shared>,
-    requests: mpsc::Sender<Request>,
+    shared: Arc<WalShared>,
+    requests: mpsc::Sender<WalRequest>,
     low_bytes: u64,
 }
 
 /// How far writing has come, in requests since the log was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct WriteProgress {
     /// Requests that were made.
     pub requested: u64,
     /// Requests that are durable or have failed, counted from the first without a gap.
-    pub settled: u64,
+    pub completed: u64,
 }
 
 impl Wal {
@@ -207,9 +207,9 @@ impl Wal {
     }
 
     /// How far writing has come.
-    pub fn progress(&self) -> Progress {
-        let settled = self.shared.settled();
-        Progress { requested: self.shared.index.lock().requests(), settled }
+    pub fn progress(&self) -> WriteProgress {
+        let completed = self.shared.completed_requests();
+        WriteProgress { requested: self.shared.index.lock().requests(), completed }
     }
 
     /// How long the disk takes to write and sync a group, averaged over the last dozen.
@@ -218,31 +218,31 @@ impl Wal {
     }
 
     /// How long writing and syncing each group took since the log was opened.
-    pub fn syncs(&self) -> Arc<Durations> {
-        self.shared.syncs.clone()
+    pub fn sync_latencies(&self) -> Arc<DurationHistogram> {
+        self.shared.sync_latencies.clone()
     }
 
-    /// Whether the disk has room, as far as writes and [`look_at_space`](Self::look_at_space) know.
-    pub fn space(&self) -> Space {
+    /// Whether the disk has room, as far as writes and [`refresh_free_space`](Self::look_at_space) know.
+    pub fn space(&self) -> SpaceStatus {
         self.shared.space.get()
     }
 
     /// Whether the disk has room for that many bytes of other data.
-    pub fn has_room_for(&self, bytes: u64) -> bool {
+    pub fn has_space_for(&self, bytes: u64) -> bool {
         self.shared.space.is_ample_for(bytes)
     }
 
     /// Whether the disk has room beyond what is kept for indispensable writes. False while a write waits for room,
     /// while the reserve is in use, or with less than a quarter of [`WalConfig::low_bytes`] free.
-    pub fn has_some_room(&self) -> bool {
-        self.shared.space.has_some()
+    pub fn has_space_above_critical(&self) -> bool {
+        self.shared.space.is_above_critical()
     }
 
     /// Reads how much room the disk has, for [`space`](Self::space).
     ///
     /// # Errors `Io` if the disk does not report it.
-    pub async fn look_at_space(&self) -> Result<(), WalError> {
-        self.shared.space.note_free(self.shared.free().await?, self.low_bytes);
+    pub async fn refresh_free_space(&self) -> Result<(), WalError> {
+        self.shared.space.record_free_bytes(self.shared.free_bytes().await?, self.low_bytes);
         Ok(())
     }
 
@@ -253,8 +253,8 @@ impl Wal {
 
     /// The entry up to which the log must be purged to take at most `limit` bytes, if it takes more.
     /// The last segment stays in any case.
-    pub fn purge_for_size(&self, limit: u64) -> Option<u64> {
-        self.shared.index.lock().purge_for_size(limit)
+    pub fn purge_index_for_size(&self, limit: u64) -> Option<u64> {
+        self.shared.index.lock().purge_index_for_size(limit)
     }
 
     /// Appends entries. They can be read when this returns; `done` is called once they are durable,
@@ -262,22 +262,26 @@ impl Wal {
     /// before it is.
     ///
     /// # Errors
-    /// `Hole` if the first does not follow the last entry, `TooLarge`, or the log's final failure.
+    /// `NonContiguous` if the first does not follow the last entry, `TooLarge`, or the log's final failure.
     /// `done` is dropped uncalled then.
-    pub async fn append(&self, entries: Vec<LogEntry>, done: Completion) -> Result<(), WalError> {
+    pub async fn append(
+        &self,
+        entries: Vec<LogEntry>,
+        done: WalCompletion,
+    ) -> Result<(), WalError> {
         if let Some(entry) = entries.iter().find(|e| e.body.len() > MAX_BODY) {
             return Err(WalError::TooLarge { bytes: entry.body.len() });
         }
         let queued = entries.clone();
-        self.submit(Operation::Entries(queued), done, move |index| index.append(entries)).await
+        self.submit(WalOperation::Entries(queued), done, move |index| index.append(entries)).await
     }
 
     /// Saves a vote; it is durable on return.
     ///
     /// # Errors
     /// The log's final failure.
-    pub async fn save_vote(&self, vote: VoteMark) -> Result<(), WalError> {
-        self.submit_and_wait(Operation::Vote(vote), move |index| {
+    pub async fn save_vote(&self, vote: StoredVote) -> Result<(), WalError> {
+        self.submit_and_wait(WalOperation::Vote(vote), move |index| {
             index.vote = Some(vote);
             Ok(())
         })
@@ -286,8 +290,8 @@ impl Wal {
 
     /// Notes that everything up to `position` is committed. Costs no sync: the mark goes out with
     /// the next group, behind its entries, and is lost if none follows before a crash.
-    pub fn note_committed(&self, position: Position) {
-        self.shared.index.lock().note_committed(position);
+    pub fn set_committed(&self, position: LogPosition) {
+        self.shared.index.lock().set_committed(position);
     }
 
     /// Removes the entries from `first` on. Visible at once; durable with the next group.
@@ -295,7 +299,7 @@ impl Wal {
     /// # Errors
     /// The log's final failure.
     pub async fn truncate_from(&self, first: u64) -> Result<(), WalError> {
-        self.submit(Operation::Truncate { first }, operation::nobody(), move |index| {
+        self.submit(WalOperation::Truncate { first }, operation::no_op_completion(), move |index| {
             index.truncate_from(first);
             Ok(())
         })
@@ -307,8 +311,8 @@ impl Wal {
     ///
     /// # Errors
     /// The log's final failure.
-    pub async fn purge(&self, upto: Position) -> Result<(), WalError> {
-        self.submit(Operation::Purge(upto), operation::nobody(), move |index| {
+    pub async fn purge(&self, upto: LogPosition) -> Result<(), WalError> {
+        self.submit(WalOperation::Purge(upto), operation::no_op_completion(), move |index| {
             index.purge(upto);
             Ok(())
         })
@@ -320,7 +324,7 @@ impl Wal {
     /// # Errors
     /// The log's final failure.
     pub async fn flush(&self) -> Result<(), WalError> {
-        self.submit_and_wait(Operation::Entries(Vec::new()), |_| Ok(())).await
+        self.submit_and_wait(WalOperation::Entries(Vec::new()), |_| Ok(())).await
     }
 
     /// The entries from `from` to `to`, `to` excluded, that the log holds. Bodies that are no longer
@@ -335,8 +339,8 @@ impl Wal {
         for (position, body) in found {
             let body = match body {
                 SlotBody::Cached(body) => body,
-                SlotBody::OnDisk { place, file } => {
-                    self.shared.read_back(position, place, file).await?
+                SlotBody::OnDisk { location: offset, file } => {
+                    self.shared.read_back(position, offset, file).await?
                 }
             };
             entries.push(LogEntry { position, body });
@@ -345,7 +349,7 @@ impl Wal {
     }
 
     /// The position of the entry at `index`, if the log holds it.
-    pub fn position_at(&self, index: u64) -> Option<Position> {
+    pub fn position_at(&self, index: u64) -> Option<LogPosition> {
         self.shared.index.lock().position_at(index)
     }
 
@@ -355,7 +359,7 @@ impl Wal {
     /// # Errors
     /// The log's final failure.
     pub async fn close(&self) -> Result<(), WalError> {
-        self.submit_and_wait(Operation::Close, |_| Ok(())).await
+        self.submit_and_wait(WalOperation::Close, |_| Ok(())).await
     }
 
     /// Resolves with the reason when the log has failed for good; otherwise never. The process must then end.
@@ -367,8 +371,8 @@ impl Wal {
     /// sees what readers see in the same order.
     async fn submit(
         &self,
-        operation: Operation,
-        done: Completion,
+        operation: WalOperation,
+        done: WalCompletion,
         change: impl FnOnce(&mut LogIndex) -> Result<(), WalError>,
     ) -> Result<(), WalError> {
         let Ok(permit) = self.requests.reserve().await else {
@@ -380,17 +384,17 @@ impl Wal {
         }
         change(&mut index)?;
         let number = index.next_request();
-        permit.send(Request { operation, number, done });
+        permit.send(WalRequest { operation, number, done });
         Ok(())
     }
 
     async fn submit_and_wait(
         &self,
-        operation: Operation,
+        operation: WalOperation,
         change: impl FnOnce(&mut LogIndex) -> Result<(), WalError>,
     ) -> Result<(), WalError> {
         let (tx, rx) = oneshot::channel();
-        let done: Completion = Box::new(move |outcome| {
+        let done: WalCompletion = Box::new(move |outcome| {
             // The caller may have been dropped. The operation is carried out all the same.
             let _ = tx.send(outcome);
         });

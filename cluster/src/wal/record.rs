@@ -13,10 +13,10 @@
 
 use bytes::Bytes;
 
-use super::{LogEntry, Position, VoteMark};
+use super::{LogEntry, LogPosition, StoredVote};
 
 /// Bytes before a record's body.
-pub(super) const HEADER: usize = 16;
+pub(super) const HEADER_BYTES: usize = 16;
 /// Records begin at multiples of this.
 pub(super) const ALIGN: usize = 8;
 /// The largest body of an entry, in bytes.
@@ -25,25 +25,25 @@ pub const MAX_BODY: usize = 64 << 20;
 const ENTRY_PREFIX: usize = 16;
 const MAX_LENGTH: usize = MAX_BODY + ENTRY_PREFIX;
 
-const ENTRY: u8 = 1;
-const VOTE: u8 = 2;
-const TRUNCATE: u8 = 3;
-const PURGE: u8 = 4;
-const COMMIT: u8 = 5;
-const TAIL: u8 = 6;
+const KIND_ENTRY: u8 = 1;
+const KIND_VOTE: u8 = 2;
+const KIND_TRUNCATE: u8 = 3;
+const KIND_PURGE: u8 = 4;
+const KIND_COMMIT: u8 = 5;
+const KIND_TAIL: u8 = 6;
 
 /// One record, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Record {
+pub(super) enum WalRecord {
     Entry(LogEntry),
-    Vote(VoteMark),
+    Vote(StoredVote),
     /// The entries from this index on are gone.
     Truncate {
         first: u64,
     },
     /// The entries up to and including this are gone.
-    Purge(Position),
-    Commit(Position),
+    Purge(LogPosition),
+    Commit(LogPosition),
     /// At the begin of a segment: the last entry that the segments before it held.
     Tail {
         index: u64,
@@ -52,17 +52,17 @@ pub(super) enum Record {
 
 /// A record found in a segment.
 #[derive(Debug)]
-pub(super) struct Found {
-    pub(super) record: Record,
+pub(super) struct DecodedRecord {
+    pub(super) record: WalRecord,
     /// Where its group begins. Everything before that was synced when the record was written.
-    pub(super) group: usize,
+    pub(super) group_start: usize,
     /// Where the next record begins.
     pub(super) end: usize,
 }
 
 /// Why there is no record at an offset.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum BadRecord {
+pub(super) enum RecordError {
     /// Not written, written in part, or damaged.
     Unreadable,
     /// Intact, but not of this version of the format.
@@ -70,58 +70,64 @@ pub(super) enum BadRecord {
 }
 
 /// Appends `record` to `out`, whose first byte stands at `base` in the segment; the group begins at
-/// `group`. Returns the record's offset in the segment.
-pub(super) fn encode(out: &mut Vec<u8>, base: u64, group: u64, salt: u32, record: &Record) -> u64 {
+/// `group_start`. Returns the record's offset in the segment.
+pub(super) fn encode(
+    out: &mut Vec<u8>,
+    base: u64,
+    group: u64,
+    salt: u32,
+    record: &WalRecord,
+) -> u64 {
     debug_assert!(out.len().is_multiple_of(ALIGN));
     let start = out.len();
     let offset = base + start as u64;
-    out.extend_from_slice(&[0; HEADER]);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     let kind = encode_body(out, record);
-    let length = (out.len() - start - HEADER) as u32;
+    let length = (out.len() - start - HEADER_BYTES) as u32;
     // A group is one write of a few megabytes, far below 4 GiB.
-    let back = (offset - group) as u32;
-    let header = &mut out[start..start + HEADER];
+    let group_distance = (offset - group) as u32;
+    let header = &mut out[start..start + HEADER_BYTES];
     header[0..4].copy_from_slice(&length.to_le_bytes());
     header[8] = kind;
-    header[12..16].copy_from_slice(&back.to_le_bytes());
+    header[12..16].copy_from_slice(&group_distance.to_le_bytes());
     let crc = checksum(salt, offset, &out[start..]);
     out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
     out.resize(out.len().next_multiple_of(ALIGN), 0);
     offset
 }
 
-fn encode_body(out: &mut Vec<u8>, record: &Record) -> u8 {
-    let position = |out: &mut Vec<u8>, position: &Position| {
+fn encode_body(out: &mut Vec<u8>, record: &WalRecord) -> u8 {
+    let position = |out: &mut Vec<u8>, position: &LogPosition| {
         out.extend_from_slice(&position.index.to_le_bytes());
         out.extend_from_slice(&position.term.to_le_bytes());
     };
     match record {
-        Record::Entry(entry) => {
+        WalRecord::Entry(entry) => {
             position(out, &entry.position);
             out.extend_from_slice(&entry.body);
-            ENTRY
+            KIND_ENTRY
         }
-        Record::Vote(vote) => {
+        WalRecord::Vote(vote) => {
             out.extend_from_slice(&vote.term.to_le_bytes());
             out.extend_from_slice(&vote.node.to_le_bytes());
             out.push(u8::from(vote.committed));
-            VOTE
+            KIND_VOTE
         }
-        Record::Truncate { first } => {
+        WalRecord::Truncate { first } => {
             out.extend_from_slice(&first.to_le_bytes());
-            TRUNCATE
+            KIND_TRUNCATE
         }
-        Record::Purge(upto) => {
+        WalRecord::Purge(upto) => {
             position(out, upto);
-            PURGE
+            KIND_PURGE
         }
-        Record::Commit(upto) => {
+        WalRecord::Commit(upto) => {
             position(out, upto);
-            COMMIT
+            KIND_COMMIT
         }
-        Record::Tail { index } => {
+        WalRecord::Tail { index } => {
             out.extend_from_slice(&index.to_le_bytes());
-            TAIL
+            KIND_TAIL
         }
     }
 }
@@ -134,59 +140,65 @@ fn checksum(salt: u32, offset: u64, record: &[u8]) -> u32 {
 }
 
 /// Decodes the record at `at` in a segment's bytes. `bytes` begins at the segment's offset `base`.
-pub(super) fn decode(bytes: &[u8], base: u64, at: usize, salt: u32) -> Result<Found, BadRecord> {
-    let rest = bytes.get(at..).ok_or(BadRecord::Unreadable)?;
-    let (length, back) = read_header(rest, base + at as u64).ok_or(BadRecord::Unreadable)?;
-    let padded = (HEADER + length).next_multiple_of(ALIGN);
-    let record = rest.get(..padded).ok_or(BadRecord::Unreadable)?;
-    let record = &record[..HEADER + length];
+pub(super) fn decode(
+    bytes: &[u8],
+    base: u64,
+    at: usize,
+    salt: u32,
+) -> Result<DecodedRecord, RecordError> {
+    let rest = bytes.get(at..).ok_or(RecordError::Unreadable)?;
+    let (length, group_distance) =
+        read_header(rest, base + at as u64).ok_or(RecordError::Unreadable)?;
+    let padded = (HEADER_BYTES + length).next_multiple_of(ALIGN);
+    let record = rest.get(..padded).ok_or(RecordError::Unreadable)?;
+    let record = &record[..HEADER_BYTES + length];
     if checksum(salt, base + at as u64, record) != u32_at(record, 4) {
-        return Err(BadRecord::Unreadable);
+        return Err(RecordError::Unreadable);
     }
-    let decoded = decode_body(record[8], &record[HEADER..]).ok_or(BadRecord::Unknown)?;
-    Ok(Found {
+    let decoded = decode_body(record[8], &record[HEADER_BYTES..]).ok_or(RecordError::Unknown)?;
+    Ok(DecodedRecord {
         record: decoded,
-        group: (base as usize + at).saturating_sub(back),
+        group_start: (base as usize + at).saturating_sub(group_distance),
         end: at + padded,
     })
 }
 
 /// Length of the body and distance to the group's begin, if they make sense for a record at `offset`.
 fn read_header(rest: &[u8], offset: u64) -> Option<(usize, usize)> {
-    let header = rest.get(..HEADER)?;
+    let header = rest.get(..HEADER_BYTES)?;
     let length = u32_at(header, 0) as usize;
-    let back = u32_at(header, 12);
+    let group_distance = u32_at(header, 12);
     let plausible = length <= MAX_LENGTH
         && length <= rest.len()
         && header[8] != 0
         && header[9..12] == [0; 3]
-        && u64::from(back) <= offset;
-    plausible.then_some((length, back as usize))
+        && u64::from(group_distance) <= offset;
+    plausible.then_some((length, group_distance as usize))
 }
 
-fn decode_body(kind: u8, body: &[u8]) -> Option<Record> {
-    let position = |body: &[u8]| Position { index: u64_at(body, 0), term: u64_at(body, 8) };
+fn decode_body(kind: u8, body: &[u8]) -> Option<WalRecord> {
+    let position = |body: &[u8]| LogPosition { index: u64_at(body, 0), term: u64_at(body, 8) };
     match (kind, body.len()) {
-        (ENTRY, ENTRY_PREFIX..) => Some(Record::Entry(LogEntry {
+        (KIND_ENTRY, ENTRY_PREFIX..) => Some(WalRecord::Entry(LogEntry {
             position: position(body),
             body: Bytes::copy_from_slice(&body[ENTRY_PREFIX..]),
         })),
-        (VOTE, 17) if body[16] <= 1 => Some(Record::Vote(VoteMark {
+        (KIND_VOTE, 17) if body[16] <= 1 => Some(WalRecord::Vote(StoredVote {
             term: u64_at(body, 0),
             node: u64_at(body, 8),
             committed: body[16] == 1,
         })),
-        (TRUNCATE, 8) => Some(Record::Truncate { first: u64_at(body, 0) }),
-        (PURGE, 16) => Some(Record::Purge(position(body))),
-        (COMMIT, 16) => Some(Record::Commit(position(body))),
-        (TAIL, 8) => Some(Record::Tail { index: u64_at(body, 0) }),
+        (KIND_TRUNCATE, 8) => Some(WalRecord::Truncate { first: u64_at(body, 0) }),
+        (KIND_PURGE, 16) => Some(WalRecord::Purge(position(body))),
+        (KIND_COMMIT, 16) => Some(WalRecord::Commit(position(body))),
+        (KIND_TAIL, 8) => Some(WalRecord::Tail { index: u64_at(body, 0) }),
         _ => None,
     }
 }
 
 /// How many bytes a record of an entry with such a body takes.
 pub(super) fn entry_size(body: usize) -> usize {
-    (HEADER + ENTRY_PREFIX + body).next_multiple_of(ALIGN)
+    (HEADER_BYTES + ENTRY_PREFIX + body).next_multiple_of(ALIGN)
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
@@ -201,16 +213,16 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
-    fn records() -> Vec<Record> {
-        let position = Position { term: 3, index: 77 };
+    fn records() -> Vec<WalRecord> {
+        let position = LogPosition { term: 3, index: 77 };
         vec![
-            Record::Entry(LogEntry { position, body: Bytes::from_static(b"hello") }),
-            Record::Entry(LogEntry { position, body: Bytes::new() }),
-            Record::Vote(VoteMark { term: 4, node: 2, committed: true }),
-            Record::Truncate { first: 9 },
-            Record::Purge(position),
-            Record::Commit(position),
-            Record::Tail { index: 12 },
+            WalRecord::Entry(LogEntry { position, body: Bytes::from_static(b"hello") }),
+            WalRecord::Entry(LogEntry { position, body: Bytes::new() }),
+            WalRecord::Vote(StoredVote { term: 4, node: 2, committed: true }),
+            WalRecord::Truncate { first: 9 },
+            WalRecord::Purge(position),
+            WalRecord::Commit(position),
+            WalRecord::Tail { index: 12 },
         ]
     }
 
@@ -223,7 +235,7 @@ mod tests {
         let mut at = 0;
         for record in &records() {
             let found = decode(&bytes, 64, at, 5).unwrap();
-            assert_eq!((&found.record, found.group), (record, 64));
+            assert_eq!((&found.record, found.group_start), (record, 64));
             at = found.end;
         }
         assert_eq!(at, bytes.len());
@@ -234,7 +246,7 @@ mod tests {
         for record in &records() {
             let mut bytes = Vec::new();
             encode(&mut bytes, 640, 64, 5, record);
-            let length = HEADER + u32_at(&bytes, 0) as usize;
+            let length = HEADER_BYTES + u32_at(&bytes, 0) as usize;
             for bit in 0..length * 8 {
                 let mut flipped = bytes.clone();
                 flipped[bit / 8] ^= 1 << (bit % 8);

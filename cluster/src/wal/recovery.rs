@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::index::{LogIndex, SegmentOffset};
-use super::record::{Found, Record};
-use super::segment::{self, End};
-use super::writer::{Marks, Writer, begin_segment, sync_names};
+use super::record::{DecodedRecord, WalRecord};
+use super::segment::{self, SegmentEnd};
+use super::writer::{LogMetadata, SegmentWriter, create_segment, sync_directory};
 use super::{WalConfig, WalError, WalIdentity, reserve};
 use crate::disk::{Disk, DiskFile};
 use crate::sometimes;
@@ -26,11 +26,11 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 /// Makes the first segment in an empty directory.
 pub(super) async fn create(disk: &dyn Disk, identity: WalIdentity) -> Result<(), WalError> {
     let names = list(disk).await?;
-    if let Some(file) = names.iter().find(|name| *name != segment::UNFINISHED) {
+    if let Some(file) = names.iter().find(|name| *name != segment::UNFINISHED_FILE) {
         return Err(WalError::NotEmpty { file: file.clone() });
     }
     remove_unfinished(disk, &names).await?;
-    begin_segment(disk, identity, 1, &Marks::default()).await?;
+    create_segment(disk, identity, 1, &LogMetadata::default()).await?;
     Ok(())
 }
 
@@ -39,21 +39,21 @@ pub(super) async fn open(
     disk: Arc<dyn Disk>,
     identity: WalIdentity,
     config: &WalConfig,
-) -> Result<(LogIndex, Writer), WalError> {
+) -> Result<(LogIndex, SegmentWriter), WalError> {
     let names = list(disk.as_ref()).await?;
     let sequences = segments_of(&names)?;
     let Some(&last) = sequences.last() else { return Err(WalError::NotCreated) };
-    let mut replay = Replay::new(LogIndex::new(config.cache_bytes), sequences[0]);
+    let mut replay = LogReplay::new(LogIndex::new(config.cache_bytes), sequences[0]);
     let mut end = None;
     for &sequence in &sequences {
         let is_last = sequence == last;
-        end = Some(replay.segment(disk.as_ref(), identity, sequence, is_last).await?);
+        end = Some(replay.replay_segment(disk.as_ref(), identity, sequence, is_last).await?);
     }
     let Some((file, length)) = end else { return Err(WalError::NotCreated) };
     remove_unfinished(disk.as_ref(), &names).await?;
-    sync_names(disk.as_ref()).await?;
-    let Replay { index, segments, marks, .. } = replay.finish()?;
-    let writer = Writer::new(disk, identity, *config, segments, file, length, marks);
+    sync_directory(disk.as_ref()).await?;
+    let LogReplay { index, segments, metadata, .. } = replay.finish()?;
+    let writer = SegmentWriter::new(disk, identity, *config, segments, file, length, metadata);
     Ok((index, writer))
 }
 
@@ -62,9 +62,9 @@ async fn list(disk: &dyn Disk) -> Result<Vec<String>, WalError> {
 }
 
 async fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), WalError> {
-    if names.iter().any(|name| name == segment::UNFINISHED) {
+    if names.iter().any(|name| name == segment::UNFINISHED_FILE) {
         let removing = WalError::io("removing an unfinished segment");
-        disk.remove(segment::UNFINISHED).await.map_err(removing)?;
+        disk.remove(segment::UNFINISHED_FILE).await.map_err(removing)?;
     }
     Ok(())
 }
@@ -72,8 +72,9 @@ async fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), WalE
 /// The segments' numbers, ascending, which must have no gap.
 fn segments_of(names: &[String]) -> Result<Vec<u64>, WalError> {
     let mut sequences = Vec::new();
-    let of_no_segment = |name: &str| name == segment::UNFINISHED || reserve::is_its_file(name);
-    for name in names.iter().filter(|name| !of_no_segment(name)) {
+    let is_auxiliary_file =
+        |name: &str| name == segment::UNFINISHED_FILE || reserve::is_reserve_file(name);
+    for name in names.iter().filter(|name| !is_auxiliary_file(name)) {
         match segment::sequence(name) {
             Some(sequence) => sequences.push(sequence),
             None => return Err(WalError::UnknownFile { file: name.clone() }),
@@ -90,27 +91,34 @@ fn segments_of(names: &[String]) -> Result<Vec<u64>, WalError> {
 }
 
 /// Builds the state from the records, segment by segment.
-struct Replay {
+struct LogReplay {
     index: LogIndex,
     segments: BTreeMap<u64, Option<u64>>,
-    marks: Marks,
+    metadata: LogMetadata,
     first_segment: u64,
     /// The last entry in segments before the first one that exists, unless it was truncated since. All entries up to it
     /// must have been purged.
-    missing: Option<u64>,
+    last_in_removed_segments: Option<u64>,
     /// Where the group of the record that was read last begins, in its segment.
     last_group: usize,
 }
 
-impl Replay {
+impl LogReplay {
     fn new(index: LogIndex, first_segment: u64) -> Self {
         let segments = BTreeMap::new();
-        let marks = Marks::default();
-        Self { index, segments, marks, first_segment, missing: None, last_group: segment::HEADER }
+        let metadata = LogMetadata::default();
+        Self {
+            index,
+            segments,
+            metadata,
+            first_segment,
+            last_in_removed_segments: None,
+            last_group: segment::HEADER_BYTES,
+        }
     }
 
     /// Syncs and replays one segment. Returns its file and its length, after a torn tail was cut.
-    async fn segment(
+    async fn replay_segment(
         &mut self,
         disk: &dyn Disk,
         identity: WalIdentity,
@@ -121,31 +129,31 @@ impl Replay {
         let file = disk.open(&name).await.map_err(WalError::io(format!("opening {name}")))?;
         let bytes = read_whole(file.as_ref(), &name).await?;
         self.segments.insert(sequence, None);
-        self.last_group = segment::HEADER;
-        let end = segment::walk(&bytes, identity, sequence, last, |at, found| {
-            self.record(sequence, at, found)
+        self.last_group = segment::HEADER_BYTES;
+        let end = segment::walk(&bytes, identity, sequence, last, |at, decoded| {
+            self.replay_record(sequence, at, decoded)
         })?;
-        let mut kept = bytes.len();
-        if let End::Torn { at } = end {
+        let mut valid_length = bytes.len();
+        if let SegmentEnd::Torn { at } = end {
             // A tail of zeros is no incomplete write: the writer puts zeros ahead of the log's end.
             if bytes[at..].iter().any(|&byte| byte != 0) {
                 sometimes!("torn_tail_is_cut");
                 tracing::warn!(
-                    segment = %name, at, length = kept,
+                    segment = %name, at, length = valid_length,
                     "removing an incomplete write from the end of the Raft log: it was never \
                      acknowledged"
                 );
             }
-            kept = at;
-            cut(file.as_ref(), &name, at, bytes.len()).await?;
+            valid_length = at;
+            truncate_torn_tail(file.as_ref(), &name, at, bytes.len()).await?;
         }
         if last {
-            let again = &bytes[self.last_group.min(kept)..kept];
-            file.write_at((kept - again.len()) as u64, again)
+            let last_group = &bytes[self.last_group.min(valid_length)..valid_length];
+            file.write_at((valid_length - last_group.len()) as u64, last_group)
                 .await
                 .map_err(WalError::io(format!("writing the end of {name} once more")))?;
         }
-        let length = kept as u64;
+        let length = valid_length as u64;
         file.sync_data().await.map_err(WalError::io(format!("syncing {name}")))?;
         let highest = self.segments.get(&sequence).copied().flatten();
         self.index.sizes.insert(sequence, (length, highest));
@@ -153,28 +161,34 @@ impl Replay {
         Ok((file, length))
     }
 
-    fn record(&mut self, sequence: u64, at: usize, found: Found) -> Result<(), WalError> {
-        self.marks.note(&found.record);
-        self.last_group = found.group;
-        match found.record {
-            Record::Entry(entry) => {
+    fn replay_record(
+        &mut self,
+        sequence: u64,
+        at: usize,
+        decoded: DecodedRecord,
+    ) -> Result<(), WalError> {
+        self.metadata.apply(&decoded.record);
+        self.last_group = decoded.group_start;
+        match decoded.record {
+            WalRecord::Entry(entry) => {
                 let highest = self.segments.entry(sequence).or_default();
                 *highest = (*highest).max(Some(entry.position.index));
-                let place = SegmentOffset { segment: sequence, offset: at as u64 };
-                self.index.replay(entry, place).map_err(|hole| {
+                let location = SegmentOffset { segment: sequence, offset: at as u64 };
+                self.index.replay(entry, location).map_err(|hole| {
                     WalError::corrupt(&segment::name(sequence), at as u64, hole.to_string())
                 })?;
             }
-            Record::Vote(vote) => self.index.vote = Some(vote),
-            Record::Truncate { first } => {
+            WalRecord::Vote(vote) => self.index.vote = Some(vote),
+            WalRecord::Truncate { first } => {
                 self.index.truncate_from(first);
-                self.missing = self.missing.min(first.checked_sub(1));
+                self.last_in_removed_segments =
+                    self.last_in_removed_segments.min(first.checked_sub(1));
             }
-            Record::Purge(upto) => self.index.purge(upto),
-            Record::Commit(upto) => self.index.committed = Some(upto),
-            Record::Tail { index } => {
+            WalRecord::Purge(upto) => self.index.purge(upto),
+            WalRecord::Commit(upto) => self.index.committed = Some(upto),
+            WalRecord::Tail { index } => {
                 if sequence == self.first_segment {
-                    self.missing = Some(index);
+                    self.last_in_removed_segments = Some(index);
                 }
             }
         }
@@ -185,24 +199,24 @@ impl Replay {
     fn finish(mut self) -> Result<Self, WalError> {
         let expected = self.index.first_after_purge();
         let first_needed = self.index.first_entry();
-        let late = first_needed.is_some_and(|first| first > expected);
+        let starts_too_late = first_needed.is_some_and(|first| first > expected);
         let hole = match self.index.purged {
-            Some(_) => late,
+            Some(_) => starts_too_late,
             // Without a purge, a log may begin with any index, but its first segment must exist.
             None => self.first_segment > 1,
         };
-        if hole || self.missing.is_some_and(|missing| missing >= expected) {
+        if hole || self.last_in_removed_segments.is_some_and(|missing| missing >= expected) {
             let file = segment::name(self.first_segment.saturating_sub(1));
             let reason = format!("the segment is missing, and entry {expected} with it");
             return Err(WalError::corrupt(&file, 0, reason));
         }
-        self.forget_baseless_commit();
-        self.marks.committed = self.index.committed;
+        self.drop_dangling_commit();
+        self.metadata.committed = self.index.committed;
         Ok(self)
     }
 
     /// Drops a commit mark that does not name an entry of this log. A commit mark is only a hint.
-    fn forget_baseless_commit(&mut self) {
+    fn drop_dangling_commit(&mut self) {
         let Some(committed) = self.index.committed else { return };
         let purged = self.index.purged.is_some_and(|purged| committed.index <= purged.index);
         if !purged && self.index.position_at(committed.index) != Some(committed) {
@@ -212,7 +226,12 @@ impl Replay {
 }
 
 /// Cuts a torn tail, from `at` to `end`, so that nothing of it can come back.
-async fn cut(file: &dyn DiskFile, name: &str, at: usize, end: usize) -> Result<(), WalError> {
+async fn truncate_torn_tail(
+    file: &dyn DiskFile,
+    name: &str,
+    at: usize,
+    end: usize,
+) -> Result<(), WalError> {
     let cutting = || format!("cutting {name}");
     for from in (at..end).step_by(ZEROS.len()) {
         let zeros = &ZEROS[..ZEROS.len().min(end - from)];

@@ -13,76 +13,79 @@ use tokio::time::Instant;
 
 use super::WalError;
 use super::error::is_full;
-use super::writer::sync_names;
+use super::writer::sync_directory;
 use crate::disk::Disk;
 
 /// File name of the reserve.
-pub(super) const NAME: &str = "reserve";
+pub(super) const RESERVE_FILE: &str = "reserve";
 /// File name of the reserve until it is complete.
-pub(super) const UNFINISHED: &str = "reserve.tmp";
+pub(super) const UNFINISHED_FILE: &str = "reserve.tmp";
 
 /// Bytes that are written at once.
-const PIECE: u64 = 64 << 10;
+const PIECE_BYTES: u64 = 64 << 10;
 
 /// Whether a file in the log's directory belongs to the reserve.
-pub(super) fn is_its_file(name: &str) -> bool {
-    name == NAME || name == UNFINISHED
+pub(super) fn is_reserve_file(name: &str) -> bool {
+    name == RESERVE_FILE || name == UNFINISHED_FILE
 }
 
 /// The reserve of one log. Used by the flusher only.
-pub(super) struct Reserve {
+pub(super) struct SpaceReserve {
     bytes: u64,
-    held: bool,
+    allocated: bool,
     /// When the reserve was given up, or last found no room.
-    missed: Instant,
+    missing_since: Instant,
 }
 
-impl Reserve {
+impl SpaceReserve {
     /// A reserve of `bytes`, which may not exist yet. 0: no reserve.
     pub(super) fn new(bytes: u64) -> Self {
-        Self { bytes, held: false, missed: Instant::now() }
+        Self { bytes, allocated: false, missing_since: Instant::now() }
     }
 
     /// True if the reserve exists, or if there is to be none.
-    pub(super) fn is_held(&self) -> bool {
-        self.held || self.bytes == 0
+    pub(super) fn is_allocated(&self) -> bool {
+        self.allocated || self.bytes == 0
     }
 
     /// How long ago the reserve was given up, or last found no room.
     pub(super) fn missing_for(&self) -> Duration {
-        self.missed.elapsed()
+        self.missing_since.elapsed()
     }
 
     /// Makes the reserve if it is not there. Returns why there is no room for it, if there is none.
     ///
     /// # Errors
     /// `Io` for anything but a full disk.
-    pub(super) async fn make(&mut self, disk: &dyn Disk) -> Result<Option<io::Error>, WalError> {
-        if self.is_held() {
+    pub(super) async fn allocate(
+        &mut self,
+        disk: &dyn Disk,
+    ) -> Result<Option<io::Error>, WalError> {
+        if self.is_allocated() {
             return Ok(None);
         }
-        let doing = || WalError::io("making the log's reserve");
-        if self.is_whole(disk).await.map_err(doing())? {
-            self.held = true;
+        let io_error = || WalError::io("making the log's reserve");
+        if self.is_intact(disk).await.map_err(io_error())? {
+            self.allocated = true;
             return Ok(None);
         }
         match self.write(disk).await {
             Ok(()) => {
-                sync_names(disk).await?;
-                self.held = true;
+                sync_directory(disk).await?;
+                self.allocated = true;
                 Ok(None)
             }
             Err(error) if is_full(&error) => {
-                remove(disk, UNFINISHED).await.map_err(doing())?;
-                self.missed = Instant::now();
+                remove(disk, UNFINISHED_FILE).await.map_err(io_error())?;
+                self.missing_since = Instant::now();
                 Ok(Some(error))
             }
-            Err(error) => Err(doing()(error)),
+            Err(error) => Err(io_error()(error)),
         }
     }
 
-    async fn is_whole(&self, disk: &dyn Disk) -> io::Result<bool> {
-        match disk.open(NAME).await {
+    async fn is_intact(&self, disk: &dyn Disk) -> io::Result<bool> {
+        match disk.open(RESERVE_FILE).await {
             // Older versions filled the file with zeros.
             Ok(file) => Ok(file.length().await? == self.bytes
                 && file.read_at(0, self.piece(0).len()).await? == self.piece(0)),
@@ -93,7 +96,7 @@ impl Reserve {
 
     /// The contents of the reserve from offset `at` on. No part repeats another (SplitMix64).
     fn piece(&self, at: u64) -> Vec<u8> {
-        let end = self.bytes.min(at + PIECE);
+        let end = self.bytes.min(at + PIECE_BYTES);
         let words = (at / 8 + 1..=end.div_ceil(8)).map(|number| {
             let mut word = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
             word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -107,9 +110,9 @@ impl Reserve {
 
     async fn write(&self, disk: &dyn Disk) -> io::Result<()> {
         // An old file of another size or content only takes up room.
-        remove(disk, NAME).await?;
-        remove(disk, UNFINISHED).await?;
-        let file = disk.create(UNFINISHED).await?;
+        remove(disk, RESERVE_FILE).await?;
+        remove(disk, UNFINISHED_FILE).await?;
+        let file = disk.create(UNFINISHED_FILE).await?;
         let mut at = 0;
         while at < self.bytes {
             let piece = self.piece(at);
@@ -118,7 +121,7 @@ impl Reserve {
         }
         // Some file systems allocate blocks only when a file is synced.
         file.sync_data().await?;
-        disk.rename(UNFINISHED, NAME).await
+        disk.rename(UNFINISHED_FILE, RESERVE_FILE).await
     }
 
     /// Gives the room back to the disk. Returns whether there was any to give.
@@ -126,13 +129,13 @@ impl Reserve {
     /// # Errors
     /// `Io`.
     pub(super) async fn release(&mut self, disk: &dyn Disk) -> Result<bool, WalError> {
-        if !self.held {
+        if !self.allocated {
             return Ok(false);
         }
-        self.held = false;
-        self.missed = Instant::now();
-        remove(disk, NAME).await.map_err(WalError::io("releasing the log's reserve"))?;
-        sync_names(disk).await?;
+        self.allocated = false;
+        self.missing_since = Instant::now();
+        remove(disk, RESERVE_FILE).await.map_err(WalError::io("releasing the log's reserve"))?;
+        sync_directory(disk).await?;
         Ok(true)
     }
 }

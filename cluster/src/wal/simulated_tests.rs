@@ -21,12 +21,12 @@ const CONFIG: WalConfig = WalConfig {
 
 /// What the harness knows of the node: which entries were reported as durable.
 #[derive(Default)]
-struct Observed {
+struct NodeObservations {
     durable: u64,
     opened: u32,
 }
 
-async fn node(disk: SimDisk, observed: Arc<Mutex<Observed>>) {
+async fn node(disk: SimDisk, observed: Arc<Mutex<NodeObservations>>) {
     let wal = Wal::open(disk.boot(), IDENTITY, CONFIG).await.unwrap();
     let next = wal.state().last.map_or(0, |last| last.index + 1);
     {
@@ -36,7 +36,7 @@ async fn node(disk: SimDisk, observed: Arc<Mutex<Observed>>) {
     }
     for index in next.. {
         let entry = LogEntry {
-            position: Position { term: 1, index },
+            position: LogPosition { term: 1, index },
             body: Bytes::from(vec![index as u8; 300]),
         };
         let observed = observed.clone();
@@ -48,7 +48,7 @@ async fn node(disk: SimDisk, observed: Arc<Mutex<Observed>>) {
         });
         wal.append(vec![entry], done).await.unwrap();
         if index % 50 == 49 {
-            wal.purge(Position { term: 1, index: index - 20 }).await.unwrap();
+            wal.purge(LogPosition { term: 1, index: index - 20 }).await.unwrap();
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
@@ -60,7 +60,7 @@ fn run(seed: u64) -> (u64, u32, SimLosses) {
     world.block_on(async move {
         let disk = SimDisk::new(seed, SimLatency::default());
         Wal::create(disk.boot(), IDENTITY).await.unwrap();
-        let observed = Arc::new(Mutex::new(Observed::default()));
+        let observed = Arc::new(Mutex::new(NodeObservations::default()));
         let handle = madsim::runtime::Handle::current();
         let its_disk = disk.clone();
         let its_observed = observed.clone();

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 /// Whether there is room for the log to grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Space {
+pub enum SpaceStatus {
     /// There is enough room.
     Ample,
     /// Indispensable writes succeed, but nothing new should be begun. The text is for administrators.
@@ -13,99 +13,100 @@ pub enum Space {
     Full(String),
 }
 
-impl Space {
+impl SpaceStatus {
     /// Why there is too little room, for administrators; `None` while there is enough.
     pub fn trouble(&self) -> Option<&str> {
         match self {
-            Space::Ample => None,
-            Space::Low(why) | Space::Full(why) => Some(why),
+            SpaceStatus::Ample => None,
+            SpaceStatus::Low(reason) | SpaceStatus::Full(reason) => Some(reason),
         }
     }
 }
 
 /// What is known about free space, by its source.
 #[derive(Default)]
-struct Known {
+struct SpaceState {
     /// Set while a write waits for room.
-    blocked: Option<String>,
+    write_blocked: Option<String>,
     /// Set while the reserve is missing.
-    unreserved: Option<String>,
+    reserve_missing: Option<String>,
     /// Set while the disk has little room.
-    scarce: Option<String>,
+    low: Option<String>,
     /// True while the disk has almost no room.
-    spent: bool,
+    is_critical: bool,
     /// Free bytes beyond the limit for little room; none before the disk was asked.
-    spare: Option<u64>,
+    spare_bytes: Option<u64>,
 }
 
 /// The log's view of its disk's room, shared by flusher and handles.
 #[derive(Default)]
-pub(super) struct SpaceWatch(Mutex<Known>);
+pub(super) struct SpaceTracker(Mutex<SpaceState>);
 
-impl SpaceWatch {
-    pub(super) fn get(&self) -> Space {
-        let known = self.0.lock();
-        if let Some(why) = &known.blocked {
-            return Space::Full(why.clone());
+impl SpaceTracker {
+    pub(super) fn get(&self) -> SpaceStatus {
+        let state = self.0.lock();
+        if let Some(reason) = &state.write_blocked {
+            return SpaceStatus::Full(reason.clone());
         }
-        match known.unreserved.as_ref().or(known.scarce.as_ref()) {
-            Some(why) => Space::Low(why.clone()),
-            None => Space::Ample,
+        match state.reserve_missing.as_ref().or(state.low.as_ref()) {
+            Some(reason) => SpaceStatus::Low(reason.clone()),
+            None => SpaceStatus::Ample,
         }
     }
 
-    pub(super) fn set_blocked(&self, why: Option<String>) {
-        change(&mut self.0.lock().blocked, why, "the disk of the Raft log is full");
+    pub(super) fn set_write_blocked(&self, reason: Option<String>) {
+        set_and_log(&mut self.0.lock().write_blocked, reason, "the disk of the Raft log is full");
     }
 
-    pub(super) fn set_unreserved(&self, why: Option<String>) {
-        change(
-            &mut self.0.lock().unreserved,
-            why,
+    pub(super) fn set_reserve_missing(&self, reason: Option<String>) {
+        set_and_log(
+            &mut self.0.lock().reserve_missing,
+            reason,
             "the reserved space of the Raft log is missing or in use",
         );
     }
 
     /// Whether there is room beyond what is kept for indispensable writes.
-    pub(super) fn has_some(&self) -> bool {
-        let known = self.0.lock();
-        known.blocked.is_none() && known.unreserved.is_none() && !known.spent
+    pub(super) fn is_above_critical(&self) -> bool {
+        let state = self.0.lock();
+        state.write_blocked.is_none() && state.reserve_missing.is_none() && !state.is_critical
     }
 
     /// Whether there is still enough room after that many bytes more.
     pub(super) fn is_ample_for(&self, bytes: u64) -> bool {
-        self.get() == Space::Ample && self.0.lock().spare.is_none_or(|spare| spare >= bytes)
+        self.get() == SpaceStatus::Ample
+            && self.0.lock().spare_bytes.is_none_or(|spare| spare >= bytes)
     }
 
     /// Records how many bytes the disk has free. Space is scarce below `low`, and ample again from 1.25 times `low` on.
     /// Below a quarter of `low` it is spent.
-    pub(super) fn note_free(&self, free: u64, low: u64) {
-        let mut known = self.0.lock();
-        known.spent = free < low / 4;
-        known.spare = Some(free.saturating_sub(low));
-        let limit = if known.scarce.is_some() { low.saturating_add(low / 4) } else { low };
-        let why = (free < limit).then(|| {
+    pub(super) fn record_free_bytes(&self, free: u64, low: u64) {
+        let mut state = self.0.lock();
+        state.is_critical = free < low / 4;
+        state.spare_bytes = Some(free.saturating_sub(low));
+        let limit = if state.low.is_some() { low.saturating_add(low / 4) } else { low };
+        let reason = (free < limit).then(|| {
             format!(
                 "the log's disk has {} MiB left; at least {} MiB must be free",
                 free >> 20,
                 limit >> 20
             )
         });
-        change(&mut known.scarce, why, "the disk of the Raft log is low on space");
+        set_and_log(&mut state.low, reason, "the disk of the Raft log is low on space");
     }
 }
 
 /// Changes a state, and logs when it begins and ends.
-fn change(known: &mut Option<String>, why: Option<String>, what: &str) {
-    match (&known, &why) {
-        (None, Some(why)) => tracing::error!(
-            why,
+fn set_and_log(state: &mut Option<String>, reason: Option<String>, what: &str) {
+    match (&state, &reason) {
+        (None, Some(reason)) => tracing::error!(
+            why = reason,
             "{what}: new opens, locks and settings are refused until there is free space"
         ),
         (Some(_), None) => tracing::info!("solved: {what}"),
         _ => {}
     }
-    *known = why;
+    *state = reason;
 }
 
 #[cfg(test)]
@@ -114,44 +115,44 @@ mod tests {
 
     #[test]
     fn low_space_ends_a_quarter_above_the_limit() {
-        let watch = SpaceWatch::default();
+        let tracker = SpaceTracker::default();
         for (free, ample) in [(100, true), (99, false), (110, false), (125, true), (110, true)] {
-            watch.note_free(free, 100);
-            assert_eq!(watch.get() == Space::Ample, ample, "{free}");
+            tracker.record_free_bytes(free, 100);
+            assert_eq!(tracker.get() == SpaceStatus::Ample, ample, "{free}");
         }
     }
 
     #[test]
     fn a_large_write_needs_more_free_space() {
-        let watch = SpaceWatch::default();
-        assert!(watch.is_ample_for(u64::MAX));
-        watch.note_free(130, 100);
-        assert!(watch.is_ample_for(30));
-        assert!(!watch.is_ample_for(31));
-        watch.note_free(99, 100);
-        assert!(!watch.is_ample_for(0));
+        let tracker = SpaceTracker::default();
+        assert!(tracker.is_ample_for(u64::MAX));
+        tracker.record_free_bytes(130, 100);
+        assert!(tracker.is_ample_for(30));
+        assert!(!tracker.is_ample_for(31));
+        tracker.record_free_bytes(99, 100);
+        assert!(!tracker.is_ample_for(0));
     }
 
     #[test]
     fn the_last_quarter_of_the_limit_is_kept_for_indispensable_writes() {
-        let watch = SpaceWatch::default();
+        let tracker = SpaceTracker::default();
         for (free, some) in [(99, true), (25, true), (24, false), (25, true)] {
-            watch.note_free(free, 100);
-            assert_eq!(watch.has_some(), some, "{free}");
+            tracker.record_free_bytes(free, 100);
+            assert_eq!(tracker.is_above_critical(), some, "{free}");
         }
-        watch.set_unreserved(Some("gone".to_owned()));
-        assert!(!watch.has_some());
+        tracker.set_reserve_missing(Some("gone".to_owned()));
+        assert!(!tracker.is_above_critical());
     }
 
     #[test]
     fn a_blocked_write_is_reported_before_other_problems() {
-        let watch = SpaceWatch::default();
-        watch.set_unreserved(Some("gone".to_owned()));
-        assert_eq!(watch.get(), Space::Low("gone".to_owned()));
-        watch.set_blocked(Some("full".to_owned()));
-        assert_eq!(watch.get(), Space::Full("full".to_owned()));
-        watch.set_blocked(None);
-        watch.set_unreserved(None);
-        assert_eq!(watch.get().trouble(), None);
+        let tracker = SpaceTracker::default();
+        tracker.set_reserve_missing(Some("gone".to_owned()));
+        assert_eq!(tracker.get(), SpaceStatus::Low("gone".to_owned()));
+        tracker.set_write_blocked(Some("full".to_owned()));
+        assert_eq!(tracker.get(), SpaceStatus::Full("full".to_owned()));
+        tracker.set_write_blocked(None);
+        tracker.set_reserve_missing(None);
+        assert_eq!(tracker.get().trouble(), None);
     }
 }

@@ -7,61 +7,61 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::flusher::Shared;
+use super::flusher::WalShared;
 use super::index::SegmentOffset;
-use super::record::{self, Record};
-use super::{Position, VoteMark, WalConfig, WalError, WalIdentity, segment};
+use super::record::{self, WalRecord};
+use super::{LogPosition, StoredVote, WalConfig, WalError, WalIdentity, segment};
 use crate::disk::{Disk, DiskFile};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// What the disk holds besides entries: what a new segment begins with.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Marks {
-    pub(super) vote: Option<VoteMark>,
-    pub(super) purged: Option<Position>,
-    pub(super) committed: Option<Position>,
+pub(super) struct LogMetadata {
+    pub(super) vote: Option<StoredVote>,
+    pub(super) purged: Option<LogPosition>,
+    pub(super) committed: Option<LogPosition>,
     /// Index of the last entry.
     pub(super) tail: Option<u64>,
 }
 
-impl Marks {
+impl LogMetadata {
     /// Updates the marks with one more record.
-    pub(super) fn note(&mut self, record: &Record) {
+    pub(super) fn apply(&mut self, record: &WalRecord) {
         match record {
-            Record::Entry(entry) => self.tail = Some(entry.position.index),
-            Record::Vote(vote) => self.vote = Some(*vote),
-            Record::Truncate { first } => {
+            WalRecord::Entry(entry) => self.tail = Some(entry.position.index),
+            WalRecord::Vote(vote) => self.vote = Some(*vote),
+            WalRecord::Truncate { first } => {
                 self.tail = self.tail.min(first.checked_sub(1));
             }
-            Record::Purge(upto) => {
+            WalRecord::Purge(upto) => {
                 self.purged = Some(*upto);
                 self.tail = self.tail.filter(|&tail| tail > upto.index);
             }
-            Record::Commit(upto) => self.committed = Some(*upto),
-            Record::Tail { .. } => {}
+            WalRecord::Commit(upto) => self.committed = Some(*upto),
+            WalRecord::Tail { .. } => {}
         }
     }
 }
 
 /// Records on their way to the disk: one write, one sync.
-pub(super) struct Group {
+pub(super) struct WriteGroup {
     bytes: Vec<u8>,
     base: u64,
     salt: u32,
-    marks: Marks,
+    metadata: LogMetadata,
     highest: Option<u64>,
-    places: Vec<(Position, SegmentOffset)>,
+    locations: Vec<(LogPosition, SegmentOffset)>,
     segment: u64,
 }
 
-impl Group {
-    pub(super) fn push(&mut self, record: &Record) {
+impl WriteGroup {
+    pub(super) fn push(&mut self, record: &WalRecord) {
         let offset = record::encode(&mut self.bytes, self.base, self.base, self.salt, record);
-        self.marks.note(record);
-        if let Record::Entry(entry) = record {
+        self.metadata.apply(record);
+        if let WalRecord::Entry(entry) = record {
             self.highest = self.highest.max(Some(entry.position.index));
-            self.places.push((entry.position, SegmentOffset { segment: self.segment, offset }));
+            self.locations.push((entry.position, SegmentOffset { segment: self.segment, offset }));
         }
     }
 
@@ -69,12 +69,12 @@ impl Group {
         self.bytes.is_empty()
     }
 
-    pub(super) fn marks(&self) -> &Marks {
-        &self.marks
+    pub(super) fn metadata(&self) -> &LogMetadata {
+        &self.metadata
     }
 }
 
-pub(super) struct Writer {
+pub(super) struct SegmentWriter {
     disk: Arc<dyn Disk>,
     identity: WalIdentity,
     config: WalConfig,
@@ -85,10 +85,10 @@ pub(super) struct Writer {
     length: u64,
     /// Where the zeros end that were written ahead in the active segment.
     zeros_end: u64,
-    marks: Marks,
+    metadata: LogMetadata,
 }
 
-impl Writer {
+impl SegmentWriter {
     /// Continues a log that was recovered: `segments` is not empty, and its last one, `file`, ends at `length`.
     pub(super) fn new(
         disk: Arc<dyn Disk>,
@@ -97,30 +97,30 @@ impl Writer {
         segments: BTreeMap<u64, Option<u64>>,
         file: Arc<dyn DiskFile>,
         length: u64,
-        marks: Marks,
+        metadata: LogMetadata,
     ) -> Self {
         let active = segments.last_key_value().map_or(1, |(&last, _)| last);
-        Self { disk, identity, config, segments, active, file, length, zeros_end: 0, marks }
+        Self { disk, identity, config, segments, active, file, length, zeros_end: 0, metadata }
     }
 
     /// Begins a group, in a new segment if the last one is full.
-    pub(super) async fn begin(&mut self, shared: &Shared) -> Result<Group, WalError> {
+    pub(super) async fn start_group(&mut self, shared: &WalShared) -> Result<WriteGroup, WalError> {
         if self.length >= self.config.segment_bytes {
-            self.roll(shared).await?;
+            self.rotate_segment(shared).await?;
         }
-        Ok(Group {
+        Ok(WriteGroup {
             bytes: Vec::new(),
             base: self.length,
             salt: segment::salt(self.identity, self.active),
-            marks: self.marks,
+            metadata: self.metadata,
             highest: None,
-            places: Vec::new(),
+            locations: Vec::new(),
             segment: self.active,
         })
     }
 
     /// Writes a group behind the last one. It is not durable yet.
-    pub(super) async fn write(&mut self, group: &Group) -> Result<(), WalError> {
+    pub(super) async fn write(&mut self, group: &WriteGroup) -> Result<(), WalError> {
         debug_assert_eq!(group.base, self.length);
         if let Some(padded) = self.with_zeros_ahead(&group.bytes) {
             self.zeros_end = self.length + padded.len() as u64;
@@ -157,9 +157,9 @@ impl Writer {
     /// Makes the group that was written durable, and returns where its entries stand.
     pub(super) async fn sync(
         &mut self,
-        shared: &Shared,
-        group: Group,
-    ) -> Result<Vec<(Position, SegmentOffset)>, WalError> {
+        shared: &WalShared,
+        group: WriteGroup,
+    ) -> Result<Vec<(LogPosition, SegmentOffset)>, WalError> {
         let name = segment::name(self.active);
         let mut synced = self.file.sync_data().await;
         if planted::is(PlantedBug::FailedSyncRetried) && synced.is_err() {
@@ -167,11 +167,11 @@ impl Writer {
         }
         synced.map_err(WalError::io(format!("syncing {name}")))?;
         self.length += group.bytes.len() as u64;
-        self.marks = group.marks;
+        self.metadata = group.metadata;
         let highest = self.segments.entry(self.active).or_default();
         *highest = (*highest).max(group.highest);
         shared.index.lock().sizes.insert(self.active, (self.length, *highest));
-        Ok(group.places)
+        Ok(group.locations)
     }
 
     /// The directory that is written to.
@@ -179,10 +179,10 @@ impl Writer {
         self.disk.as_ref()
     }
 
-    async fn roll(&mut self, shared: &Shared) -> Result<(), WalError> {
+    async fn rotate_segment(&mut self, shared: &WalShared) -> Result<(), WalError> {
         let next = self.active + 1;
         let (file, length) =
-            begin_segment(self.disk.as_ref(), self.identity, next, &self.marks).await?;
+            create_segment(self.disk.as_ref(), self.identity, next, &self.metadata).await?;
         {
             let mut index = shared.index.lock();
             index.files.insert(next, file.clone());
@@ -198,20 +198,20 @@ impl Writer {
 
     /// Removes the segments, oldest first, whose entries are all purged. Each removal is durable
     /// before the next begins: whatever a power cut leaves has no gap.
-    pub(super) async fn remove_purged(&mut self, shared: &Shared) -> Result<(), WalError> {
+    pub(super) async fn remove_purged(&mut self, shared: &WalShared) -> Result<(), WalError> {
         while let Some((&oldest, &highest)) = self.segments.first_key_value() {
-            let known = match planted::is(PlantedBug::SegmentRemovedBeforePurge) {
+            let purged_position = match planted::is(PlantedBug::SegmentRemovedBeforePurge) {
                 true => shared.index.lock().purged,
-                false => self.marks.purged,
+                false => self.metadata.purged,
             };
-            let purged = known.map(|purged| purged.index);
+            let purged = purged_position.map(|purged| purged.index);
             if oldest == self.active || highest > purged {
                 return Ok(());
             }
             sometimes!("part_of_the_log_is_removed");
             let name = segment::name(oldest);
             self.disk.remove(&name).await.map_err(WalError::io(format!("removing {name}")))?;
-            sync_names(self.disk.as_ref()).await?;
+            sync_directory(self.disk.as_ref()).await?;
             self.segments.remove(&oldest);
             let mut index = shared.index.lock();
             index.files.remove(&oldest);
@@ -221,36 +221,39 @@ impl Writer {
     }
 }
 
-/// Makes the segment `sequence`, which begins with `marks`; it is durable on return, and never seen
+/// Makes the segment `sequence`, which begins with `metadata`; it is durable on return, and never seen
 /// half made. Returns its file and length.
-pub(super) async fn begin_segment(
+pub(super) async fn create_segment(
     disk: &dyn Disk,
     identity: WalIdentity,
     sequence: u64,
-    marks: &Marks,
+    metadata: &LogMetadata,
 ) -> Result<(Arc<dyn DiskFile>, u64), WalError> {
-    let mut bytes = vec![0; segment::HEADER];
+    let mut bytes = vec![0; segment::HEADER_BYTES];
     let salt = segment::salt(identity, sequence);
     let first = [
-        marks.vote.filter(|_| !planted::is(PlantedBug::NewSegmentWithoutVote)).map(Record::Vote),
-        marks.purged.map(Record::Purge),
-        marks.tail.map(|index| Record::Tail { index }),
-        marks.committed.map(Record::Commit),
+        metadata
+            .vote
+            .filter(|_| !planted::is(PlantedBug::NewSegmentWithoutVote))
+            .map(WalRecord::Vote),
+        metadata.purged.map(WalRecord::Purge),
+        metadata.tail.map(|index| WalRecord::Tail { index }),
+        metadata.committed.map(WalRecord::Commit),
     ];
     for record in first.iter().flatten() {
-        record::encode(&mut bytes, 0, segment::HEADER as u64, salt, record);
+        record::encode(&mut bytes, 0, segment::HEADER_BYTES as u64, salt, record);
     }
-    let opening = (bytes.len() - segment::HEADER) as u32;
-    bytes[..segment::HEADER].copy_from_slice(&segment::header(identity, sequence, opening));
+    let opening = (bytes.len() - segment::HEADER_BYTES) as u32;
+    bytes[..segment::HEADER_BYTES].copy_from_slice(&segment::header(identity, sequence, opening));
     let name = segment::name(sequence);
     match write_segment(disk, &name, &bytes).await {
         Ok(file) => Ok((file, bytes.len() as u64)),
         Err(error) => {
             if matches!(error, WalError::Full { .. })
-                && let Err(left) = disk.remove(segment::UNFINISHED).await
-                && left.kind() != std::io::ErrorKind::NotFound
+                && let Err(remove_error) = disk.remove(segment::UNFINISHED_FILE).await
+                && remove_error.kind() != std::io::ErrorKind::NotFound
             {
-                return Err(WalError::io("removing an unfinished segment")(left));
+                return Err(WalError::io("removing an unfinished segment")(remove_error));
             }
             Err(error)
         }
@@ -264,19 +267,19 @@ async fn write_segment(
 ) -> Result<Arc<dyn DiskFile>, WalError> {
     let making = || format!("making {name}");
     let full = || WalError::io_or_full(making());
-    let file = disk.create(segment::UNFINISHED).await.map_err(full())?;
+    let file = disk.create(segment::UNFINISHED_FILE).await.map_err(full())?;
     file.write_at(0, bytes).await.map_err(full())?;
     if planted::is(PlantedBug::SegmentNamedBeforeSync) {
-        disk.rename(segment::UNFINISHED, name).await.map_err(full())?;
+        disk.rename(segment::UNFINISHED_FILE, name).await.map_err(full())?;
         file.sync_data().await.map_err(WalError::io(making()))?;
     } else {
         file.sync_data().await.map_err(WalError::io(making()))?;
-        disk.rename(segment::UNFINISHED, name).await.map_err(full())?;
+        disk.rename(segment::UNFINISHED_FILE, name).await.map_err(full())?;
     }
-    sync_names(disk).await?;
+    sync_directory(disk).await?;
     Ok(file)
 }
 
-pub(super) async fn sync_names(disk: &dyn Disk) -> Result<(), WalError> {
+pub(super) async fn sync_directory(disk: &dyn Disk) -> Result<(), WalError> {
     disk.sync_dir().await.map_err(WalError::io("syncing the log's directory"))
 }

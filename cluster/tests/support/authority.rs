@@ -9,20 +9,20 @@ use rcgen::{
 };
 
 /// A cluster's authority. All authorities of a cluster have the same name.
-pub struct Authority {
+pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     cluster_id: Guid,
 }
 
-impl Authority {
-    pub fn new(cluster_id: Guid) -> Authority {
+impl TestCa {
+    pub fn new(cluster_id: Guid) -> TestCa {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("Holdfast {cluster_id}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
-        Authority { issuer, cluster_id }
+        TestCa { issuer, cluster_id }
     }
 
     /// The authority's certificate, which its nodes trust.

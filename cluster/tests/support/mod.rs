@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{
-    Command, FenceProof, NodeIdentity, NodeLife, ShareSettings, Timers,
+    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, ShareSettings,
 };
 use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest};
-use holdfast_cluster::ports::{Clock, FenceError, Fencer, Random};
-use holdfast_cluster::raft::{Founding, NodeConfig, PeerSecurity, Snapshots, Timing};
+use holdfast_cluster::ports::{Clock, FenceError, Fencer, RandomSource};
+use holdfast_cluster::raft::{
+    BootstrapConfig, MemberConfig, PeerSecurity, RaftTiming, SnapshotConfig,
+};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -35,7 +37,7 @@ impl Clock for TestClock {
 /// A generator that needs no operating system; seeded differently for each boot.
 pub struct TestRandom(pub Mutex<u64>);
 
-impl Random for TestRandom {
+impl RandomSource for TestRandom {
     fn fill(&self, out: &mut [u8]) {
         let mut state = self.0.lock();
         for byte in out {
@@ -47,40 +49,40 @@ impl Random for TestRandom {
 
 /// The incarnations that the test has ended.
 #[derive(Default)]
-pub struct Graveyard {
-    pub ended: Mutex<BTreeSet<NodeLife>>,
-    pub prepared: Mutex<BTreeSet<NodeLife>>,
+pub struct FenceRegistry {
+    pub ended: Mutex<BTreeSet<NodeIncarnation>>,
+    pub prepared: Mutex<BTreeSet<NodeIncarnation>>,
     /// Incarnations that a fencer has ended. The test must stop them.
-    pub killed: Mutex<Vec<NodeLife>>,
+    pub killed: Mutex<Vec<NodeIncarnation>>,
     changed: Notify,
 }
 
-impl Graveyard {
-    pub fn bury(&self, life: NodeLife) {
-        self.ended.lock().insert(life);
+impl FenceRegistry {
+    pub fn mark_ended(&self, incarnation: NodeIncarnation) {
+        self.ended.lock().insert(incarnation);
         self.changed.notify_waiters();
     }
 }
 
 /// A fencer that can end every incarnation, if the test allows it.
 pub struct TestFencer {
-    pub graveyard: Arc<Graveyard>,
+    pub registry: Arc<FenceRegistry>,
     /// True if it notices when incarnations end by themselves, as on one host.
-    pub sees: bool,
+    pub detects_exits: bool,
     /// True if it may kill incarnations that have not ended.
-    pub kills: bool,
+    pub may_kill: bool,
 }
 
 #[async_trait]
 impl Fencer for TestFencer {
-    fn prepare(&self, life: NodeLife, _identity: &NodeIdentity) {
-        self.graveyard.prepared.lock().insert(life);
+    fn prepare(&self, incarnation: NodeIncarnation, _identity: &NodeIdentity) {
+        self.registry.prepared.lock().insert(incarnation);
     }
 
-    async fn ended(&self, life: NodeLife, _identity: &NodeIdentity) {
+    async fn wait_for_exit(&self, incarnation: NodeIncarnation, _identity: &NodeIdentity) {
         loop {
-            let changed = self.graveyard.changed.notified();
-            if self.sees && self.graveyard.ended.lock().contains(&life) {
+            let changed = self.registry.changed.notified();
+            if self.detects_exits && self.registry.ended.lock().contains(&incarnation) {
                 return;
             }
             changed.await;
@@ -89,29 +91,29 @@ impl Fencer for TestFencer {
 
     async fn fence(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         _volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError> {
-        if !self.graveyard.ended.lock().contains(&life) {
-            if !self.kills {
-                return Err(FenceError::NoProof(life, "it runs".to_owned()));
+        if !self.registry.ended.lock().contains(&incarnation) {
+            if !self.may_kill {
+                return Err(FenceError::NoProof(incarnation, "it runs".to_owned()));
             }
-            self.graveyard.killed.lock().push(life);
-            self.graveyard.bury(life);
+            self.registry.killed.lock().push(incarnation);
+            self.registry.mark_ended(incarnation);
         }
         Ok(FenceProof::ProcessEnded { pid: identity.pid, lock_dropped: true })
     }
 }
 
 /// Replies `NotNow` to requests about sessions and service, and `Done` to all others.
-pub struct Agreeable;
+pub struct StubPeerHandler;
 
 #[async_trait]
-impl PeerHandler for Agreeable {
-    async fn handle(&self, _from: NodeLife, request: PeerRequest) -> PeerReply {
+impl PeerHandler for StubPeerHandler {
+    async fn handle(&self, _from: NodeIncarnation, request: PeerRequest) -> PeerReply {
         match request {
-            PeerRequest::EndSession { .. } | PeerRequest::Withdraw | PeerRequest::ServeAgain => {
+            PeerRequest::EndSession { .. } | PeerRequest::Withdraw | PeerRequest::ResumeServing => {
                 PeerReply::NotNow
             }
             _ => PeerReply::Done,
@@ -119,19 +121,19 @@ impl PeerHandler for Agreeable {
     }
 }
 
-pub fn founding(members: BTreeMap<NodeId, String>) -> Founding {
-    Founding {
+pub fn bootstrap_config(members: BTreeMap<NodeId, String>) -> BootstrapConfig {
+    BootstrapConfig {
         cluster_id: Guid([7; 16]),
         server_guid: Guid([8; 16]),
         name: "test".to_owned(),
-        timers: Timers::default(),
+        timers: ClusterTimers::default(),
         members,
         arbiters: BTreeSet::new(),
     }
 }
 
-pub fn config(node: NodeId, address: &str, boot: u64) -> NodeConfig {
-    NodeConfig {
+pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
+    MemberConfig {
         node,
         identity: NodeIdentity {
             name: format!("node{}", node.0),
@@ -144,9 +146,13 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> NodeConfig {
         security: PeerSecurity::Loopback,
         #[cfg(madsim)]
         security: PeerSecurity::Simulated,
-        timing: Timing::default(),
-        snapshots: Snapshots { every: 100, keep: 20, ..Snapshots::default() },
-        delegation: None,
+        timing: RaftTiming::default(),
+        snapshots: SnapshotConfig {
+            interval_entries: 100,
+            retained_entries: 20,
+            ..SnapshotConfig::default()
+        },
+        delegation_backoff: None,
     }
 }
 
@@ -165,7 +171,7 @@ pub fn put_share(name: &str) -> Command {
 }
 
 /// Shows the nodes' log if `RUST_LOG` asks for it.
-pub fn show_log() {
+pub fn init_logging() {
     let _ = tracing_subscriber::fmt()
         .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
         .with_test_writer()

@@ -16,20 +16,20 @@ use holdfast_cluster::command::{Command, UserSettings};
 use holdfast_cluster::disk::sim::SimOperation;
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::raft::Snapshots;
+use holdfast_cluster::raft::SnapshotConfig;
 use holdfast_cluster::state::NodeStatus;
 use holdfast_cluster::wal::WalConfig;
 use holdfast_proto::types::{Guid, SessionId};
 use tokio::time::{Instant, sleep};
-use world::{Disks, World, run};
+use world::{NodeDisks, TestCluster, run};
 
 async fn a_stalled_leader(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     let leader = world.leader(0).await.expect("a leader");
     let other = leader % 3 + 1;
     world.put(other, "before").await.expect("it works");
     world.machine(leader).disks().log.stall(true);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // The old leader may still have accepted this command. It is answered all the same.
     world.put(other, "during").await.expect("another node leads");
     world
@@ -37,7 +37,7 @@ async fn a_stalled_leader(seed: u64) {
             world.leader(leader).await.is_some_and(|now| now != leader)
         })
         .await;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     assert!(took < Duration::from_millis(1500), "seed {seed}: {took:?}");
     for number in 0..20 {
         let took = world.put(other, &format!("after{number}")).await.expect("it works");
@@ -55,7 +55,7 @@ fn a_leader_whose_disk_stalls_gives_up_leadership() {
 }
 
 async fn a_leader_that_hardly_runs(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     let leader = world.leader(0).await.expect("a leader");
     let other = leader % 3 + 1;
     let stutter = world.stutter(leader, Duration::from_millis(80), Duration::from_millis(20));
@@ -71,7 +71,7 @@ async fn a_leader_that_hardly_runs(seed: u64) {
         assert!(took < Duration::from_millis(50), "seed {seed}: {took:?} with a slow follower");
     }
     stutter.abort();
-    world.go_on(leader);
+    world.resume(leader);
     world.agree(&["during0", "during19"].map(str::to_owned)).await;
     world
         .wait("no trouble", Duration::from_secs(2), async || {
@@ -86,7 +86,7 @@ fn a_leader_that_hardly_runs_lets_another_lead() {
 }
 
 async fn a_failed_sync(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     let leader = world.leader(0).await.expect("a leader");
     let other = leader % 3 + 1;
     world.put(other, "before").await.expect("it works");
@@ -107,7 +107,7 @@ fn a_failed_sync_ends_the_node_and_nothing_else() {
 }
 
 async fn a_full_leader(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     let leader = world.leader(0).await.expect("a leader");
     let other = leader % 3 + 1;
     let log = world.machine(leader).disks().log.clone();
@@ -140,7 +140,7 @@ fn a_leader_whose_disk_is_full_lets_another_lead_and_comes_back() {
 }
 
 async fn full_everywhere(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     world.put(1, "before").await.expect("it works");
     for (machine, _) in world.machines.values() {
         let log = machine.disks().log.clone();
@@ -171,7 +171,7 @@ fn full_disks_everywhere_refuse_new_state_and_recover() {
 }
 
 async fn a_full_follower(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     let leader = world.leader(0).await.expect("a leader");
     let full = leader % 3 + 1;
     let other = (leader + 1) % 3 + 1;
@@ -184,11 +184,11 @@ async fn a_full_follower(seed: u64) {
         let outcome = world.machine(other).up().submit(big).await;
         assert!(matches!(outcome, Ok(Outcome::Refused(_))), "{outcome:?}");
     }
-    let begun = Instant::now();
-    let life = machine.up().life();
+    let started_at = Instant::now();
+    let incarnation = machine.up().incarnation();
     let suspected = || {
         let state = world.machine(other).up().state();
-        state.node(life.node).is_some_and(|node| node.status != NodeStatus::Live)
+        state.node(incarnation.node).is_some_and(|node| node.status != NodeStatus::Live)
     };
     let mut number = 0;
     world
@@ -198,7 +198,7 @@ async fn a_full_follower(seed: u64) {
             !machine.up().node_lease().is_connected() && suspected()
         })
         .await;
-    println!("seed {seed}: cut off after {} ms", begun.elapsed().as_millis());
+    println!("seed {seed}: cut off after {} ms", started_at.elapsed().as_millis());
     for node in [leader, other] {
         assert!(world.machine(node).up().node_lease().is_connected(), "{node} goes on");
     }
@@ -220,7 +220,7 @@ fn a_node_that_renews_but_does_not_follow_the_log_is_cut_off_and_comes_back() {
 
 /// A killed node and its clients come back although every disk has little room.
 async fn little_room_everywhere(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     world.put(1, "before").await.expect("it works");
     let user = UserSettings {
         name: "jane".to_owned(),
@@ -240,7 +240,7 @@ async fn little_room_everywhere(seed: u64) {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(world.put(2, "refused").await, Err(SubmitError::Unknown), "new state is refused");
     let killed = 1 + seed % 3;
-    let before = world.machine(killed).up().life();
+    let before = world.machine(killed).up().incarnation();
     world.stop(killed, seed % 2 == 0);
     world.start(killed);
     world
@@ -249,9 +249,9 @@ async fn little_room_everywhere(seed: u64) {
         })
         .await;
     let node = world.machine(killed).up();
-    assert!(node.life().incarnation > before.incarnation);
+    assert!(node.incarnation().number > before.number);
     let log_on = Command::LogOn {
-        life: node.life(),
+        incarnation: node.incarnation(),
         session: SessionId::new(node.session_prefix(), 1),
         user: "jane".to_owned(),
         client_guid: Guid([3; 16]),
@@ -275,7 +275,7 @@ fn with_little_room_everywhere_a_killed_node_and_its_clients_come_back() {
 }
 
 async fn a_wiped_node(seed: u64) {
-    let world = World::new(seed, Snapshots::default()).await;
+    let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     world.put(1, "before").await.expect("it works");
     let wiped = 1 + seed % 3;
     let away = 1 + (seed + 1) % 3;
@@ -283,19 +283,19 @@ async fn a_wiped_node(seed: u64) {
     // First with a majority that knows the node's earlier data directory.
     world.stop(wiped, false);
     let machine = world.machine(wiped);
-    *machine.disks.lock() = Arc::new(Disks::new(seed + 7));
+    *machine.disks.lock() = Arc::new(NodeDisks::new(seed + 7));
     world.start(wiped);
     world
         .wait("it is turned away", Duration::from_secs(20), async || machine.ended.lock().is_some())
         .await;
-    let why = machine.ended.lock().clone().expect("why");
-    assert!(why.contains("turned away: true") && why.contains("new id"), "{why}");
+    let reason = machine.ended.lock().clone().expect("why");
+    assert!(reason.contains("turned away: true") && reason.contains("new id"), "{reason}");
     world.put(left, "during").await.expect("the others go on");
     // Then with one other node only: the two would be a majority if the wiped one could vote.
     for node in [wiped, away, left] {
         world.stop(node, true);
     }
-    *machine.disks.lock() = Arc::new(Disks::new(seed + 8));
+    *machine.disks.lock() = Arc::new(NodeDisks::new(seed + 8));
     world.start(left);
     world.start(wiped);
     sleep(Duration::from_secs(20)).await;
@@ -322,8 +322,8 @@ const LOG_BYTES: u64 = 1 << 20;
 
 async fn a_growing_log(seed: u64) {
     // By their number, entries would not be purged for a long time.
-    let snapshots = Snapshots { log_bytes: LOG_BYTES, ..Snapshots::default() };
-    let world = World::new(seed, snapshots).await;
+    let snapshots = SnapshotConfig { log_bytes: LOG_BYTES, ..SnapshotConfig::default() };
+    let world = TestCluster::new(seed, snapshots).await;
     let mut largest = 0;
     for number in 0..200u64 {
         let big = Command::RemoveShare { name: "x".repeat(150_000) };

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::{Cluster, SubmitError};
-use holdfast_cluster::kv::{DiskStore, Kv};
+use holdfast_cluster::kv::{DiskStore, KeyValueStore};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::raft::{Folder, Founding, Node, Ports, Snapshots, StartError};
+use holdfast_cluster::raft::{
+    BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberPorts, SnapshotConfig, StartError,
+};
 use holdfast_proto::types::NodeId;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use parking_lot::Mutex;
@@ -25,14 +27,14 @@ const LATENCY: SimLatency = SimLatency {
     slow_percent: 0,
 };
 
-pub struct Disks {
+pub struct NodeDisks {
     pub log: SimDisk,
     pub kv: SimDisk,
 }
 
-impl Disks {
-    pub fn new(seed: u64) -> Disks {
-        Disks { log: SimDisk::new(seed, LATENCY), kv: SimDisk::new(seed + 1, LATENCY) }
+impl NodeDisks {
+    pub fn new(seed: u64) -> NodeDisks {
+        NodeDisks { log: SimDisk::new(seed, LATENCY), kv: SimDisk::new(seed + 1, LATENCY) }
     }
 
     pub fn log_bytes(&self) -> u64 {
@@ -41,88 +43,89 @@ impl Disks {
     }
 }
 
-pub struct Machine {
+pub struct TestHost {
     node: NodeId,
-    founding: Founding,
-    snapshots: Snapshots,
+    bootstrap: BootstrapConfig,
+    snapshots: SnapshotConfig,
     clock: Arc<TestClock>,
-    pub disks: Mutex<Arc<Disks>>,
+    pub disks: Mutex<Arc<NodeDisks>>,
     boots: AtomicU64,
-    pub up: Mutex<Option<Arc<Node>>>,
+    pub up: Mutex<Option<Arc<ClusterMember>>>,
     /// Why the process ended by itself.
     pub ended: Mutex<Option<String>>,
 }
 
-impl Machine {
-    pub fn disks(&self) -> Arc<Disks> {
+impl TestHost {
+    pub fn disks(&self) -> Arc<NodeDisks> {
         self.disks.lock().clone()
     }
 
-    pub fn up(&self) -> Arc<Node> {
+    pub fn up(&self) -> Arc<ClusterMember> {
         self.up.lock().clone().expect("the node is up")
     }
 }
 
-async fn boot(machine: Arc<Machine>) {
+async fn boot(machine: Arc<TestHost>) {
     let boot = machine.boots.fetch_add(1, Ordering::Relaxed) + 1;
     *machine.ended.lock() = None;
     let disks = machine.disks();
     let disk = disks.log.boot();
-    let kv: Arc<dyn Kv> = Arc::new(DiskStore::open(disks.kv.boot()).await.expect("a store"));
-    if Folder::open(kv.clone()).await.is_err() {
-        Folder::create(kv.clone(), disk.clone(), machine.node, &machine.founding)
+    let kv: Arc<dyn KeyValueStore> =
+        Arc::new(DiskStore::open(disks.kv.boot()).await.expect("a store"));
+    if DataDirectoryRecord::open(kv.clone()).await.is_err() {
+        DataDirectoryRecord::create(kv.clone(), disk.clone(), machine.node, &machine.bootstrap)
             .await
             .expect("a folder");
     }
-    let ports = Ports {
+    let ports = MemberPorts {
         disk,
         kv,
         clock: machine.clock.clone(),
         random: Arc::new(TestRandom(Mutex::new(machine.node.0 * 1000 + boot))),
         fencer: Arc::new(TestFencer {
-            graveyard: Arc::new(Graveyard::default()),
-            sees: false,
-            kills: false,
+            registry: Arc::new(FenceRegistry::default()),
+            detects_exits: false,
+            may_kill: false,
         }),
         storage: Arc::new(holdfast_cluster::ports::NoStorage),
-        peer_handler: Arc::new(Agreeable),
+        peer_handler: Arc::new(StubPeerHandler),
     };
-    let address = &machine.founding.members[&machine.node];
+    let address = &machine.bootstrap.members[&machine.node];
     let mut config = config(machine.node, address, boot);
     config.snapshots = machine.snapshots;
-    let mut started = match Node::start(config, ports).await {
+    let mut started = match ClusterMember::start(config, ports).await {
         Ok(started) => started,
         Err(error) => {
-            let turned_away = matches!(error, StartError::TurnedAway(_));
-            *machine.ended.lock() = Some(format!("turned away: {turned_away}; {error}"));
+            let is_rejected = matches!(error, StartError::Rejected(_));
+            *machine.ended.lock() = Some(format!("turned away: {is_rejected}; {error}"));
             return;
         }
     };
     *machine.up.lock() = Some(started.node.clone());
     tokio::spawn(async move { while started.effects.recv().await.is_some() {} });
-    let why = started.node.halted().await;
+    let reason = started.node.halted().await;
     *machine.up.lock() = None;
-    *machine.ended.lock() = Some(why);
+    *machine.ended.lock() = Some(reason);
 }
 
-pub struct World {
-    pub machines: BTreeMap<u64, (Arc<Machine>, NodeHandle)>,
+pub struct TestCluster {
+    pub machines: BTreeMap<u64, (Arc<TestHost>, NodeHandle)>,
 }
 
-impl World {
-    pub async fn new(seed: u64, snapshots: Snapshots) -> World {
+impl TestCluster {
+    pub async fn new(seed: u64, snapshots: SnapshotConfig) -> TestCluster {
         let address = |node: u64| format!("10.0.0.{node}:7000");
         let members = (1..=3).map(|node| (NodeId(node), address(node))).collect();
-        let founding = founding(members);
+        let bootstrap = bootstrap_config(members);
         let clock = Arc::new(TestClock(Instant::now()));
         let mut machines = BTreeMap::new();
         for node in 1..=3u64 {
-            let machine = Arc::new(Machine {
+            let machine = Arc::new(TestHost {
                 node: NodeId(node),
-                founding: founding.clone(),
+                bootstrap: bootstrap.clone(),
                 snapshots,
                 clock: clock.clone(),
-                disks: Mutex::new(Arc::new(Disks::new(seed * 100 + node * 10))),
+                disks: Mutex::new(Arc::new(NodeDisks::new(seed * 100 + node * 10))),
                 boots: AtomicU64::new(0),
                 up: Mutex::new(None),
                 ended: Mutex::new(None),
@@ -136,14 +139,14 @@ impl World {
                 .build();
             machines.insert(node, (machine, handle));
         }
-        let world = World { machines };
+        let world = TestCluster { machines };
         world.all_up().await;
         // All nodes have renewed their leases by then, and know each other.
         sleep(Duration::from_secs(1)).await;
         world
     }
 
-    pub fn machine(&self, node: u64) -> Arc<Machine> {
+    pub fn machine(&self, node: u64) -> Arc<TestHost> {
         self.machines[&node].0.clone()
     }
 
@@ -194,7 +197,7 @@ impl World {
         })
     }
 
-    pub fn go_on(&self, node: u64) {
+    pub fn resume(&self, node: u64) {
         Handle::current().resume(self.machines[&node].1.id());
     }
 
@@ -210,10 +213,10 @@ impl World {
     }
 
     pub async fn put(&self, by: u64, name: &str) -> Result<Duration, SubmitError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let outcome = self.machine(by).up().submit(put_share(name)).await?;
         assert_eq!(outcome, Outcome::Done);
-        Ok(begun.elapsed())
+        Ok(started_at.elapsed())
     }
 
     /// Waits until all nodes have applied the same, and checks that they have these shares.
@@ -243,7 +246,7 @@ pub fn run<F: Future<Output = ()> + 'static>(test: fn(u64) -> F) {
     let number = |name: &str, default: u64| {
         std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
     };
-    show_log();
+    init_logging();
     let first = number("SEED", 1);
     for seed in first..first + number("SEEDS", 4) {
         let one = move || {

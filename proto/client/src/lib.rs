@@ -2,7 +2,7 @@
 //! wire formats alone, so that all of them can disagree with the server.
 //!
 //! [`connection::Connection`] is a connection over a socket. The simulator's caching clients have their own.
-//! [`Logon`] brings either to a share.
+//! [`LogonAttempt`] brings either to a share.
 
 pub mod connection;
 mod logon;
@@ -19,73 +19,73 @@ use holdfast_proto::{NtStatus, Opcode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-pub use logon::{LoggedOn, Logon, LogonError, LogonStep};
-pub use offer::{Negotiated, Offer};
+pub use logon::{LogonAttempt, LogonError, LogonStep, ShareSession};
+pub use offer::{ClientOffer, NegotiatedParameters};
 
 /// A response: its header and the whole message.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct RawResponse {
     pub header: Header,
     pub message: Bytes,
 }
 
 /// The outcome of a request is unknown: the connection ended, or no response arrived in time.
 #[derive(Clone, Copy, Debug)]
-pub struct NoAnswer;
+pub struct NoResponse;
 
 /// Time limits for a response.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
-    pub answer: Duration,
+pub struct ResponseTimeouts {
+    pub response: Duration,
     /// Time limit after an interim response.
-    pub pending: Duration,
+    pub after_interim: Duration,
     /// If an operation is pending when the time is over, cancel it by CANCEL before giving up.
-    pub cancel: bool,
+    pub cancel_on_timeout: bool,
 }
 
 /// A request on its way.
 #[derive(Debug)]
-pub struct Sent {
+pub struct SentRequest {
     /// Its message id.
-    pub id: u64,
+    pub message_id: u64,
     /// The message as it was sent.
     pub message: Bytes,
     /// Interim responses and the final one. Ends with the connection.
-    pub answers: mpsc::UnboundedReceiver<Answer>,
+    pub responses: mpsc::UnboundedReceiver<RawResponse>,
 }
 
-/// A connection to a server. [`Logon`] and the clients' operations use it.
-pub trait Exchange: Sync {
+/// A connection to a server. [`LogonAttempt`] and the clients' operations use it.
+pub trait SmbConnection: Sync {
     /// Sends related requests in one frame once there are credits for them, which must come within `limit`.
     fn send_all(
         &self,
         requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> impl Future<Output = Result<Vec<Sent>, NoAnswer>> + Send;
+    ) -> impl Future<Output = Result<Vec<SentRequest>, NoResponse>> + Send;
 
     /// Asks the server to cancel a request. `async_id` is that of its interim response.
-    fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope);
+    fn cancel(&self, message_id: u64, async_id: Option<u64>, envelope: Envelope);
 
     /// Ignores the response to a request, should it still come.
-    fn forget(&self, id: u64);
+    fn abandon(&self, message_id: u64);
 
     /// Closes the connection. Waiting requests get no response.
     fn close(&self);
 
     /// Signs every message from now on. Lease breaks are acknowledged with these header fields.
-    fn sign_with(&self, key: SigningKey, acknowledging: Envelope);
+    fn enable_signing(&self, key: SigningKey, acknowledgment_envelope: Envelope);
 
-    /// Encrypts every message from now on. [`Logon`] calls this only if its offer has ciphers.
-    fn encrypt_with(&self, _session: SessionId, _keys: &CipherKeys) {
-        self.bad("encryption, which this client did not offer".to_owned());
+    /// Encrypts every message from now on. [`LogonAttempt`] calls this only if its offer has ciphers.
+    fn enable_encryption(&self, _session: SessionId, _keys: &CipherKeys) {
+        self.report_violation("encryption, which this client did not offer".to_owned());
     }
 
     /// Sets the tree connect for acknowledgements of lease breaks.
-    fn acknowledge_on(&self, tree: u32);
+    fn set_acknowledgment_tree(&self, tree: u32);
 
     /// Reports a response that no server may send.
-    fn bad(&self, what: String);
+    fn report_violation(&self, description: String);
 
     /// Sends a request once there is a credit for it, which must come within `limit`.
     fn send(
@@ -93,10 +93,10 @@ pub trait Exchange: Sync {
         request: &Request,
         envelope: Envelope,
         limit: Duration,
-    ) -> impl Future<Output = Result<Sent, NoAnswer>> + Send {
+    ) -> impl Future<Output = Result<SentRequest, NoResponse>> + Send {
         async move {
             let sent = self.send_all(std::slice::from_ref(request), envelope, limit).await?;
-            sent.into_iter().next().ok_or(NoAnswer)
+            sent.into_iter().next().ok_or(NoResponse)
         }
     }
 
@@ -105,104 +105,105 @@ pub trait Exchange: Sync {
         &self,
         request: &Request,
         envelope: Envelope,
-        patience: Patience,
-    ) -> impl Future<Output = Result<(Answer, Bytes), NoAnswer>> + Send {
+        timeouts: ResponseTimeouts,
+    ) -> impl Future<Output = Result<(RawResponse, Bytes), NoResponse>> + Send {
         async move {
-            let sent = self.send(request, envelope, patience.answer).await?;
-            self.final_answer(sent, envelope, patience).await
+            let sent = self.send(request, envelope, timeouts.response).await?;
+            self.final_response(sent, envelope, timeouts).await
         }
     }
 
     /// Waits for the final response to a request. Also returns the message as it was sent.
-    fn final_answer(
+    fn final_response(
         &self,
-        sent: Sent,
+        sent: SentRequest,
         envelope: Envelope,
-        patience: Patience,
-    ) -> impl Future<Output = Result<(Answer, Bytes), NoAnswer>> + Send {
+        timeouts: ResponseTimeouts,
+    ) -> impl Future<Output = Result<(RawResponse, Bytes), NoResponse>> + Send {
         async move {
-            let Sent { id, message, mut answers } = sent;
-            let mut deadline = Instant::now() + patience.answer;
-            let mut pending = None;
+            let SentRequest { message_id, message, mut responses } = sent;
+            let mut deadline = Instant::now() + timeouts.response;
+            let mut async_id = None;
             let mut cancelled = false;
             loop {
-                let left = deadline.saturating_duration_since(Instant::now());
-                match timeout(left, answers.recv()).await {
-                    Ok(Some(answer)) if answer.header.status == NtStatus::PENDING => {
-                        if pending.is_some() {
-                            self.bad("two interim responses".to_owned());
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                match timeout(remaining, responses.recv()).await {
+                    Ok(Some(raw_response)) if raw_response.header.status == NtStatus::PENDING => {
+                        if async_id.is_some() {
+                            self.report_violation("two interim responses".to_owned());
                         }
-                        pending = answer.header.async_id();
-                        deadline = Instant::now() + patience.pending;
+                        async_id = raw_response.header.async_id();
+                        deadline = Instant::now() + timeouts.after_interim;
                     }
-                    Ok(Some(answer)) => return Ok((answer, message)),
-                    Ok(None) => return Err(NoAnswer),
-                    Err(_) if patience.cancel && pending.is_some() && !cancelled => {
+                    Ok(Some(raw_response)) => return Ok((raw_response, message)),
+                    Ok(None) => return Err(NoResponse),
+                    Err(_) if timeouts.cancel_on_timeout && async_id.is_some() && !cancelled => {
                         cancelled = true;
-                        self.cancel(id, pending, envelope);
-                        deadline = Instant::now() + patience.answer;
+                        self.cancel(message_id, async_id, envelope);
+                        deadline = Instant::now() + timeouts.response;
                     }
                     Err(_) => {
-                        self.forget(id);
-                        return Err(NoAnswer);
+                        self.abandon(message_id);
+                        return Err(NoResponse);
                     }
                 }
             }
         }
     }
 
-    /// Like [`Exchange::exchange`], but decodes the response. One that cannot be decoded is reported, and the
+    /// Like [`SmbConnection::exchange`], but decodes the response. One that cannot be decoded is reported, and the
     /// connection is closed.
-    fn ask(
+    fn request(
         &self,
         request: &Request,
         envelope: Envelope,
-        patience: Patience,
-    ) -> impl Future<Output = Result<(NtStatus, Response), NoAnswer>> + Send {
+        timeouts: ResponseTimeouts,
+    ) -> impl Future<Output = Result<(NtStatus, Response), NoResponse>> + Send {
         async move {
-            let (answer, _) = self.exchange(request, envelope, patience).await?;
-            decoded(self, request.opcode(), &answer)
+            let (raw_response, _) = self.exchange(request, envelope, timeouts).await?;
+            decode_response(self, request.opcode(), &raw_response)
         }
     }
 
     /// Sends related requests in one frame, and waits for their responses. Every request after the first one uses
     /// the open of the CREATE before it if its file id is [`FileId::ANY`](holdfast_proto::types::FileId).
-    fn ask_compound(
+    fn request_compound(
         &self,
         requests: &[Request],
         envelope: Envelope,
-        patience: Patience,
-    ) -> impl Future<Output = Result<Vec<(NtStatus, Response)>, NoAnswer>> + Send {
+        timeouts: ResponseTimeouts,
+    ) -> impl Future<Output = Result<Vec<(NtStatus, Response)>, NoResponse>> + Send {
         async move {
-            let mut answers = Vec::with_capacity(requests.len());
-            let sent = self.send_all(requests, envelope, patience.answer).await?;
+            let mut responses = Vec::with_capacity(requests.len());
+            let sent = self.send_all(requests, envelope, timeouts.response).await?;
             for (request, sent) in requests.iter().zip(sent) {
-                let (answer, _) = self.final_answer(sent, envelope, patience).await?;
-                answers.push(decoded(self, request.opcode(), &answer)?);
+                let (raw_response, _) = self.final_response(sent, envelope, timeouts).await?;
+                responses.push(decode_response(self, request.opcode(), &raw_response)?);
             }
-            Ok(answers)
+            Ok(responses)
         }
     }
 }
 
 /// Decodes the response to a request. One that cannot be decoded is reported, and the connection is closed.
-fn decoded(
-    connection: &(impl Exchange + ?Sized),
+fn decode_response(
+    connection: &(impl SmbConnection + ?Sized),
     opcode: Opcode,
-    answer: &Answer,
-) -> Result<(NtStatus, Response), NoAnswer> {
-    match Response::decode(&answer.header, &answer.message) {
-        Ok(response) => Ok((answer.header.status, response)),
+    raw_response: &RawResponse,
+) -> Result<(NtStatus, Response), NoResponse> {
+    match Response::decode(&raw_response.header, &raw_response.message) {
+        Ok(response) => Ok((raw_response.header.status, response)),
         Err(error) => {
-            connection.bad(format!("{opcode:?} is answered by what is no message: {error}"));
+            connection
+                .report_violation(format!("{opcode:?} is answered by what is no message: {error}"));
             connection.close();
-            Err(NoAnswer)
+            Err(NoResponse)
         }
     }
 }
 
 /// Random numbers for salts, challenges and keys.
-pub trait Random: Send {
+pub trait RandomSource: Send {
     fn fill(&mut self, bytes: &mut [u8]);
 
     fn next_u64(&mut self) -> u64;

@@ -24,7 +24,10 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime, SessionId};
 
-use super::{Answer, Exchange, Negotiated, NoAnswer, Offer, Patience, Random};
+use super::{
+    ClientOffer, NegotiatedParameters, NoResponse, RandomSource, RawResponse, ResponseTimeouts,
+    SmbConnection,
+};
 
 const NTLM_FLAGS: NegotiateFlags = NegotiateFlags(
     NegotiateFlags::UNICODE.0
@@ -45,10 +48,10 @@ const CAPABILITIES: GlobalCapabilities = GlobalCapabilities(
 
 /// A session and a tree connect.
 #[derive(Clone, Copy, Debug)]
-pub struct LoggedOn {
+pub struct ShareSession {
     pub session: SessionId,
     pub tree: u32,
-    pub server: Negotiated,
+    pub server: NegotiatedParameters,
     pub share: TreeConnectResponse,
     /// True if the messages are encrypted, not signed.
     pub is_encrypted: bool,
@@ -58,7 +61,7 @@ pub struct LoggedOn {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogonError {
     /// The connection ended, no response arrived in time, or it was none that a server may send.
-    NoAnswer,
+    NoResponse,
     /// The server has refused a step.
     Refused(LogonStep, NtStatus),
     /// The server knows no such user, and lets everybody in as a guest.
@@ -85,14 +88,14 @@ impl LogonStep {
     }
 }
 
-impl From<NoAnswer> for LogonError {
-    fn from(NoAnswer: NoAnswer) -> LogonError {
-        LogonError::NoAnswer
+impl From<NoResponse> for LogonError {
+    fn from(NoResponse: NoResponse) -> LogonError {
+        LogonError::NoResponse
     }
 }
 
 /// A session that was set up.
-struct Session {
+struct EstablishedSession {
     id: SessionId,
     ciphers: Option<CipherKeys>,
     /// True if the server requires encryption for everything in the session.
@@ -101,48 +104,49 @@ struct Session {
 
 /// One attempt to log on.
 #[derive(Clone, Copy, Debug)]
-pub struct Logon<'a> {
+pub struct LogonAttempt<'a> {
     pub user: &'a str,
     pub password: &'a str,
     pub share: &'a str,
-    pub offer: Offer<'a>,
+    pub offer: ClientOffer<'a>,
     pub workstation: &'a str,
     pub client_guid: ClientGuid,
     /// The session that was lost with the last connection; 0 for none.
-    pub previous: SessionId,
+    pub previous_session: SessionId,
     /// The session that the connection joins as a further channel; 0 for a new session. The connection must sign its
     /// requests with the key of that session.
-    pub binds: SessionId,
+    pub bind_to_session: SessionId,
     /// Offer AES-GMAC before AES-CMAC.
-    pub gmac: bool,
+    pub prefers_gmac: bool,
     /// Time in the client's NTLM message. The server sends its own with the challenge.
     pub time: FileTime,
     /// Time limit for the response to NEGOTIATE. A host accepts connections even if its server process is
     /// stopped.
-    pub connect: Duration,
+    pub negotiate_timeout: Duration,
     /// Time limit for each later response.
-    pub limit: Duration,
+    pub response_timeout: Duration,
 }
 
-impl Logon<'_> {
-    /// Logs on over `connection` and connects to the share. If the server created a session, `made` is its id,
+impl LogonAttempt<'_> {
+    /// Logs on over `connection` and connects to the share. If the server created a session, `created_session` is its id,
     /// even if a later step fails.
     pub async fn run(
         &self,
-        connection: &impl Exchange,
-        random: &mut impl Random,
-        made: &mut SessionId,
-    ) -> Result<LoggedOn, LogonError> {
+        connection: &impl SmbConnection,
+        random: &mut impl RandomSource,
+        created_session: &mut SessionId,
+    ) -> Result<ShareSession, LogonError> {
         let mut preauth = PreauthHash::ZERO;
         let server = self.negotiate(connection, random, &mut preauth).await?;
         if self.offer.encrypt && server.cipher.is_none() {
             return Err(LogonError::NoCipher);
         }
-        let session = self.set_up(connection, random, &mut preauth, &server, made).await?;
+        let session =
+            self.set_up_session(connection, random, &mut preauth, &server, created_session).await?;
         let mut is_encrypted = false;
         let mut encrypt = || match &session.ciphers {
             Some(keys) if !is_encrypted => {
-                connection.encrypt_with(session.id, keys);
+                connection.enable_encryption(session.id, keys);
                 is_encrypted = true;
             }
             _ => {}
@@ -153,38 +157,48 @@ impl Logon<'_> {
         let envelope = Envelope { session: session.id, ..Envelope::default() };
         let path = format!("\\\\{}\\{}", self.offer.server, self.share);
         let request = TreeConnectRequest { path, ..TreeConnectRequest::default() };
-        let (answer, _) = connection.exchange(&request.into(), envelope, self.patience()).await?;
-        let share = match decode(connection, LogonStep::TreeConnect, &answer)? {
+        let (raw_response, _) =
+            connection.exchange(&request.into(), envelope, self.timeouts()).await?;
+        let share = match decode(connection, LogonStep::TreeConnect, &raw_response)? {
             Response::TreeConnect(share) => share,
             other => {
-                return Err(refused(connection, LogonStep::TreeConnect, &answer, &other));
+                return Err(refusal_error(
+                    connection,
+                    LogonStep::TreeConnect,
+                    &raw_response,
+                    &other,
+                ));
             }
         };
         if share.share_flags.contains(ShareFlags::ENCRYPT_DATA) {
             encrypt();
         }
-        let tree = answer.header.tree_id().unwrap_or(0);
-        connection.acknowledge_on(tree);
-        Ok(LoggedOn { session: session.id, tree, server, share, is_encrypted })
+        let tree = raw_response.header.tree_id().unwrap_or(0);
+        connection.set_acknowledgment_tree(tree);
+        Ok(ShareSession { session: session.id, tree, server, share, is_encrypted })
     }
 
-    fn patience(&self) -> Patience {
-        Patience { answer: self.limit, pending: self.limit, cancel: false }
+    fn timeouts(&self) -> ResponseTimeouts {
+        ResponseTimeouts {
+            response: self.response_timeout,
+            after_interim: self.response_timeout,
+            cancel_on_timeout: false,
+        }
     }
 
     async fn negotiate(
         &self,
-        connection: &impl Exchange,
-        random: &mut impl Random,
+        connection: &impl SmbConnection,
+        random: &mut impl RandomSource,
         preauth: &mut PreauthHash,
-    ) -> Result<Negotiated, LogonError> {
+    ) -> Result<NegotiatedParameters, LogonError> {
         let mut salt = [0; 32];
         random.fill(&mut salt);
-        let signing_algorithms = match self.gmac {
+        let signing_algorithms = match self.prefers_gmac {
             true => vec![WireAlgorithm::AES_GMAC, WireAlgorithm::AES_CMAC],
             false => vec![WireAlgorithm::AES_CMAC],
         };
-        let Offer { dialects, ciphers, .. } = self.offer;
+        let ClientOffer { dialects, ciphers, .. } = self.offer;
         let encryption = (!ciphers.is_empty()).then(|| EncryptionCapabilities {
             ciphers: ciphers.iter().map(|cipher| WireCipher(cipher.to_wire())).collect(),
         });
@@ -207,34 +221,37 @@ impl Logon<'_> {
                 ..NegotiateContexts::default()
             },
         };
-        let patience = Patience { answer: self.connect, ..self.patience() };
-        let (answer, sent) =
-            connection.exchange(&request.into(), Envelope::default(), patience).await?;
+        let timeouts = ResponseTimeouts { response: self.negotiate_timeout, ..self.timeouts() };
+        let (raw_response, sent) =
+            connection.exchange(&request.into(), Envelope::default(), timeouts).await?;
         preauth.update(&sent);
-        preauth.update(&answer.message);
-        let response = match decode(connection, LogonStep::Negotiate, &answer)? {
+        preauth.update(&raw_response.message);
+        let response = match decode(connection, LogonStep::Negotiate, &raw_response)? {
             Response::Negotiate(response) => response,
-            other => return Err(refused(connection, LogonStep::Negotiate, &answer, &other)),
+            other => {
+                return Err(refusal_error(connection, LogonStep::Negotiate, &raw_response, &other));
+            }
         };
         let negotiated = negotiated(&response, ciphers);
-        let is_of_cluster = negotiated.dialect == Dialect::SMB_3_1_1
+        let is_cluster_node = negotiated.dialect == Dialect::SMB_3_1_1
             && negotiated.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES);
-        if self.offer.is_to_cluster && !is_of_cluster {
-            connection.bad("a server without 3.1.1 or persistent handles".to_owned());
+        if self.offer.expects_cluster && !is_cluster_node {
+            connection.report_violation("a server without 3.1.1 or persistent handles".to_owned());
         }
         Ok(negotiated)
     }
 
-    async fn set_up(
+    async fn set_up_session(
         &self,
-        connection: &impl Exchange,
-        random: &mut impl Random,
+        connection: &impl SmbConnection,
+        random: &mut impl RandomSource,
         preauth: &mut PreauthHash,
-        server: &Negotiated,
-        made: &mut SessionId,
-    ) -> Result<Session, LogonError> {
+        server: &NegotiatedParameters,
+        created_session: &mut SessionId,
+    ) -> Result<EstablishedSession, LogonError> {
         let negotiate = Negotiate { flags: NTLM_FLAGS, version: None }.encode();
-        let first = self.token(connection, &negotiate, self.binds, preauth).await?;
+        let first =
+            self.send_session_setup(connection, &negotiate, self.bind_to_session, preauth).await?;
         preauth.update(&first.message);
         let id = first.header.session_id;
         let challenge = match decode(connection, LogonStep::SessionSetup, &first)? {
@@ -243,7 +260,9 @@ impl Logon<'_> {
             {
                 response.security_buffer
             }
-            other => return Err(refused(connection, LogonStep::SessionSetup, &first, &other)),
+            other => {
+                return Err(refusal_error(connection, LogonStep::SessionSetup, &first, &other));
+            }
         };
         let mut session_key = [0; 16];
         random.fill(&mut session_key);
@@ -258,68 +277,70 @@ impl Logon<'_> {
             target_name: &format!("cifs/{}", self.offer.server),
             hash: NtHash::of_password(self.password),
         };
-        let answer = logon
+        let authenticate = logon
             .answer(NTLM_FLAGS, &negotiate, &challenge, self.time, &client_random)
             .map_err(|error| {
-                connection.bad(format!("a CHALLENGE that is none: {error}"));
-                NoAnswer
+                connection.report_violation(format!("a CHALLENGE that is none: {error}"));
+                NoResponse
             })?;
-        let last = self.token(connection, &answer.message, id, preauth).await?;
+        let last = self.send_session_setup(connection, &authenticate.message, id, preauth).await?;
         let flags = match decode(connection, LogonStep::SessionSetup, &last)? {
             Response::SessionSetup(response) if last.header.status == NtStatus::SUCCESS => {
                 response.session_flags
             }
-            other => return Err(refused(connection, LogonStep::SessionSetup, &last, &other)),
+            other => return Err(refusal_error(connection, LogonStep::SessionSetup, &last, &other)),
         };
         if flags.contains(SessionFlags::IS_GUEST) || flags.contains(SessionFlags::IS_NULL) {
             return Err(LogonError::Guest);
         }
-        *made = id;
+        *created_session = id;
         let schedule = match server.dialect {
             Dialect::SMB_3_1_1 => KeySchedule::Smb311(preauth),
             _ => KeySchedule::Smb30,
         };
-        let keys = SessionKeys::derive(&answer.session_key, schedule, server.cipher);
+        let keys = SessionKeys::derive(&authenticate.session_key, schedule, server.cipher);
         let key = SigningKey::new(server.signing, &keys.signing);
         let signed = last.header.flags.contains(HeaderFlags::SIGNED)
             && key.verify_message(crypto::Sender::Server, &last.message);
         if !signed {
-            connection.bad("the last answer to SESSION_SETUP is not signed, or wrongly".to_owned());
+            connection.report_violation(
+                "the last answer to SESSION_SETUP is not signed, or wrongly".to_owned(),
+            );
         }
-        let acknowledging = Envelope { session: id, ..Envelope::default() };
-        connection.sign_with(key, acknowledging);
+        let acknowledgment_envelope = Envelope { session: id, ..Envelope::default() };
+        connection.enable_signing(key, acknowledgment_envelope);
         let must_encrypt = flags.contains(SessionFlags::ENCRYPT_DATA);
-        Ok(Session { id, ciphers: keys.ciphers, must_encrypt })
+        Ok(EstablishedSession { id, ciphers: keys.ciphers, must_encrypt })
     }
 
-    async fn token(
+    async fn send_session_setup(
         &self,
-        connection: &impl Exchange,
+        connection: &impl SmbConnection,
         token: &[u8],
         session: SessionId,
         preauth: &mut PreauthHash,
-    ) -> Result<Answer, NoAnswer> {
-        let flags = match self.binds {
+    ) -> Result<RawResponse, NoResponse> {
+        let flags = match self.bind_to_session {
             SessionId(0) => SessionSetupFlags::default(),
             _ => SessionSetupFlags::BINDING,
         };
         let request: Request = SessionSetupRequest {
             flags,
             security_mode: SecurityMode::SIGNING_ENABLED,
-            previous_session_id: self.previous,
+            previous_session_id: self.previous_session,
             security_buffer: Bytes::copy_from_slice(token),
             ..SessionSetupRequest::default()
         }
         .into();
         let envelope = Envelope { session, ..Envelope::default() };
-        let (answer, sent) = connection.exchange(&request, envelope, self.patience()).await?;
+        let (raw_response, sent) = connection.exchange(&request, envelope, self.timeouts()).await?;
         preauth.update(&sent);
-        Ok(answer)
+        Ok(raw_response)
     }
 }
 
 /// What the server has chosen of this offer.
-fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> Negotiated {
+fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> NegotiatedParameters {
     let contexts = &response.contexts;
     let signing = contexts.signing.as_ref().and_then(|signing| signing.signing_algorithms.first());
     let encryption = contexts.encryption.as_ref().and_then(|chosen| chosen.ciphers.first());
@@ -330,7 +351,7 @@ fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> Negotiated {
         }
         _ => None,
     };
-    Negotiated {
+    NegotiatedParameters {
         dialect: response.dialect_revision,
         capabilities: response.capabilities,
         signing: signing
@@ -339,40 +360,43 @@ fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> Negotiated {
         cipher: cipher.filter(|_| !ciphers.is_empty()),
         max_read: response.max_read_size,
         max_write: response.max_write_size,
-        clock: response.system_time,
+        server_time: response.system_time,
     }
 }
 
 /// The refusal of a step. Reports it, unless a missing leader can be the reason.
-fn refused(
-    connection: &impl Exchange,
+fn refusal_error(
+    connection: &impl SmbConnection,
     step: LogonStep,
-    answer: &Answer,
+    raw_response: &RawResponse,
     response: &Response,
 ) -> LogonError {
-    let what = step.name();
-    let status = answer.header.status;
-    let wrong = [
+    let step_name = step.name();
+    let status = raw_response.header.status;
+    let unexpected_statuses = [
         NtStatus::LOGON_FAILURE,
         NtStatus::BAD_NETWORK_NAME,
         NtStatus::ACCESS_DENIED,
         NtStatus::INVALID_PARAMETER,
     ];
     if !matches!(response, Response::Error(_)) {
-        connection.bad(format!("{what} is answered by {response:?}"));
-    } else if wrong.contains(&status) {
-        connection.bad(format!("{what} is refused: {status}"));
+        connection.report_violation(format!("{step_name} is answered by {response:?}"));
+    } else if unexpected_statuses.contains(&status) {
+        connection.report_violation(format!("{step_name} is refused: {status}"));
     }
     LogonError::Refused(step, status)
 }
 
 fn decode(
-    connection: &impl Exchange,
+    connection: &impl SmbConnection,
     step: LogonStep,
-    answer: &Answer,
-) -> Result<Response, NoAnswer> {
-    Response::decode(&answer.header, &answer.message).map_err(|error| {
-        connection.bad(format!("{} is answered by what is no message: {error}", step.name()));
-        NoAnswer
+    raw_response: &RawResponse,
+) -> Result<Response, NoResponse> {
+    Response::decode(&raw_response.header, &raw_response.message).map_err(|error| {
+        connection.report_violation(format!(
+            "{} is answered by what is no message: {error}",
+            step.name()
+        ));
+        NoResponse
     })
 }

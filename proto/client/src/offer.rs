@@ -6,7 +6,7 @@ use holdfast_proto::types::{Dialect, FileTime};
 
 /// What a client offers, and the names that it uses.
 #[derive(Clone, Copy, Debug)]
-pub struct Offer<'a> {
+pub struct ClientOffer<'a> {
     /// Name of the server in the path of the share.
     pub server: &'a str,
     /// The domain of the user. Often empty.
@@ -18,24 +18,24 @@ pub struct Offer<'a> {
     /// Encrypt even if neither server nor share requires it.
     pub encrypt: bool,
     /// Report a server without 3.1.1 or persistent handles: a node of a cluster has both.
-    pub is_to_cluster: bool,
+    pub expects_cluster: bool,
 }
 
-impl Offer<'static> {
+impl ClientOffer<'static> {
     /// The offer of clients that test a cluster.
-    pub const TO_CLUSTER: Offer<'static> = Offer {
+    pub const FOR_CLUSTER: ClientOffer<'static> = ClientOffer {
         server: "holdfast",
         domain: "",
         dialects: &[Dialect::SMB_3_0_2, Dialect::SMB_3_1_1],
         ciphers: &[],
         encrypt: false,
-        is_to_cluster: true,
+        expects_cluster: true,
     };
 }
 
 /// The outcome of NEGOTIATE.
 #[derive(Clone, Copy, Debug)]
-pub struct Negotiated {
+pub struct NegotiatedParameters {
     pub dialect: Dialect,
     pub capabilities: GlobalCapabilities,
     pub signing: SigningAlgorithm,
@@ -45,5 +45,5 @@ pub struct Negotiated {
     pub max_read: u32,
     pub max_write: u32,
     /// The server's wall clock.
-    pub clock: FileTime,
+    pub server_time: FileTime,
 }

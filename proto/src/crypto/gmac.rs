@@ -29,7 +29,7 @@ enum Subkey {
 }
 
 /// A hash that is being computed.
-enum Hashing<'a> {
+enum GhashState<'a> {
     Wide(&'a WideGhash, Sum),
     Portable(GHash),
 }
@@ -42,26 +42,26 @@ impl Subkey {
         }
     }
 
-    fn begin(&self) -> Hashing<'_> {
+    fn begin(&self) -> GhashState<'_> {
         match self {
-            Subkey::Wide(wide) => Hashing::Wide(wide, Sum::default()),
-            Subkey::Portable(ghash) => Hashing::Portable(ghash.clone()),
+            Subkey::Wide(wide) => GhashState::Wide(wide, Sum::default()),
+            Subkey::Portable(ghash) => GhashState::Portable(ghash.clone()),
         }
     }
 }
 
-impl Hashing<'_> {
+impl GhashState<'_> {
     fn update(&mut self, blocks: &[[u8; BLOCK]]) {
         match self {
-            Hashing::Wide(wide, sum) => wide.update(sum, blocks),
-            Hashing::Portable(ghash) => ghash.update_padded(blocks.as_flattened()),
+            GhashState::Wide(wide, sum) => wide.update(sum, blocks),
+            GhashState::Portable(ghash) => ghash.update_padded(blocks.as_flattened()),
         }
     }
 
     fn finish(self) -> [u8; BLOCK] {
         match self {
-            Hashing::Wide(_, sum) => sum.to_bytes(),
-            Hashing::Portable(ghash) => ghash.finalize().into(),
+            GhashState::Wide(_, sum) => sum.to_bytes(),
+            GhashState::Portable(ghash) => ghash.finalize().into(),
         }
     }
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::header::{HEADER_SIZE, Header};
-use crate::wire::{DecodeError, Encoded};
+use crate::wire::{DecodeError, EncodedMessage};
 
 /// Position of NextCommand in a header.
 const NEXT_COMMAND: core::ops::Range<usize> = 20..24;
@@ -42,7 +42,7 @@ pub fn split(frame: &Bytes, max_messages: usize) -> Result<Vec<Part>, DecodeErro
 
 /// Chains messages into a compound: sets NextCommand and padding of all except the last one. This
 /// must be done before anything is signed.
-pub fn join(messages: &mut [Encoded]) {
+pub fn join(messages: &mut [EncodedMessage]) {
     let Some((_, chained)) = messages.split_last_mut() else {
         return;
     };
@@ -62,15 +62,15 @@ mod tests {
     use crate::opcode::Opcode;
     use crate::wire::Writer;
 
-    fn message(id: u64, body: &'static [u8]) -> Encoded {
+    fn message(id: u64, body: &'static [u8]) -> EncodedMessage {
         let mut w = Writer::new();
         Header::request(Opcode::READ, id).encode(&mut w);
         w.attach(Bytes::from_static(body));
         w.into_encoded()
     }
 
-    fn frame(messages: Vec<Encoded>) -> Bytes {
-        messages.into_iter().flat_map(Encoded::to_bytes).collect::<Vec<u8>>().into()
+    fn frame(messages: Vec<EncodedMessage>) -> Bytes {
+        messages.into_iter().flat_map(EncodedMessage::to_bytes).collect::<Vec<u8>>().into()
     }
 
     #[test]

@@ -10,13 +10,13 @@ use super::TARGETS;
 fn goldens(seeds: &[&str]) -> Vec<Vec<u8>> {
     let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let mut found = Vec::new();
-    for folder in fs::read_dir(testdata).unwrap() {
-        let folder = folder.unwrap().path();
-        let name = folder.file_name().unwrap().to_string_lossy().into_owned();
+    for directory in fs::read_dir(testdata).unwrap() {
+        let directory = directory.unwrap().path();
+        let name = directory.file_name().unwrap().to_string_lossy().into_owned();
         if !seeds.iter().any(|seed| name.starts_with(seed) || name.ends_with(seed)) {
             continue;
         }
-        for file in fs::read_dir(folder).unwrap() {
+        for file in fs::read_dir(directory).unwrap() {
             let text = fs::read_to_string(file.unwrap().path()).unwrap();
             found.push(bytes_of(&text));
         }

@@ -8,7 +8,7 @@ use crate::crypto::{Sender, SigningKey};
 use crate::frame::compound;
 use crate::header::{Header, HeaderFlags, HeaderForm};
 use crate::types::SessionId;
-use crate::wire::Encoded;
+use crate::wire::EncodedMessage;
 
 /// Header fields of a request, except its number and its credits.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,7 +63,8 @@ impl Envelope {
             }
             encoded(request, header, signing)
         };
-        let mut messages: Vec<Encoded> = requests.iter().zip(first_id..).map(encode).collect();
+        let mut messages: Vec<EncodedMessage> =
+            requests.iter().zip(first_id..).map(encode).collect();
         compound::join(&mut messages);
         signed(&messages, signing)
     }
@@ -75,7 +76,7 @@ pub fn signed_request(request: &Request, header: Header, signing: Option<&Signin
 }
 
 /// The message of a request. Its header announces a signature if there is a key.
-fn encoded(request: &Request, mut header: Header, signing: Option<&SigningKey>) -> Encoded {
+fn encoded(request: &Request, mut header: Header, signing: Option<&SigningKey>) -> EncodedMessage {
     if signing.is_some() {
         header.flags |= HeaderFlags::SIGNED;
     }
@@ -83,8 +84,8 @@ fn encoded(request: &Request, mut header: Header, signing: Option<&SigningKey>) 
 }
 
 /// Messages one after the other. Each is signed if there is a key.
-fn signed(messages: &[Encoded], signing: Option<&SigningKey>) -> Bytes {
-    let mut bytes = Vec::with_capacity(messages.iter().map(Encoded::len).sum());
+fn signed(messages: &[EncodedMessage], signing: Option<&SigningKey>) -> Bytes {
+    let mut bytes = Vec::with_capacity(messages.iter().map(EncodedMessage::len).sum());
     for message in messages {
         let begin = bytes.len();
         message.chunks().into_iter().for_each(|chunk| bytes.extend_from_slice(chunk));

@@ -7,7 +7,7 @@ use super::{ErrorResponse, Message};
 use crate::header::{HEADER_SIZE, Header};
 use crate::opcode::Opcode;
 use crate::status::NtStatus;
-use crate::wire::{DecodeError, Encoded, Writer};
+use crate::wire::{DecodeError, EncodedMessage, Writer};
 
 /// Calls `$callback!` with every message: opcode, variant, request, and response if there is one.
 #[macro_export]
@@ -137,7 +137,7 @@ impl From<ErrorResponse> for Response {
 
 impl Request {
     /// Header and body as one message.
-    pub fn to_message(&self, header: &Header) -> Encoded {
+    pub fn to_message(&self, header: &Header) -> EncodedMessage {
         let mut w = Writer::for_message();
         header.encode(&mut w);
         self.encode(&mut w);
@@ -147,7 +147,7 @@ impl Request {
 
 impl Response {
     /// Header and body as one message.
-    pub fn to_message(&self, header: &Header) -> Encoded {
+    pub fn to_message(&self, header: &Header) -> EncodedMessage {
         let mut w = Writer::for_message();
         header.encode(&mut w);
         self.encode(&mut w);

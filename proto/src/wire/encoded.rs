@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 /// One message in up to three pieces, so that file data is never copied into a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Encoded {
+pub struct EncodedMessage {
     /// Header, body and small data. Its first 64 bytes are the SMB2 header.
     pub head: BytesMut,
     /// Bulk data that follows the head. Often empty.
@@ -17,7 +17,7 @@ pub struct Encoded {
 /// Content of the padding.
 const ZEROS: [u8; 8] = [0; 8];
 
-impl Encoded {
+impl EncodedMessage {
     /// Length of the message in bytes.
     pub fn len(&self) -> usize {
         self.head.len() + self.payload.len() + self.padding

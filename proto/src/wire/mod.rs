@@ -13,7 +13,7 @@ mod utf16;
 mod writer;
 
 pub use decode_error::DecodeError;
-pub use encoded::Encoded;
+pub use encoded::EncodedMessage;
 pub use entry_list::{EntryListReader, EntryListWriter};
 pub(crate) use open_enum::open_enum;
 pub use reader::Reader;

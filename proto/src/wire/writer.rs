@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Encoded, utf16_len};
+use super::{EncodedMessage, utf16_len};
 use crate::types::{FileTime, Guid};
 
 /// A 16-bit field to be filled in later.
@@ -205,8 +205,8 @@ impl Writer {
     }
 
     /// The finished message.
-    pub fn into_encoded(self) -> Encoded {
-        Encoded { head: self.head, payload: self.payload, padding: 0 }
+    pub fn into_encoded(self) -> EncodedMessage {
+        EncodedMessage { head: self.head, payload: self.payload, padding: 0 }
     }
 
     /// The finished structure in one piece.

@@ -61,10 +61,10 @@ fn render(golden: &Golden) -> String {
 /// Every golden in the files: message, case, content.
 fn read_all() -> Vec<(String, String, Golden)> {
     let mut found = BTreeMap::new();
-    for folder in fs::read_dir(testdata()).expect("testdata") {
-        let folder = folder.unwrap().path();
-        let message = folder.file_name().unwrap().to_string_lossy().into_owned();
-        for file in fs::read_dir(&folder).unwrap() {
+    for directory in fs::read_dir(testdata()).expect("testdata") {
+        let directory = directory.unwrap().path();
+        let message = directory.file_name().unwrap().to_string_lossy().into_owned();
+        for file in fs::read_dir(&directory).unwrap() {
             let file = file.unwrap().path();
             let case = file.file_stem().unwrap().to_string_lossy().into_owned();
             let text = fs::read_to_string(&file).unwrap();
@@ -99,9 +99,9 @@ fn goldens() -> Vec<(String, String, Golden)> {
 }
 
 fn write(message: &str, case: &str, golden: &Golden) {
-    let folder = testdata().join(message);
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join(format!("{case}.txt")), render(golden)).unwrap();
+    let directory = testdata().join(message);
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join(format!("{case}.txt")), render(golden)).unwrap();
 }
 
 #[test]

@@ -1,27 +1,27 @@
 //! What the audit logs record, and administrators' own acts in them.
 
-mod act;
+mod action;
 mod actor;
 
 use holdfast_cluster::command::Command;
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 use holdfast_host::audit::AuditKind;
 use tonic::Status;
 
 use super::pb;
-pub use act::{Act, ActOutcome};
-pub use actor::Actor;
-pub(super) use actor::WithActor;
+pub use action::{ActionOutcome, AdminAction};
+pub use actor::AuditActor;
+pub(super) use actor::PeerCredentialsService;
 
 /// The command that chooses the events to record.
-pub(super) fn set(request: pb::SetAuditRequest) -> Result<Command, Status> {
-    let kinds = kinds_of(&request.kinds).map_err(Status::invalid_argument)?;
+pub(super) fn set_command(request: pb::SetAuditRequest) -> Result<Command, Status> {
+    let kinds = mask_from_names(&request.kinds).map_err(Status::invalid_argument)?;
     let share = (!request.share.is_empty()).then_some(request.share);
     Ok(Command::SetAudit { share, kinds })
 }
 
 /// The bit mask for kinds of events.
-pub(super) fn kinds_of(names: &[String]) -> Result<u32, String> {
+pub(super) fn mask_from_names(names: &[String]) -> Result<u32, String> {
     let bit = |name: &String| {
         let kind = AuditKind::ALL.into_iter().find(|kind| kind.name() == name);
         kind.map(AuditKind::bit).ok_or_else(|| {
@@ -33,16 +33,16 @@ pub(super) fn kinds_of(names: &[String]) -> Result<u32, String> {
 }
 
 /// The names of the kinds in a bit mask.
-pub(super) fn names_of(kinds: u32) -> Vec<String> {
-    let chosen = AuditKind::ALL.into_iter().filter(|kind| kinds & kind.bit() != 0);
-    chosen.map(|kind| kind.name().to_owned()).collect()
+pub(super) fn names_from_mask(kinds: u32) -> Vec<String> {
+    let selected = AuditKind::ALL.into_iter().filter(|kind| kinds & kind.bit() != 0);
+    selected.map(|kind| kind.name().to_owned()).collect()
 }
 
 /// The recorded kinds of the cluster and of each share.
-pub(super) fn list(state: &State) -> pb::AuditList {
+pub(super) fn list(state: &ClusterState) -> pb::AuditList {
     let setting = |share: &str, kinds: u32| pb::AuditSetting {
         share: share.to_owned(),
-        kinds: names_of(kinds),
+        kinds: names_from_mask(kinds),
     };
     let all = setting("", state.cluster().map_or(0, |cluster| cluster.audit));
     let shares = state.shares().map(|share| setting(&share.settings.name, share.audit));
@@ -50,7 +50,7 @@ pub(super) fn list(state: &State) -> pb::AuditList {
 }
 
 /// The fields `event` and `detail` of a command in the audit log. Programs that read the log rely on them.
-fn event_of(command: &Command) -> (&'static str, String) {
+fn event_and_detail(command: &Command) -> (&'static str, String) {
     match command {
         Command::PutUser { settings, replace: false } => ("add user", settings.name.clone()),
         Command::PutUser { settings, .. } => ("change user", settings.name.clone()),

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use holdfast_cluster::ports::{Clock, Random};
+use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_host::clock::HostClock;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::auth::kerberos_keys::kerberos_keys;
 use holdfast_proto::auth::ntlmv2::NtHash;
@@ -15,28 +15,28 @@ use tonic::{Code, Status};
 
 use super::pb;
 use super::pb::admin_client::AdminClient as Stub;
-use super::reading::ago;
-use super::socket::{AdminSocket, MESSAGE_MAX};
+use super::socket::{AdminSocket, MESSAGE_BYTES_MAX};
+use crate::state_view::format_age;
 
 /// Longer than the node itself waits for a quorum.
-const ANSWER_WAIT: Duration = Duration::from_secs(30);
-const CONNECT_WAIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node did not do what was requested.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// No node listens on the socket of the data directory.
-    #[error("{}: no node answers here ({why}); is `holdfast serve` running with this data directory?", folder.display())]
-    NoNode { folder: PathBuf, why: String },
+    #[error("{}: no node answers here ({reason}); is `holdfast serve` running with this data directory?", data_directory.display())]
+    NodeUnreachable { data_directory: PathBuf, reason: String },
     /// Only the node's own user and root may connect.
-    #[error("{}: this is the data directory of {owner}: only that user and root may ask its node", folder.display())]
-    Foreign { folder: PathBuf, owner: String },
+    #[error("{}: this is the data directory of {owner}: only that user and root may ask its node", data_directory.display())]
+    PermissionDenied { data_directory: PathBuf, owner: String },
     /// The node has refused the request.
     #[error("{0}")]
     Refused(String),
     /// The cluster has not replied; the change may still be carried out.
     #[error("{0}")]
-    Unknown(String),
+    OutcomeUnknown(String),
 }
 
 impl From<Status> for AdminError {
@@ -46,7 +46,7 @@ impl From<Status> for AdminError {
                 AdminError::Refused("this node's program is too old for that: update it".to_owned())
             }
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => {
-                AdminError::Unknown(status.message().to_owned())
+                AdminError::OutcomeUnknown(status.message().to_owned())
             }
             _ => AdminError::Refused(status.message().to_owned()),
         }
@@ -58,44 +58,50 @@ impl From<Status> for AdminError {
 pub struct AdminClient {
     stub: Stub<Channel>,
     /// The time since which the last answer may be outdated, if the node had no quorum.
-    as_of: Option<Duration>,
+    stale_since: Option<Duration>,
     _socket: AdminSocket,
 }
 
 impl AdminClient {
     /// Connects to the node of a data directory.
-    pub async fn connect(folder: &NodeFolder) -> Result<AdminClient, AdminError> {
-        Self::connect_for(folder, ANSWER_WAIT).await
+    pub async fn connect(data_directory: &DataDirectory) -> Result<AdminClient, AdminError> {
+        Self::connect_with_timeout(data_directory, REPLY_TIMEOUT).await
     }
 
     /// Connects as [`AdminClient::connect`] does, for requests whose answers may take longer than
     /// usual.
-    pub async fn connect_for(
-        folder: &NodeFolder,
-        answer_wait: Duration,
+    pub async fn connect_with_timeout(
+        data_directory: &DataDirectory,
+        reply_timeout: Duration,
     ) -> Result<AdminClient, AdminError> {
-        let no_node = |why: String| AdminError::NoNode { folder: folder.path().to_owned(), why };
-        let socket = AdminSocket::of(folder).map_err(|error| unreached(folder, &error))?;
+        let unreachable = |reason: String| AdminError::NodeUnreachable {
+            data_directory: data_directory.path().to_owned(),
+            reason,
+        };
+        let socket = AdminSocket::locate(data_directory)
+            .map_err(|error| connection_error(data_directory, &error))?;
         match fs::metadata(socket.path()) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(no_node("there is no admin socket".to_owned()));
+                return Err(unreachable("there is no admin socket".to_owned()));
             }
-            Err(error) => return Err(unreached(folder, &error)),
+            Err(error) => return Err(connection_error(data_directory, &error)),
         }
-        let path =
-            socket.path().to_str().ok_or_else(|| no_node("the path is not UTF-8".to_owned()))?;
+        let path = socket
+            .path()
+            .to_str()
+            .ok_or_else(|| unreachable("the path is not UTF-8".to_owned()))?;
         let channel = Endpoint::from_shared(format!("unix://{path}"))
-            .map_err(|error| no_node(error.to_string()))?
-            .connect_timeout(CONNECT_WAIT)
-            .timeout(answer_wait)
+            .map_err(|error| unreachable(error.to_string()))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(reply_timeout)
             .connect()
             .await
-            .map_err(|error| unreached(folder, &error))?;
+            .map_err(|error| connection_error(data_directory, &error))?;
         let stub = Stub::new(channel)
-            .max_decoding_message_size(MESSAGE_MAX)
-            .max_encoding_message_size(MESSAGE_MAX);
-        Ok(AdminClient { stub, as_of: None, _socket: socket })
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(AdminClient { stub, stale_since: None, _socket: socket })
     }
 
     /// Reads the node's view of its cluster.
@@ -180,7 +186,7 @@ impl AdminClient {
     /// Every user, by name.
     pub async fn users(&mut self) -> Result<Vec<pb::User>, AdminError> {
         let list = self.stub.list_users(pb::ListUsersRequest {}).await?.into_inner();
-        self.note_age(list.as_of_micros);
+        self.record_staleness(list.as_of_micros);
         Ok(list.users)
     }
 
@@ -200,7 +206,7 @@ impl AdminClient {
     /// Every share, by name.
     pub async fn shares(&mut self) -> Result<Vec<pb::Share>, AdminError> {
         let list = self.stub.list_shares(pb::ListSharesRequest {}).await?.into_inner();
-        self.note_age(list.as_of_micros);
+        self.record_staleness(list.as_of_micros);
         Ok(list.shares)
     }
 
@@ -226,12 +232,16 @@ impl AdminClient {
     }
 
     /// What is written to the audit logs.
-    pub async fn audit(&mut self) -> Result<Vec<pb::AuditSetting>, AdminError> {
+    pub async fn audit_settings(&mut self) -> Result<Vec<pb::AuditSetting>, AdminError> {
         Ok(self.stub.list_audit(pb::ListAuditRequest {}).await?.into_inner().settings)
     }
 
     /// Which rules decide what a user may do with a file.
-    pub async fn why(&mut self, user: &str, path: &str) -> Result<pb::WhyReply, AdminError> {
+    pub async fn explain_access(
+        &mut self,
+        user: &str,
+        path: &str,
+    ) -> Result<pb::WhyReply, AdminError> {
         let request = pb::WhyRequest { user: user.to_owned(), path: path.to_owned() };
         Ok(self.stub.why(request).await?.into_inner())
     }
@@ -276,7 +286,7 @@ impl AdminClient {
     }
 
     /// The cluster's membership in a domain, as the asked node sees it.
-    pub async fn domain(&mut self) -> Result<pb::DomainStatus, AdminError> {
+    pub async fn domain_status(&mut self) -> Result<pb::DomainStatus, AdminError> {
         Ok(self.stub.show_domain(pb::ShowDomainRequest {}).await?.into_inner())
     }
 
@@ -309,7 +319,7 @@ impl AdminClient {
     /// Every floating address, in order.
     pub async fn addresses(&mut self) -> Result<Vec<pb::Address>, AdminError> {
         let list = self.stub.list_addresses(pb::ListAddressesRequest {}).await?.into_inner();
-        self.note_age(list.as_of_micros);
+        self.record_staleness(list.as_of_micros);
         Ok(list.addresses)
     }
 
@@ -325,17 +335,17 @@ impl AdminClient {
             let below = below.to_owned();
             let user = user.to_owned();
             let request = pb::ListFilesRequest { below, user, after };
-            let part = self.stub.list_files(request).await?.into_inner();
-            self.note_age(part.as_of_micros);
-            files.extend(part.files);
-            if !part.more {
+            let page = self.stub.list_files(request).await?.into_inner();
+            self.record_staleness(page.as_of_micros);
+            files.extend(page.files);
+            if !page.more {
                 return Ok(files);
             }
         }
     }
 
     /// Every session, and the first few hundred open files. Without a quorum, both may be outdated.
-    pub async fn clients_at_work(
+    pub async fn sessions_and_files(
         &mut self,
     ) -> Result<(Vec<pb::Session>, Vec<pb::OpenFile>), AdminError> {
         let sessions = self.stub.list_sessions(pb::ListSessionsRequest {}).await?.into_inner();
@@ -347,14 +357,14 @@ impl AdminClient {
     pub async fn explain_file(&mut self, path: &str) -> Result<Vec<pb::FileUse>, AdminError> {
         let request = pb::ExplainFileRequest { path: path.to_owned() };
         let reply = self.stub.explain_file(request).await?.into_inner();
-        self.note_age(reply.as_of_micros);
+        self.record_staleness(reply.as_of_micros);
         Ok(reply.files)
     }
 
     /// Every session, by id.
     pub async fn sessions(&mut self) -> Result<Vec<pb::Session>, AdminError> {
         let list = self.stub.list_sessions(pb::ListSessionsRequest {}).await?.into_inner();
-        self.note_age(list.as_of_micros);
+        self.record_staleness(list.as_of_micros);
         Ok(list.sessions)
     }
 
@@ -373,7 +383,7 @@ impl AdminClient {
     /// Reads the settings of the cluster, as the content of a file.
     pub async fn export_settings(&mut self) -> Result<String, AdminError> {
         let reply = self.stub.export_settings(pb::ExportSettingsRequest {}).await?.into_inner();
-        self.note_age(reply.as_of_micros);
+        self.record_staleness(reply.as_of_micros);
         Ok(reply.text)
     }
 
@@ -395,14 +405,14 @@ impl AdminClient {
     }
 
     /// Warns on standard error, once, that the node answers without a quorum.
-    fn note_age(&mut self, as_of_micros: u64) {
+    fn record_staleness(&mut self, as_of_micros: u64) {
         let as_of = (as_of_micros != 0).then(|| Duration::from_micros(as_of_micros));
-        if self.as_of.is_none()
+        if self.stale_since.is_none()
             && let Some(as_of) = as_of
         {
-            eprintln!("{}", outdated(as_of, HostClock.wall()));
+            eprintln!("{}", stale_reply_warning(as_of, HostClock.wall()));
         }
-        self.as_of = as_of;
+        self.stale_since = as_of;
     }
 
     /// Closes an open, whichever node serves it.
@@ -449,7 +459,7 @@ impl AdminClient {
     }
 
     /// Lets a fault happen to a node.
-    pub async fn begin_fault(&mut self, request: pb::BeginFaultRequest) -> Result<(), AdminError> {
+    pub async fn inject_fault(&mut self, request: pb::BeginFaultRequest) -> Result<(), AdminError> {
         self.stub.begin_fault(request).await?;
         Ok(())
     }
@@ -479,24 +489,27 @@ impl AdminClient {
 }
 
 /// The warning about an answer without a quorum. Both times are since 1970.
-fn outdated(as_of: Duration, now: Duration) -> String {
-    let age = ago(now.saturating_sub(as_of));
+fn stale_reply_warning(as_of: Duration, now: Duration) -> String {
+    let age = format_age(now.saturating_sub(as_of));
     format!("There is no quorum. This is what the node knew {age} ago; it may have changed since.")
 }
 
 /// Explains why no node could be reached, by the innermost cause: the error of the operating
 /// system.
-fn unreached(folder: &NodeFolder, error: &(dyn std::error::Error + 'static)) -> AdminError {
+fn connection_error(
+    data_directory: &DataDirectory,
+    error: &(dyn std::error::Error + 'static),
+) -> AdminError {
     let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
+    while let Some(source) = cause.source() {
+        cause = source;
     }
-    let path = folder.path().to_owned();
+    let path = data_directory.path().to_owned();
     match cause.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::PermissionDenied) => {
-            AdminError::Foreign { folder: path, owner: folder.owner() }
+            AdminError::PermissionDenied { data_directory: path, owner: data_directory.owner() }
         }
-        _ => AdminError::NoNode { folder: path, why: cause.to_string() },
+        _ => AdminError::NodeUnreachable { data_directory: path, reason: cause.to_string() },
     }
 }
 
@@ -508,19 +521,21 @@ mod tests {
 
     #[test]
     fn an_answer_without_a_quorum_shows_its_age() {
-        let told =
-            |age: u64| outdated(Duration::from_secs(1_000), Duration::from_secs(1_000 + age));
-        assert!(told(34).contains("knew 34 seconds ago"), "{}", told(34));
+        let message = |age: u64| {
+            stale_reply_warning(Duration::from_secs(1_000), Duration::from_secs(1_000 + age))
+        };
+        assert!(message(34).contains("knew 34 seconds ago"), "{}", message(34));
     }
 
     #[test]
     fn a_refused_user_learns_who_may_connect() {
         let scratch = TempDir::new().unwrap();
-        let folder = NodeFolder::at(scratch.path());
-        let told = |kind: io::ErrorKind| unreached(&folder, &io::Error::from(kind)).to_string();
-        let denied = told(io::ErrorKind::PermissionDenied);
+        let directory = DataDirectory::at(scratch.path());
+        let message =
+            |kind: io::ErrorKind| connection_error(&directory, &io::Error::from(kind)).to_string();
+        let denied = message(io::ErrorKind::PermissionDenied);
         let own = rustix::process::geteuid().as_raw();
         assert!(denied.contains(&format!("of user id {own}: only that user and root")), "{denied}");
-        assert!(told(io::ErrorKind::ConnectionRefused).contains("no node answers here"));
+        assert!(message(io::ErrorKind::ConnectionRefused).contains("no node answers here"));
     }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule};
-use holdfast_cluster::state::{State, limits};
+use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_node::Node;
-use holdfast_node::auth::keytab::{self, KeytabEntry, OldKeys};
+use holdfast_node::auth::keytab::{self, KeytabEntry, OldKeyPolicy};
 use holdfast_node::doctor::domain::check_keys;
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::auth::kerberos_keys::check::KeyVerdict;
@@ -15,21 +15,22 @@ use holdfast_proto::types::Sid;
 use tonic::Status;
 
 use super::pb;
-use super::share_access::Names;
+use super::share_access::PrincipalResolver;
 
 /// Subject of refusals.
-pub(super) const WHO: &str = "membership in a domain";
+pub(super) const SUBJECT: &str = "membership in a domain";
 
 /// The settings with the keys of another keytab. Other keys of the same realm stay for a week, unless the request drops them.
-pub(super) fn with_keytab(
-    state: &State,
+pub(super) fn settings_with_keytab(
+    state: &ClusterState,
     request: &pb::PutKeytabRequest,
     now: Duration,
 ) -> Result<DomainSettings, Status> {
     let invalid = |error: keytab::KeytabError| Status::invalid_argument(error.to_string());
     let realm = keytab::entries(&request.keytab).map_err(invalid)?[0].realm.clone();
     let before = state.domain().cloned().unwrap_or_default();
-    let old_keys = if request.drop_old_keys { OldKeys::Drop } else { OldKeys::KeepForAWeek };
+    let old_keys =
+        if request.drop_old_keys { OldKeyPolicy::Drop } else { OldKeyPolicy::KeepForAWeek };
     let stored = keytab::hand_over(&before.keytab.0, &request.keytab, old_keys, now);
     let stored = stored.map_err(invalid)?;
     if stored.len() > limits::KEYTAB_BYTES {
@@ -38,7 +39,7 @@ pub(super) fn with_keytab(
             limits::KEYTAB_BYTES >> 10
         )));
     }
-    let kept = match before.realm == realm {
+    let retained = match before.realm == realm {
         true => before,
         // Another domain has other users and groups, and winbind is not its member yet.
         false => DomainSettings {
@@ -49,23 +50,23 @@ pub(super) fn with_keytab(
             ..DomainSettings::default()
         },
     };
-    let maps_names = request.maps_names.unwrap_or(kept.maps_names);
-    Ok(DomainSettings { realm, keytab: Keytab(stored), maps_names, ..kept })
+    let maps_names = request.maps_names.unwrap_or(retained.maps_names);
+    Ok(DomainSettings { realm, keytab: Keytab(stored), maps_names, ..retained })
 }
 
 /// The settings with other rules.
-pub(super) async fn with_rules(
+pub(super) async fn settings_with_rules(
     node: &Node,
     request: &pb::SetDomainRulesRequest,
 ) -> Result<DomainSettings, Status> {
     let state = node.cluster.state();
-    let mut settings = must_be_member(&state)?.clone();
+    let mut settings = require_domain(&state)?.clone();
     if request.ntlm == Some(pb::NtlmRule::AllUsers.into()) {
-        let name = node.domain_of_passwords().await;
-        settings.short_name = name.map_err(|why| {
-            let need =
+        let name = node.password_domain_name().await;
+        settings.short_name = name.map_err(|reason| {
+            let requirement =
                 "each node needs winbind as a member of the domain, with the cluster's account";
-            Status::failed_precondition(format!("{need}: {why}"))
+            Status::failed_precondition(format!("{requirement}: {reason}"))
         })?;
     }
     if request.ntlm.is_some() {
@@ -76,9 +77,9 @@ pub(super) async fn with_rules(
         };
     }
     if let Some(administrators) = &request.administrators {
-        let names = Names::of(&state, node)?;
+        let names = PrincipalResolver::new(&state, node)?;
         names.look_up(node, administrators.sids.iter(), [].iter()).await;
-        let find = |name: &String| match names.sid(name)? {
+        let find = |name: &String| match names.resolve_name(name)? {
             sid if sid.authority == 5 && sid.sub_authorities.first() == Some(&21) => Ok(sid),
             _ => Err(Status::invalid_argument(format!(
                 "{name} is no group of a domain. Their SIDs are S-1-5-21-A-B-C-NUMBER"
@@ -93,7 +94,7 @@ pub(super) async fn with_rules(
 ///
 /// # Errors
 /// The cluster is in no domain.
-pub(super) fn must_be_member(state: &State) -> Result<&DomainSettings, Status> {
+pub(super) fn require_domain(state: &ClusterState) -> Result<&DomainSettings, Status> {
     state.domain().ok_or_else(|| {
         Status::failed_precondition(
             "the cluster is in no domain; see `holdfast domain join --help` and `holdfast domain keytab --help`",
@@ -107,16 +108,19 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
     let Some(domain) = state.domain() else { return pb::DomainStatus::default() };
     let now = node.clock.wall();
     let mut entries = keytab::valid_entries(&domain.keytab.0, now).unwrap_or_default();
-    let keys = keys(&entries, now);
+    let keys = summarize_keys(&entries, now);
     entries.retain(KeytabEntry::is_current);
-    let names = names(&entries);
+    let names = service_host_names(&entries);
     let account = entries.iter().find(|entry| entry.is_computer_account());
     let account = account.map(|entry| entry.principal.clone()).unwrap_or_default();
     let key_trouble =
-        key_trouble(check_keys(&entries, &*node.clock, &*node.random).await, &account);
-    let mut troubles = Vec::from_iter(node.kerberos_trouble());
+        key_warning(check_keys(&entries, &*node.clock, &*node.random).await, &account);
+    let mut troubles = Vec::from_iter(node.kerberos_unavailable_reason());
     troubles.extend(key_trouble.clone());
-    troubles.extend(ServerIdentity::of(&state).and_then(|own| name_trouble(&own, &names)));
+    troubles.extend(
+        ServerIdentity::from_state(&state)
+            .and_then(|identity| missing_name_warning(&identity, &names)),
+    );
     if !entries.is_empty() && !entries.iter().any(KeytabEntry::is_aes) {
         troubles.push(
             "the keytab has no AES keys, and Windows 11 refuses others: set \
@@ -125,9 +129,10 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
         );
     }
     if domain.ntlm == NtlmRule::AllUsers
-        && let Err(why) = node.domain_of_passwords().await
+        && let Err(reason) = node.password_domain_name().await
     {
-        troubles.push(format!("users of the domain cannot log on to this node with NTLM: {why}"));
+        troubles
+            .push(format!("users of the domain cannot log on to this node with NTLM: {reason}"));
     }
     pb::DomainStatus {
         realm: domain.realm.clone(),
@@ -148,7 +153,7 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
 }
 
 /// A warning if a domain controller refuses the keys of the cluster's account.
-fn key_trouble(verdict: KeyVerdict, account: &str) -> Option<String> {
+fn key_warning(verdict: KeyVerdict, account: &str) -> Option<String> {
     match verdict {
         KeyVerdict::Accepted | KeyVerdict::Inconclusive => None,
         KeyVerdict::Outdated => Some(format!(
@@ -167,7 +172,7 @@ fn key_trouble(verdict: KeyVerdict, account: &str) -> Option<String> {
 }
 
 /// The names of the server in the keytab. Domain controllers take `host` for `cifs`.
-fn names(entries: &[KeytabEntry<'_>]) -> BTreeSet<String> {
+fn service_host_names(entries: &[KeytabEntry<'_>]) -> BTreeSet<String> {
     let name = |entry: &KeytabEntry<'_>| match entry.principal.split_once('/') {
         Some((service, name)) if ["cifs", "host"].contains(&&*service.to_ascii_lowercase()) => {
             Some(name.to_ascii_lowercase())
@@ -178,9 +183,9 @@ fn names(entries: &[KeytabEntry<'_>]) -> BTreeSet<String> {
 }
 
 /// A warning if clients cannot get a ticket for the name of the cluster.
-fn name_trouble(own: &ServerIdentity, names: &BTreeSet<String>) -> Option<String> {
-    let dns = &own.names.dns;
-    let netbios = own.names.netbios.to_ascii_lowercase();
+fn missing_name_warning(identity: &ServerIdentity, names: &BTreeSet<String>) -> Option<String> {
+    let dns = &identity.names.dns;
+    let netbios = identity.names.netbios.to_ascii_lowercase();
     let is_own = |name: &String| {
         name == dns || *name == netbios || name.split('.').next() == Some(netbios.as_str())
     };
@@ -193,7 +198,7 @@ fn name_trouble(own: &ServerIdentity, names: &BTreeSet<String>) -> Option<String
 }
 
 /// One element for each version of each handover. The last handover comes first.
-fn keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
+fn summarize_keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
     let mut keys = BTreeMap::new();
     for entry in entries {
         let age_seconds = now.saturating_sub(entry.created).as_secs();
@@ -227,7 +232,8 @@ mod tests {
         let put = async |new: TestKey, drop_old_keys| {
             let request =
                 pb::PutKeytabRequest { keytab: keytab(&[new]), maps_names: None, drop_old_keys };
-            let settings = with_keytab(&cluster.state(), &request, node.clock.wall()).unwrap();
+            let settings =
+                settings_with_keytab(&cluster.state(), &request, node.clock.wall()).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings) });
             let keys = status(&node).await.keys.into_iter();
             keys.map(|key| (key.version, key.expires_in_seconds.is_some())).collect::<Vec<_>>()
@@ -242,7 +248,7 @@ mod tests {
         let (_node, cluster) = testing::node(BTreeMap::new());
         let keys: Vec<_> = (1..=1_000).map(|version| key(version, 1)).collect();
         let request = pb::PutKeytabRequest { keytab: keytab(&keys), ..Default::default() };
-        let refused = with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap_err();
+        let refused = settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap_err();
         assert!(refused.message().contains("64 KiB"), "{refused}");
     }
 
@@ -252,7 +258,8 @@ mod tests {
         let put = |realm, maps_names| {
             let keytab = keytab(&[TestKey { realm, ..key(3, 7) }]);
             let request = pb::PutKeytabRequest { keytab, maps_names, drop_old_keys: false };
-            let settings = with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
+            let settings =
+                settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings.clone()) });
             settings
         };
@@ -262,16 +269,16 @@ mod tests {
         let administrators = Some(pb::DomainAdministrators { sids });
         let ntlm = Some(pb::NtlmRule::Nobody.into());
         let request = pb::SetDomainRulesRequest { ntlm, administrators };
-        let settings = with_rules(&node, &request).await.unwrap();
+        let settings = settings_with_rules(&node, &request).await.unwrap();
         assert_eq!((settings.ntlm, settings.administrators.len()), (NtlmRule::Nobody, 1));
         cluster.apply(Command::SetDomain { settings: Some(settings) });
         let sids = vec!["S-1-5-32-544".to_owned()];
         let administrators = Some(pb::DomainAdministrators { sids });
         let request = pb::SetDomainRulesRequest { ntlm: None, administrators };
-        assert!(with_rules(&node, &request).await.is_err(), "no group of a domain");
+        assert!(settings_with_rules(&node, &request).await.is_err(), "no group of a domain");
         let ntlm = Some(pb::NtlmRule::AllUsers.into());
         let request = pb::SetDomainRulesRequest { ntlm, administrators: None };
-        let refused = with_rules(&node, &request).await.unwrap_err();
+        let refused = settings_with_rules(&node, &request).await.unwrap_err();
         assert!(refused.message().contains("needs winbind"), "{refused}");
         let moved = put("AD", None);
         assert_eq!((moved.maps_names, moved.ntlm), (false, NtlmRule::Nobody));

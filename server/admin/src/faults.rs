@@ -8,34 +8,34 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_node::doctor::answering;
+use holdfast_node::doctor::peer_requests;
 use holdfast_proto::pb::doctor;
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 
-use super::nodes::{live_nodes, record_of, serving_of};
+use super::nodes::{live_nodes, node_record, query_serving};
 use super::pb;
 use super::pb::fault_target::Answer;
 
 /// Timeout of a request to a node.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The setting that a node needs.
-const SETTING: &str = "allow_faults = true in [testing] of its configuration file";
+const REQUIRED_SETTING: &str = "allow_faults = true in [testing] of its configuration file";
 
 /// Asks every live node whether it allows faults. `volumes` are those of the answering node.
-pub(super) async fn targets(
+pub(super) async fn list_targets(
     cluster: &dyn Cluster,
     volumes: BTreeMap<VolumeId, PathBuf>,
 ) -> pb::FaultTargets {
     let live: Vec<NodeId> = live_nodes(&cluster.state()).collect();
-    let asked = live.into_iter().map(async |node| {
-        let question = answering::begin_fault(doctor::NodeFault::None, Duration::ZERO);
-        let (answer, told) = match ask(cluster, node, question).await {
-            Ok(told) if told.allowed => (Answer::Allowed, told),
-            Ok(told) => (Answer::Forbidden, told),
-            Err(why) => (why, doctor::FaultAnswer::default()),
+    let requests = live.into_iter().map(async |node| {
+        let payload = peer_requests::fault_request(doctor::NodeFault::None, Duration::ZERO);
+        let (answer, reply) = match send_fault_request(cluster, node, payload).await {
+            Ok(reply) if reply.allowed => (Answer::Allowed, reply),
+            Ok(reply) => (Answer::Forbidden, reply),
+            Err(failure) => (failure, doctor::FaultAnswer::default()),
         };
-        let fenced = told.fenced.into_iter().map(|fenced| pb::FencedNode {
+        let fenced = reply.fenced.into_iter().map(|fenced| pb::FencedNode {
             node: fenced.node,
             asked_micros: fenced.asked_micros,
             proven_micros: fenced.proven_micros,
@@ -43,11 +43,11 @@ pub(super) async fn targets(
         pb::FaultTarget {
             node: node.0,
             answer: answer.into(),
-            applied: told.applied,
+            applied: reply.applied,
             fenced: fenced.collect(),
         }
     });
-    let nodes = join_all(asked).await;
+    let nodes = join_all(requests).await;
     let volumes = volumes.into_iter().map(|(volume, path)| {
         let path = path.to_string_lossy().into_owned();
         pb::VolumePath { volume: volume.0, path }
@@ -56,27 +56,27 @@ pub(super) async fn targets(
 }
 
 /// Lets a fault happen to a node, if the node allows it.
-pub(super) async fn begin(
+pub(super) async fn inject(
     cluster: &dyn Cluster,
     request: &pb::BeginFaultRequest,
 ) -> Result<(), Status> {
     let node = NodeId(request.node);
-    record_of(&cluster.state(), node)?;
+    node_record(&cluster.state(), node)?;
     let fault = match request.fault() {
         pb::NodeFault::None => return Err(Status::invalid_argument("no fault is named")),
         pb::NodeFault::Crash => doctor::NodeFault::Crash,
         pb::NodeFault::Restart => doctor::NodeFault::Restart,
         pb::NodeFault::Freeze => doctor::NodeFault::Freeze,
     };
-    let lasts = Duration::from_millis(request.lasts_millis);
-    match ask(cluster, node, answering::begin_fault(fault, lasts)).await {
-        Ok(answer) if !answer.allowed => Err(Status::permission_denied(format!(
-            "node {} does not allow faults: that needs {SETTING}",
+    let duration = Duration::from_millis(request.lasts_millis);
+    match send_fault_request(cluster, node, peer_requests::fault_request(fault, duration)).await {
+        Ok(reply) if !reply.allowed => Err(Status::permission_denied(format!(
+            "node {} does not allow faults: that needs {REQUIRED_SETTING}",
             node.0
         ))),
-        Ok(answer) if !answer.trouble.is_empty() => Err(Status::failed_precondition(format!(
+        Ok(reply) if !reply.trouble.is_empty() => Err(Status::failed_precondition(format!(
             "the fault did not begin on node {}: {}",
-            node.0, answer.trouble
+            node.0, reply.trouble
         ))),
         Ok(_) => Ok(()),
         Err(Answer::TooOld) => Err(Status::failed_precondition(format!(
@@ -87,15 +87,17 @@ pub(super) async fn begin(
     }
 }
 
-async fn ask(
+async fn send_fault_request(
     cluster: &dyn Cluster,
     node: NodeId,
-    question: bytes::Bytes,
+    payload: bytes::Bytes,
 ) -> Result<doctor::FaultAnswer, Answer> {
-    match cluster.ask(node, PeerRequest::Examine(question), ANSWER_WAIT).await {
-        Ok(PeerReply::Examined(answer)) => answering::fault_answer(&answer).ok_or(Answer::TooOld),
+    match cluster.request_peer(node, PeerRequest::Examine(payload), REPLY_TIMEOUT).await {
+        Ok(PeerReply::Examined(reply)) => {
+            peer_requests::decode_fault_reply(&reply).ok_or(Answer::TooOld)
+        }
         // An older version refuses what it does not know, and a node that is starting refuses everything.
-        Ok(_) if serving_of(cluster, node).await.1.is_some() => Err(Answer::TooOld),
+        Ok(_) if query_serving(cluster, node).await.1.is_some() => Err(Answer::TooOld),
         Ok(_) | Err(_) => Err(Answer::Silent),
     }
 }
@@ -104,7 +106,7 @@ async fn ask(
 mod tests {
     use std::sync::Arc;
 
-    use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
+    use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
     use holdfast_node::testing;
     use parking_lot::Mutex;
     use tonic::Code;
@@ -113,15 +115,15 @@ mod tests {
 
     /// Records faults instead of letting them happen.
     #[derive(Default)]
-    struct Recorder(Mutex<Vec<NodeFault>>);
+    struct FaultRecorder(Mutex<Vec<NodeFault>>);
 
-    impl FaultPort for Recorder {
-        fn begin(&self, fault: NodeFault) -> Result<(), String> {
+    impl NodeFaultInjector for FaultRecorder {
+        fn inject(&self, fault: NodeFault) -> Result<(), String> {
             self.0.lock().push(fault);
             Ok(())
         }
 
-        fn fenced(&self) -> Vec<FencedNode> {
+        fn fenced_nodes(&self) -> Vec<FencedNode> {
             Vec::new()
         }
     }
@@ -134,28 +136,28 @@ mod tests {
             let fault = fault.into();
             pb::BeginFaultRequest { node, fault, lasts_millis }
         };
-        let told = async || {
-            let told = targets(&*cluster, BTreeMap::new()).await.nodes;
-            told.iter().map(pb::FaultTarget::answer).collect::<Vec<_>>()
+        let answers = async || {
+            let answers = list_targets(&*cluster, BTreeMap::new()).await.nodes;
+            answers.iter().map(pb::FaultTarget::answer).collect::<Vec<_>>()
         };
-        assert_eq!(told().await, [Answer::Forbidden, Answer::Silent]);
+        assert_eq!(answers().await, [Answer::Forbidden, Answer::Silent]);
         let crash = request(1, pb::NodeFault::Crash, 0);
-        let refused = begin(&*cluster, &crash).await.unwrap_err();
+        let refused = inject(&*cluster, &crash).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied);
         assert!(refused.message().contains("allow_faults = true in [testing]"), "{refused}");
 
-        let process = Arc::<Recorder>::default();
+        let process = Arc::<FaultRecorder>::default();
         node.allow_faults(process.clone());
-        assert_eq!(told().await, [Answer::Allowed, Answer::Silent]);
+        assert_eq!(answers().await, [Answer::Allowed, Answer::Silent]);
         assert!(process.0.lock().is_empty(), "asking for permission lets nothing happen");
-        begin(&*cluster, &crash).await.unwrap();
-        begin(&*cluster, &request(1, pb::NodeFault::Freeze, 1_500)).await.unwrap();
+        inject(&*cluster, &crash).await.unwrap();
+        inject(&*cluster, &request(1, pb::NodeFault::Freeze, 1_500)).await.unwrap();
         let frozen = NodeFault::Freeze(Duration::from_millis(1_500));
         assert_eq!(*process.0.lock(), [NodeFault::Crash, frozen]);
         let too_long = request(1, pb::NodeFault::Freeze, 3_600_000);
-        let refused = begin(&*cluster, &too_long).await.unwrap_err();
+        let refused = inject(&*cluster, &too_long).await.unwrap_err();
         assert!(refused.message().contains("60 s at most"), "{refused}");
-        let silent = begin(&*cluster, &request(2, pb::NodeFault::Crash, 0)).await.unwrap_err();
+        let silent = inject(&*cluster, &request(2, pb::NodeFault::Crash, 0)).await.unwrap_err();
         assert_eq!(silent.code(), Code::Unavailable);
         assert_eq!(process.0.lock().len(), 2);
     }

@@ -3,40 +3,40 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::command::Command;
-use holdfast_cluster::state::{NameKey, State, Wait, WaitOn};
+use holdfast_cluster::state::{ClusterState, NameKey, WaitTarget, WaitingRequest};
 use holdfast_node::open_files::is_suspected;
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, Sid};
 
-use super::files::{file_of, is_meant, names};
+use super::files::{matches_filter, open_to_proto, user_names_by_sid};
 use super::pb;
 
 /// Names of users by their SIDs, and addresses of clients by session.
-type Known<'a> = (&'a BTreeMap<Sid, &'a str>, &'a BTreeMap<u64, String>);
+type ClientLookup<'a> = (&'a BTreeMap<Sid, &'a str>, &'a BTreeMap<u64, String>);
 
 /// The files at a path, but not below it. Streams of a file count as the file.
 pub(super) fn explain(
-    state: &State,
+    state: &ClusterState,
     addresses: &BTreeMap<u64, String>,
     path: &str,
 ) -> Vec<pb::FileUse> {
-    let users = names(state);
-    let known = (&users, addresses);
-    let meant = pb::ListFilesRequest { below: path.to_owned(), ..pb::ListFilesRequest::default() };
+    let users = user_names_by_sid(state);
+    let lookup = (&users, addresses);
+    let filter = pb::ListFilesRequest { below: path.to_owned(), ..pb::ListFilesRequest::default() };
     let depth = path.trim_matches('/').matches('/').count();
     let blocked_by = suspected_holder(state, path).map_or(0, |node| node.0);
     let mut files = Vec::new();
     for (key, file) in state.files() {
-        let shown = file.opens().map(|open| (open, file_of(state, known, key, open)));
-        let at_path = |shown: &pb::OpenFile| {
-            is_meant(shown, &meant) && shown.path.matches('/').count() == depth
+        let open_files = file.opens().map(|open| (open, open_to_proto(state, lookup, key, open)));
+        let at_path = |open_files: &pb::OpenFile| {
+            matches_filter(open_files, &filter) && open_files.path.matches('/').count() == depth
         };
-        let shown: Vec<_> = shown.filter(|(_, shown)| at_path(shown)).collect();
-        let Some((first, at)) = shown.first() else { continue };
+        let open_files: Vec<_> = open_files.filter(|(_, open_files)| at_path(open_files)).collect();
+        let Some((first, open_file)) = open_files.first() else { continue };
         files.push(pb::FileUse {
-            path: at.path.clone(),
-            waiters: waiters(state, known, key, &NameKey::of(&first.place)),
-            changing: file.duty().is_some() || file.is_overwritten(),
-            holders: shown.into_iter().map(|(_, shown)| holder(shown)).collect(),
+            path: open_file.path.clone(),
+            waiters: list_waiters(state, lookup, key, &NameKey::of(&first.location)),
+            changing: file.duty().is_some() || file.is_being_overwritten(),
+            holders: open_files.into_iter().map(|(_, open_files)| to_holder(open_files)).collect(),
             blocked_by,
         });
     }
@@ -47,42 +47,47 @@ pub(super) fn explain(
 }
 
 /// The node that does not answer, and to which the directory of a file is delegated. `path` begins with a share.
-fn suspected_holder(state: &State, path: &str) -> Option<NodeId> {
+fn suspected_holder(state: &ClusterState, path: &str) -> Option<NodeId> {
     let (share, below) = path.trim_matches('/').split_once('/')?;
     let share = &state.share_by_name(share)?.settings;
     let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
     let directory = format!("{}/{parent}", share.path.trim_matches('/'));
     let directory = FoldedName::new(directory.trim_matches('/'));
     let (_, delegation) = state.delegations().find(|(key, delegation)| {
-        key.volume == share.volume && FoldedName::new(&delegation.place.path) == directory
+        key.volume == share.volume && FoldedName::new(&delegation.location.path) == directory
     })?;
     Some(delegation.holder.node).filter(|node| is_suspected(state, *node))
 }
 
-fn holder(shown: pb::OpenFile) -> pb::FileHolder {
+fn to_holder(open_file: pb::OpenFile) -> pb::FileHolder {
     pb::FileHolder {
-        caches: shown.caches.clone(),
-        r#break: shown.r#break.clone(),
-        open: Some(shown),
+        caches: open_file.caches.clone(),
+        r#break: open_file.r#break.clone(),
+        open: Some(open_file),
     }
 }
 
 /// Requests that wait for the file or for its name, the oldest first.
-fn waiters(state: &State, known: Known<'_>, key: FileKey, name: &NameKey) -> Vec<pb::FileWaiter> {
-    let waits = state.waits().map(|(_, wait)| wait).filter(|wait| match &wait.on {
-        WaitOn::File(file) => *file == key,
-        WaitOn::Name(reserved) => reserved == name,
-        WaitOn::Intent(_) => false,
+fn list_waiters(
+    state: &ClusterState,
+    lookup: ClientLookup<'_>,
+    key: FileKey,
+    name: &NameKey,
+) -> Vec<pb::FileWaiter> {
+    let waits = state.waits().map(|(_, wait)| wait).filter(|wait| match &wait.target {
+        WaitTarget::File(file) => *file == key,
+        WaitTarget::Name(reserved) => reserved == name,
+        WaitTarget::Intent(_) => false,
     });
-    let waiter = |wait: &Wait| pb::FileWaiter {
+    let waiter = |wait: &WaitingRequest| pb::FileWaiter {
         node: wait.submit.node.0,
-        what: what(known, &wait.command),
+        what: describe_request(lookup, &wait.command),
         left_millis: wait.deadline.map_or(0, |deadline| deadline.millis_since(state.time()).max(1)),
     };
     waits.map(waiter).collect()
 }
 
-fn what((users, addresses): Known<'_>, command: &Command) -> String {
+fn describe_request((users, addresses): ClientLookup<'_>, command: &Command) -> String {
     match command {
         Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. } => {
             let user = users.get(&terms.owner).copied().unwrap_or("somebody");
@@ -102,7 +107,7 @@ fn what((users, addresses): Known<'_>, command: &Command) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use holdfast_cluster::command::Place;
+    use holdfast_cluster::command::FileLocation;
     use holdfast_cluster::handle::Cluster;
     use holdfast_node::testing;
     use holdfast_proto::msg::CreateRequest;
@@ -142,17 +147,21 @@ mod tests {
     async fn a_suspected_node_blocks_the_files_of_its_delegated_directory() {
         let volume = Arc::new(MemoryVolume::new(VolumeId(1)));
         let (_node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume as _)]));
-        let life = cluster.life();
+        let incarnation = cluster.incarnation();
         let key = |file| FileKey { volume: VolumeId(1), file };
-        let place = Place { parent: key(1), ancestors: Vec::new(), path: "Sales".to_owned() };
-        cluster.submit(Command::Delegate { dir: key(2), place }).await.unwrap();
+        let location =
+            FileLocation { parent: key(1), ancestors: Vec::new(), path: "Sales".to_owned() };
+        cluster.submit(Command::Delegate { dir: key(2), location }).await.unwrap();
         let blockers = |path| -> Vec<u64> {
             let files = explain(&cluster.state(), &BTreeMap::new(), path);
             files.iter().map(|file| file.blocked_by).collect()
         };
         assert!(blockers("data/sales/plan").is_empty());
-        cluster.submit(Command::SuspectNode { life, fencer: life.node }).await.unwrap();
-        assert_eq!(blockers("data/sales/plan"), [life.node.0]);
+        cluster
+            .submit(Command::SuspectNode { incarnation, fencer: incarnation.node })
+            .await
+            .unwrap();
+        assert_eq!(blockers("data/sales/plan"), [incarnation.node.0]);
         assert!(blockers("data/sales/old/plan").is_empty() && blockers("data/plan").is_empty());
     }
 }

@@ -4,64 +4,65 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_cluster::handle::SubmitError;
-use holdfast_cluster::outcome::Refusal;
-use holdfast_cluster::state::{Binding, Open, State};
-use holdfast_node::auth::sid_of;
-use holdfast_node::open_files::NotClosed;
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::{ClusterState, Open, OpenBinding};
+use holdfast_node::auth::sid_of_user;
+use holdfast_node::open_files::CloseOpenError;
 use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{FileKey, LeaseState, OpenId, Sid};
 use tonic::Status;
 
 use super::pb;
-use super::refusals::{refused, unanswered};
+use super::refusals::{refusal_status, submit_error_status};
 
 /// Maximum number of files in one reply: they fit into a message, however long their paths are.
-const PART: usize = 500;
+const PAGE_SIZE: usize = 500;
 
-/// The opens that the request selects, or the first [`PART`] of them.
+/// The opens that the request selects, or the first [`PAGE_SIZE`] of them.
 pub(super) fn list(
-    state: &State,
+    state: &ClusterState,
     addresses: &BTreeMap<u64, String>,
     request: &pb::ListFilesRequest,
 ) -> pb::FileList {
-    let users = names(state);
+    let users = user_names_by_sid(state);
     let after = OpenId(request.after);
     let opens = state.opens().filter(|(_, open)| open.id > after);
-    let files = opens.map(|(key, open)| file_of(state, (&users, addresses), key, open));
-    let mut files = files.filter(|file| is_meant(file, request));
-    let part = files.by_ref().take(PART).collect();
-    pb::FileList { files: part, more: files.next().is_some(), ..pb::FileList::default() }
+    let files = opens.map(|(key, open)| open_to_proto(state, (&users, addresses), key, open));
+    let mut files = files.filter(|file| matches_filter(file, request));
+    let page = files.by_ref().take(PAGE_SIZE).collect();
+    pb::FileList { files: page, more: files.next().is_some(), ..pb::FileList::default() }
 }
 
 /// Closes an open, whichever node serves it.
 pub(super) async fn close(node: &Arc<Node>, id: u64) -> Result<(), Status> {
-    let who = format!("open file {id}");
-    open_files::close(node, OpenId(id)).await.map_err(|why| match why {
-        NotClosed::Gone => refused(Refusal::NotFound, &who),
-        NotClosed::OldVersion => refused(Refusal::OldVersion, &who),
-        NotClosed::Unknown => unanswered(SubmitError::Unknown),
+    let subject = format!("open file {id}");
+    open_files::close(node, OpenId(id)).await.map_err(|error| match error {
+        CloseOpenError::NotFound => refusal_status(CommandRefusal::NotFound, &subject),
+        CloseOpenError::OldVersion => refusal_status(CommandRefusal::OldVersion, &subject),
+        CloseOpenError::OutcomeUnknown => submit_error_status(SubmitError::Unknown),
     })
 }
 
-pub(super) fn names(state: &State) -> BTreeMap<Sid, &str> {
+pub(super) fn user_names_by_sid(state: &ClusterState) -> BTreeMap<Sid, &str> {
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
-    let own = state.users().map(|user| (sid_of(cluster_id, user), user.settings.name.as_str()));
-    state.domain_users().map(|(sid, name)| (sid.clone(), name)).chain(own).collect()
+    let cluster_users =
+        state.users().map(|user| (sid_of_user(cluster_id, user), user.settings.name.as_str()));
+    state.domain_users().map(|(sid, name)| (sid.clone(), name)).chain(cluster_users).collect()
 }
 
-/// An open as administrators see it. `known` are the names of users by their SIDs, and the addresses of clients by
+/// An open as administrators see it. `lookup` are the names of users by their SIDs, and the addresses of clients by
 /// session.
-pub(super) fn file_of(
-    state: &State,
-    known: (&BTreeMap<Sid, &str>, &BTreeMap<u64, String>),
+pub(super) fn open_to_proto(
+    state: &ClusterState,
+    lookup: (&BTreeMap<Sid, &str>, &BTreeMap<u64, String>),
     key: FileKey,
     open: &Open,
 ) -> pb::OpenFile {
-    let (users, addresses) = known;
+    let (users, addresses) = lookup;
     let session = open.bound_to().map(|(_, session)| session.0);
     let (node, waits_millis) = match open.binding {
-        Binding::Bound { life, .. } => (life.node.0, 0),
-        Binding::Disconnected { deadline } => (0, deadline.millis_since(state.time())),
+        OpenBinding::Bound { incarnation, .. } => (incarnation.node.0, 0),
+        OpenBinding::Disconnected { deadline } => (0, deadline.millis_since(state.time())),
     };
     let lease = state.file(key).zip(open.lease_id()).and_then(|(file, id)| file.lease(id));
     let (share, below) = state.share_path(open);
@@ -76,22 +77,22 @@ pub(super) fn file_of(
         share_access: open.share_access.0,
         locks: state.lock_count(key, open.id),
         client: session.and_then(|id| addresses.get(&id)).cloned().unwrap_or_default(),
-        caches: lease.map(|lease| letters(lease.state)).unwrap_or_default(),
+        caches: lease.map(|lease| lease_state_letters(lease.state)).unwrap_or_default(),
         r#break: lease.and_then(|lease| lease.breaking).map(|breaking| pb::LeaseBreak {
-            keeps: letters(breaking.to()),
+            keeps: lease_state_letters(breaking.target()),
             sent: breaking.timer.is_some(),
             left_millis: breaking.timer.map_or(0, |it| it.deadline.millis_since(state.time())),
         }),
     }
 }
 
-fn letters(state: LeaseState) -> String {
+fn lease_state_letters(state: LeaseState) -> String {
     let all = [(LeaseState::READ, 'R'), (LeaseState::WRITE, 'W'), (LeaseState::HANDLE, 'H')];
     all.into_iter().filter(|(part, _)| state.contains(*part)).map(|(_, letter)| letter).collect()
 }
 
 /// True if the request selects the file. Names are compared without case, as clients do.
-pub(super) fn is_meant(file: &pb::OpenFile, request: &pb::ListFilesRequest) -> bool {
+pub(super) fn matches_filter(file: &pb::OpenFile, request: &pb::ListFilesRequest) -> bool {
     let path = file.path.to_lowercase();
     let below = request.below.to_lowercase();
     let below = below.trim_matches('/');

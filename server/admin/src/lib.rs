@@ -3,6 +3,7 @@
 //!
 //! Changes are log entries, so any node accepts them.
 
+mod access_explanation;
 mod addresses;
 mod audit;
 mod client;
@@ -15,25 +16,24 @@ mod members;
 pub mod monitoring;
 mod names;
 mod nodes;
-mod reading;
 mod refusals;
 mod service;
 mod sessions;
 mod settings;
 mod share_access;
 mod socket;
+mod state_view;
 mod status;
 mod users;
 mod volumes;
-mod why;
 
-pub use audit::{Act, ActOutcome, Actor};
+pub use audit::{ActionOutcome, AdminAction, AuditActor};
 pub use client::{AdminClient, AdminError};
-pub use doctor::from_wire as finding_from_wire;
+pub use doctor::finding_from_proto as finding_from_wire;
 pub use names::{check_share_name, check_stored_user_name, check_user_name};
-pub use reading::{BeforeJoin, ago, moment};
-pub use service::{AdminService, Membership, NodeView, VolumesView};
+pub use service::{AdminService, JoinedNode, NodeView, VolumesView};
 pub use socket::{AdminSocket, serve};
+pub use state_view::{PreJoinState, format_age, format_timestamp};
 
 /// The service's messages and stubs, generated from `proto/holdfast/admin.proto`.
 #[allow(clippy::too_many_lines, reason = "generated")]

@@ -1,14 +1,14 @@
 //! Membership changes that an administrator requests, one step at a time.
 
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::{ChangeStep, MemberChange};
+use holdfast_cluster::members::{MemberChange, MemberChangeStatus};
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 
 use super::pb;
 
 /// The change that a request describes.
-fn change_of(request: pb::ChangeMembersRequest) -> Result<MemberChange, Status> {
+fn member_change_from_proto(request: pb::ChangeMembersRequest) -> Result<MemberChange, Status> {
     use pb::change_members_request::Change;
     let unknown = || Status::invalid_argument("a change that this version does not know");
     Ok(match request.change.ok_or_else(unknown)? {
@@ -28,10 +28,10 @@ pub(super) async fn change(
     request: pb::ChangeMembersRequest,
 ) -> Result<pb::ChangeMembersReply, Status> {
     let reply = |done, text| Ok(pb::ChangeMembersReply { done, text });
-    match cluster.change_members(change_of(request)?).await {
-        Some(ChangeStep::Done(text)) => reply(true, text),
-        Some(ChangeStep::UnderWay(text)) => reply(false, text),
-        Some(ChangeStep::Refused(why)) => Err(Status::failed_precondition(why)),
+    match cluster.change_members(member_change_from_proto(request)?).await {
+        Some(MemberChangeStatus::Done(text)) => reply(true, text),
+        Some(MemberChangeStatus::InProgress(text)) => reply(false, text),
+        Some(MemberChangeStatus::Refused(reason)) => Err(Status::failed_precondition(reason)),
         // The leader has just ended, or is busy with a step. The command asks again.
         None => reply(false, "no leader answers".to_owned()),
     }
@@ -39,14 +39,14 @@ pub(super) async fn change(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
     use tonic::Code;
 
     use super::*;
 
     #[tokio::test]
     async fn an_empty_change_is_refused_and_a_missing_leader_is_reported() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         let nothing = pb::ChangeMembersRequest { change: None };
         let refused = change(&cluster, nothing).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);

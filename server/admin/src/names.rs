@@ -5,7 +5,7 @@ const USER_NAME_MAX: usize = 64;
 /// The longest share name ([MS-SRVS] 2.2.4.23 leaves it open; clients stop at 80).
 const SHARE_NAME_MAX: usize = 80;
 /// Names with another meaning for clients.
-const RESERVED: [&str; 5] = ["IPC$", "ADMIN$", "PIPE", "MAILSLOT", "GLOBAL"];
+const RESERVED_SHARE_NAMES: [&str; 5] = ["IPC$", "ADMIN$", "PIPE", "MAILSLOT", "GLOBAL"];
 
 /// Characters that names of users and groups cannot have.
 const FORBIDDEN_IN_ACCOUNTS: &str = "\"/\\[]:;|=,+*?<>@";
@@ -30,30 +30,30 @@ pub fn check_share_name(name: &str) -> Result<(), String> {
 
 /// Checks the name of a user that exists or was exported. Older versions accepted invisible characters.
 pub fn check_stored_user_name(name: &str) -> Result<(), String> {
-    check("a user's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
+    check_syntax("a user's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
 
 /// Checks the name of a group that was exported. Older versions accepted invisible characters.
 pub fn check_stored_group_name(name: &str) -> Result<(), String> {
-    check("a group's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
+    check_syntax("a group's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
 
 /// Checks the name of a share that exists or was exported. Older versions accepted invisible characters.
 pub fn check_stored_share_name(name: &str) -> Result<(), String> {
-    if RESERVED.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
+    if RESERVED_SHARE_NAMES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
         return Err(format!("\"{name}\" has a meaning of its own to clients; choose another name"));
     }
-    check("a share's name", name, SHARE_NAME_MAX, "\"/\\[]:;|=,+*?<>")
+    check_syntax("a share's name", name, SHARE_NAME_MAX, "\"/\\[]:;|=,+*?<>")
 }
 
 /// Refuses characters by which two names could look the same, or a name could reorder the text around it.
-fn check_visible(what: &str, name: &str) -> Result<(), String> {
+fn check_visible(subject: &str, name: &str) -> Result<(), String> {
     let mut follows_visible_non_ascii = false;
     for (position, character) in (1..).zip(name.chars()) {
         let is_spelling = follows_visible_non_ascii && shapes_previous_character(character);
         if is_invisible(character) && !is_spelling {
             return Err(format!(
-                "{what} cannot hold the invisible character U+{:04X} (character {position}): type the \
+                "{subject} cannot hold the invisible character U+{:04X} (character {position}): type the \
                  name instead of pasting it",
                 u32::from(character)
             ));
@@ -91,22 +91,29 @@ fn is_invisible(character: char) -> bool {
     )
 }
 
-fn check(what: &str, name: &str, longest: usize, forbidden: &str) -> Result<(), String> {
+fn check_syntax(
+    subject: &str,
+    name: &str,
+    length_max: usize,
+    forbidden: &str,
+) -> Result<(), String> {
     if name.is_empty() {
-        return Err(format!("{what} cannot be empty"));
+        return Err(format!("{subject} cannot be empty"));
     }
-    if name.chars().count() > longest {
-        return Err(format!("{what} has at most {longest} characters"));
+    if name.chars().count() > length_max {
+        return Err(format!("{subject} has at most {length_max} characters"));
     }
     if name.trim() != name || name.ends_with('.') {
-        return Err(format!("{what} neither begins nor ends with a space, nor ends with a dot"));
+        return Err(format!("{subject} neither begins nor ends with a space, nor ends with a dot"));
     }
     match name.chars().find(|c| c.is_control() || forbidden.contains(*c)) {
-        Some(c @ ('\\' | '@')) => {
-            Err(format!("{what} cannot hold \"{c}\": leave out the name of the domain or server"))
+        Some(c @ ('\\' | '@')) => Err(format!(
+            "{subject} cannot hold \"{c}\": leave out the name of the domain or server"
+        )),
+        Some(c) if c.is_control() => Err(format!("{subject} cannot hold control characters")),
+        Some(c) => {
+            Err(format!("{subject} cannot hold \"{c}\"; these are not allowed: {forbidden}"))
         }
-        Some(c) if c.is_control() => Err(format!("{what} cannot hold control characters")),
-        Some(c) => Err(format!("{what} cannot hold \"{c}\"; these are not allowed: {forbidden}")),
         None => Ok(()),
     }
 }

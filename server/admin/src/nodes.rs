@@ -4,38 +4,38 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_cluster::command::{Command, FenceProof, NodeLife};
+use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::Member;
+use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
-use holdfast_host::fence::FenceLog;
-use holdfast_node::doctor::answering;
+use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
+use holdfast_host::fence::FenceHistory;
+use holdfast_node::doctor::peer_requests;
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 
 use super::pb;
-use super::refusals::unanswered;
-use super::status::{awaited, failure_of, proof_of};
+use super::refusals::submit_error_status;
+use super::status::{describe_pending_fence, describe_proof, failure_to_proto};
 
 /// Timeout of one request to the node. The draining command repeats it.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long nodes may take to report whether they serve clients. The reply to a status request
 /// waits for them.
-const SERVING_WAIT: Duration = Duration::from_millis(500);
+const SERVING_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the leader to suspect the node, even if it renews its lease, and reports the state of its
 /// fencing.
 pub(super) fn fence(
     cluster: &dyn Cluster,
-    fencings: &FenceLog,
+    fence_log: &FenceHistory,
     request: &pb::FenceNodeRequest,
 ) -> Result<pb::FenceNodeReply, Status> {
     let state = cluster.state();
     let node = NodeId(request.node);
-    let record = record_of(&state, node)?;
+    let record = node_record(&state, node)?;
     if request.incarnation != 0 && request.incarnation != record.incarnation.0 {
         let detail = format!("it joined again as incarnation {}", record.incarnation.0);
         return Ok(pb::FenceNodeReply {
@@ -45,38 +45,40 @@ pub(super) fn fence(
             failures: Vec::new(),
         });
     }
-    let life = record.life(node);
+    let incarnation = record.node_incarnation(node);
     let (ended, detail) = match &record.status {
-        NodeStatus::Ended(NodeEnd::Fenced(proof)) => (true, proof_of(proof, &record.identity)),
-        NodeStatus::Ended(NodeEnd::Left) => (true, "it left in order".to_owned()),
-        NodeStatus::Suspected { fencer } => (false, awaited(record, *fencer)),
+        NodeStatus::Ended(IncarnationEnd::Fenced(proof)) => {
+            (true, describe_proof(proof, &record.identity))
+        }
+        NodeStatus::Ended(IncarnationEnd::Left) => (true, "it left in order".to_owned()),
+        NodeStatus::Suspected { fencer } => (false, describe_pending_fence(record, *fencer)),
         NodeStatus::Live => (false, "it is about to be suspected".to_owned()),
     };
     if !ended {
-        if node == cluster.life().node {
+        if node == cluster.incarnation().node {
             return Err(Status::failed_precondition(
                 "a node does not fence itself: ask another one, by its --config or --node-dir",
             ));
         }
         if !request.force {
-            must_leave_a_quorum(&state, &cluster.members(), node)?;
+            ensure_quorum_remains(&state, &cluster.members(), node)?;
         }
-        cluster.order_fence(life);
+        cluster.order_fence(incarnation);
     }
-    let failures = fencings.failures();
-    let own = failures.iter().filter(|failure| failure.life == life);
+    let failures = fence_log.failures();
+    let own_failures = failures.iter().filter(|failure| failure.incarnation == incarnation);
     Ok(pb::FenceNodeReply {
-        incarnation: life.incarnation.0,
+        incarnation: incarnation.number.0,
         ended,
         detail,
-        failures: own.map(failure_of).collect(),
+        failures: own_failures.map(failure_to_proto).collect(),
     })
 }
 
 /// Accepts an administrator's word as proof that a silent node cannot use any storage any more.
 pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Result<(), Status> {
     let state = cluster.state();
-    let record = record_of(&state, node)?;
+    let record = node_record(&state, node)?;
     match record.status {
         NodeStatus::Ended(_) => return Ok(()),
         NodeStatus::Suspected { .. } => {}
@@ -89,13 +91,13 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
             )));
         }
     }
-    let life = record.life(node);
+    let incarnation = record.node_incarnation(node);
     let proof = FenceProof::Command { exit_status: 0 };
-    tracing::warn!(?life, "an administrator says that this node can touch no storage any more");
-    match cluster.submit(Command::FenceNode { life, proof, volumes: Vec::new() }).await {
+    tracing::warn!(life = ?incarnation, "an administrator says that this node can touch no storage any more");
+    match cluster.submit(Command::FenceNode { incarnation, proof, volumes: Vec::new() }).await {
         Ok(Outcome::Done) => Ok(()),
         Ok(other) => Err(Status::aborted(format!("the cluster did not take it: {other:?}"))),
-        Err(error) => Err(unanswered(error)),
+        Err(error) => Err(submit_error_status(error)),
     }
 }
 
@@ -106,20 +108,20 @@ pub(super) async fn drain(
 ) -> Result<pb::DrainNodeReply, Status> {
     let node = NodeId(request.node);
     let state = cluster.state();
-    let life = live(&state, node)?;
+    let incarnation = current_incarnation(&state, node)?;
     if !request.force {
-        must_leave_a_server(node, &serving(cluster).await)?;
+        ensure_another_node_serves(node, &query_all_serving(cluster).await)?;
     }
-    let answer = cluster.ask(node, PeerRequest::Withdraw, ANSWER_WAIT).await;
+    let reply = cluster.request_peer(node, PeerRequest::Withdraw, REPLY_TIMEOUT).await;
     let state = cluster.state();
-    if !state.is_current(life) {
+    if !state.is_current(incarnation) {
         return Err(Status::aborted(format!("node {} has ended meanwhile", node.0)));
     }
-    let sessions = state.node_sessions(life).count();
-    let opens = state.node_opens(life).count();
+    let sessions = state.node_sessions(incarnation).count();
+    let opens = state.node_opens(incarnation).count();
     Ok(pb::DrainNodeReply {
         // This node's replica may lag behind that of the drained node.
-        drained: answer == Ok(PeerReply::Done) && sessions == 0,
+        drained: reply == Ok(PeerReply::Done) && sessions == 0,
         sessions: sessions as u64,
         opens: opens as u64,
     })
@@ -127,14 +129,14 @@ pub(super) async fn drain(
 
 /// Lets the node serve clients again.
 pub(super) async fn resume(cluster: &dyn Cluster, node: NodeId) -> Result<(), Status> {
-    record_of(&cluster.state(), node)?;
-    match cluster.ask(node, PeerRequest::ServeAgain, ANSWER_WAIT).await {
+    node_record(&cluster.state(), node)?;
+    match cluster.request_peer(node, PeerRequest::ResumeServing, REPLY_TIMEOUT).await {
         Ok(PeerReply::Done) => Ok(()),
         Ok(_) | Err(_) => Err(Status::unavailable(format!("node {} does not answer", node.0))),
     }
 }
 
-pub(super) fn record_of(state: &State, node: NodeId) -> Result<&NodeRecord, Status> {
+pub(super) fn node_record(state: &ClusterState, node: NodeId) -> Result<&NodeRecord, Status> {
     state.node(node).ok_or_else(|| {
         let known: Vec<String> = state.nodes().map(|(id, _)| id.0.to_string()).collect();
         Status::not_found(format!(
@@ -145,47 +147,53 @@ pub(super) fn record_of(state: &State, node: NodeId) -> Result<&NodeRecord, Stat
     })
 }
 
-fn live(state: &State, node: NodeId) -> Result<NodeLife, Status> {
-    let record = record_of(state, node)?;
+fn current_incarnation(state: &ClusterState, node: NodeId) -> Result<NodeIncarnation, Status> {
+    let record = node_record(state, node)?;
     match record.status {
         NodeStatus::Ended(_) => Err(Status::failed_precondition(format!(
             "node {} does not live: there is nothing to drain",
             node.0
         ))),
-        NodeStatus::Live | NodeStatus::Suspected { .. } => Ok(record.life(node)),
+        NodeStatus::Live | NodeStatus::Suspected { .. } => Ok(record.node_incarnation(node)),
     }
 }
 
-pub(super) fn live_nodes(state: &State) -> impl Iterator<Item = NodeId> + '_ {
+pub(super) fn live_nodes(state: &ClusterState) -> impl Iterator<Item = NodeId> + '_ {
     let live = |(_, record): &(NodeId, &NodeRecord)| record.status == NodeStatus::Live;
     state.nodes().filter(live).map(|(node, _)| node)
 }
 
 /// Whether each live node serves clients, as it reports itself. All are asked at the same time.
 /// None for a node that did not answer, or whose version does not know the question.
-async fn serving(cluster: &dyn Cluster) -> Vec<(NodeId, Option<Serving>)> {
+async fn query_all_serving(cluster: &dyn Cluster) -> Vec<(NodeId, Option<Serving>)> {
     let live: Vec<NodeId> = live_nodes(&cluster.state()).collect();
-    join_all(live.into_iter().map(|node| serving_of(cluster, node))).await
+    join_all(live.into_iter().map(|node| query_serving(cluster, node))).await
 }
 
-pub(super) async fn serving_of(cluster: &dyn Cluster, node: NodeId) -> (NodeId, Option<Serving>) {
-    let question = PeerRequest::Examine(answering::ask_serving());
-    match cluster.ask(node, question, SERVING_WAIT).await {
-        Ok(PeerReply::Examined(answer)) => (node, answering::serving(&answer)),
+pub(super) async fn query_serving(
+    cluster: &dyn Cluster,
+    node: NodeId,
+) -> (NodeId, Option<Serving>) {
+    let request = PeerRequest::Examine(peer_requests::serving_request());
+    match cluster.request_peer(node, request, SERVING_REPORT_TIMEOUT).await {
+        Ok(PeerReply::Examined(reply)) => (node, peer_requests::serving(&reply)),
         Ok(_) | Err(_) => (node, None),
     }
 }
 
 /// What the live nodes report about themselves. Nodes that do not answer are left out.
-pub(super) async fn reports(cluster: &dyn Cluster) -> BTreeMap<NodeId, Serving> {
-    let told = serving(cluster).await.into_iter();
-    told.filter_map(|(node, serving)| Some((node, serving?))).collect()
+pub(super) async fn serving_reports(cluster: &dyn Cluster) -> BTreeMap<NodeId, Serving> {
+    let replies = query_all_serving(cluster).await.into_iter();
+    replies.filter_map(|(node, serving)| Some((node, serving?))).collect()
 }
 
 /// Refuses to drain the last node that serves clients. A node counts as serving unless it has
 /// reported that it does not.
-fn must_leave_a_server(node: NodeId, told: &[(NodeId, Option<Serving>)]) -> Result<(), Status> {
-    let (own, others): (Vec<_>, Vec<_>) = told.iter().partition(|(other, _)| *other == node);
+fn ensure_another_node_serves(
+    node: NodeId,
+    replies: &[(NodeId, Option<Serving>)],
+) -> Result<(), Status> {
+    let (own, others): (Vec<_>, Vec<_>) = replies.iter().partition(|(other, _)| *other == node);
     // The draining command repeats its request, and the node takes no clients from the first one
     // on.
     let is_drained = own.iter().any(|(_, serving)| serving.as_ref().is_some_and(|it| it.withdrawn));
@@ -207,20 +215,24 @@ fn must_leave_a_server(node: NodeId, told: &[(NodeId, Option<Serving>)]) -> Resu
 
 /// Refuses to fence a node if that costs the quorum: then nothing could be decided any more, not
 /// even that the node was fenced.
-fn must_leave_a_quorum(state: &State, members: &[Member], node: NodeId) -> Result<(), Status> {
+fn ensure_quorum_remains(
+    state: &ClusterState,
+    members: &[MemberInfo],
+    node: NodeId,
+) -> Result<(), Status> {
     let live: Vec<NodeId> = live_nodes(state).collect();
-    let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
+    let voters: Vec<&MemberInfo> = members.iter().filter(|member| member.is_voter).collect();
     // The state does not contain whether an arbiter is live.
-    let left = voters
+    let remaining = voters
         .iter()
-        .filter(|other| other.node != node && (other.arbiter || live.contains(&other.node)))
+        .filter(|other| other.node != node && (other.is_arbiter || live.contains(&other.node)))
         .count();
     let quorum = voters.len() / 2 + 1;
-    if left >= quorum {
+    if remaining >= quorum {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "without node {}, {left} of {} nodes would be live, and {quorum} are needed to decide \
+        "without node {}, {remaining} of {} nodes would be live, and {quorum} are needed to decide \
          anything: the cluster would stop, and the proof could not be noted (--force tries it)",
         node.0,
         voters.len()
@@ -230,7 +242,7 @@ fn must_leave_a_quorum(state: &State, members: &[Member], node: NodeId) -> Resul
 #[cfg(test)]
 mod tests {
     use holdfast_node::testing;
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
     use tonic::Code;
 
     use super::*;
@@ -239,67 +251,71 @@ mod tests {
         pb::FenceNodeRequest { node, force, ..pb::FenceNodeRequest::default() }
     }
 
-    fn refused(cluster: &LocalCluster, request: pb::FenceNodeRequest) -> Code {
-        fence(cluster, &FenceLog::default(), &request).unwrap_err().code()
+    fn error_code(cluster: &SingleNodeCluster, request: pb::FenceNodeRequest) -> Code {
+        fence(cluster, &FenceHistory::default(), &request).unwrap_err().code()
     }
 
     #[test]
     fn a_node_is_fenced_only_if_a_quorum_remains() {
-        let cluster = LocalCluster::new();
-        assert_eq!(refused(&cluster, fence_node(7, false)), Code::NotFound);
-        assert_eq!(refused(&cluster, fence_node(1, true)), Code::FailedPrecondition, "itself");
+        let cluster = SingleNodeCluster::new();
+        assert_eq!(error_code(&cluster, fence_node(7, false)), Code::NotFound);
+        assert_eq!(error_code(&cluster, fence_node(1, true)), Code::FailedPrecondition, "itself");
         cluster.join(NodeId(2));
         cluster.join(NodeId(3));
-        let member = |node, arbiter| {
+        let member = |node, is_arbiter| {
             let address = String::new();
-            Member { node: NodeId(node), address, votes: true, arbiter }
+            MemberInfo { node: NodeId(node), address, is_voter: true, is_arbiter }
         };
-        let voters: Vec<Member> = (1..=3).map(|node| member(node, false)).collect();
+        let voters: Vec<MemberInfo> = (1..=3).map(|node| member(node, false)).collect();
         let state = cluster.state();
-        assert!(must_leave_a_quorum(&state, &voters, NodeId(2)).is_ok());
-        let life = state.node(NodeId(3)).unwrap().life(NodeId(3));
-        cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
+        assert!(ensure_quorum_remains(&state, &voters, NodeId(2)).is_ok());
+        let incarnation = state.node(NodeId(3)).unwrap().node_incarnation(NodeId(3));
+        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
         let state = cluster.state();
-        assert!(must_leave_a_quorum(&state, &voters, NodeId(2)).is_err(), "one of three is left");
-        assert!(must_leave_a_quorum(&state, &voters, NodeId(3)).is_ok(), "the suspect itself");
+        assert!(ensure_quorum_remains(&state, &voters, NodeId(2)).is_err(), "one of three is left");
+        assert!(ensure_quorum_remains(&state, &voters, NodeId(3)).is_ok(), "the suspect itself");
         let with_arbiter = [member(1, false), member(2, false), member(3, true)];
-        assert!(must_leave_a_quorum(&state, &with_arbiter, NodeId(2)).is_ok(), "the arbiter votes");
+        assert!(
+            ensure_quorum_remains(&state, &with_arbiter, NodeId(2)).is_ok(),
+            "the arbiter votes"
+        );
     }
 
     #[test]
     fn fencing_reports_the_end_of_the_requested_incarnation() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         cluster.join(NodeId(2));
-        let log = FenceLog::default();
+        let log = FenceHistory::default();
         let before = fence(&cluster, &log, &fence_node(2, true)).unwrap();
         assert!(!before.ended);
-        let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
+        let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
         let proof = FenceProof::Command { exit_status: 0 };
-        cluster.apply(Command::FenceNode { life, proof, volumes: Vec::new() });
+        cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
         let after = fence(&cluster, &log, &fence_node(2, true)).unwrap();
         assert!(after.ended && after.detail.contains("exit status 0"), "{after:?}");
         cluster.join(NodeId(2));
-        let meant = pb::FenceNodeRequest { incarnation: before.incarnation, ..fence_node(2, true) };
-        let again = fence(&cluster, &log, &meant).unwrap();
+        let pinned =
+            pb::FenceNodeRequest { incarnation: before.incarnation, ..fence_node(2, true) };
+        let again = fence(&cluster, &log, &pinned).unwrap();
         assert!(again.ended && again.detail.contains("joined again"), "the new life is let be");
     }
 
     #[tokio::test]
     async fn an_administrator_can_confirm_the_end_of_a_suspected_node() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         cluster.join(NodeId(2));
-        let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
+        let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
         let refused = confirm_fenced(&cluster, NodeId(2)).await.unwrap_err();
         assert!(refused.message().contains("answers"), "{refused}");
-        cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
+        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
         confirm_fenced(&cluster, NodeId(2)).await.unwrap();
-        assert!(cluster.state().has_ended(life));
+        assert!(cluster.state().has_ended(incarnation));
         confirm_fenced(&cluster, NodeId(2)).await.unwrap();
     }
 
     #[tokio::test]
     async fn the_last_live_node_is_drained_only_by_force() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         let request = |node, force| pb::DrainNodeRequest { node, force };
         let refused = drain(&cluster, &request(1, false)).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition);
@@ -316,11 +332,11 @@ mod tests {
         let (node, cluster) = testing::node(BTreeMap::new());
         cluster.join(NodeId(2));
         let request = |node, force| pb::DrainNodeRequest { node, force };
-        let listening = node.service.listens("127.0.0.1:445".parse().unwrap());
+        let listening = node.service.register_listener("127.0.0.1:445".parse().unwrap());
         assert!(drain(&*cluster, &request(2, false)).await.is_ok(), "node 1 serves");
         let withdrawn = async || {
-            let told = reports(&*cluster).await.into_iter();
-            told.filter(|(_, it)| it.withdrawn).map(|(node, _)| node).collect::<Vec<_>>()
+            let replies = serving_reports(&*cluster).await.into_iter();
+            replies.filter(|(_, it)| it.withdrawn).map(|(node, _)| node).collect::<Vec<_>>()
         };
         assert!(withdrawn().await.is_empty());
         drop(listening);
@@ -336,15 +352,15 @@ mod tests {
 
     #[test]
     fn a_node_counts_as_serving_unless_it_reports_otherwise() {
-        let says = |serves, withdrawn| Some(Serving { serves, withdrawn, ..Serving::default() });
-        let may_go = |own, other| {
-            must_leave_a_server(NodeId(1), &[(NodeId(1), own), (NodeId(2), other)]).is_ok()
+        let report = |serves, withdrawn| Some(Serving { serves, withdrawn, ..Serving::default() });
+        let may_drain = |own, other| {
+            ensure_another_node_serves(NodeId(1), &[(NodeId(1), own), (NodeId(2), other)]).is_ok()
         };
-        assert!(may_go(says(true, false), says(true, false)));
-        assert!(may_go(says(true, false), None));
-        assert!(!may_go(says(true, false), says(false, true)));
-        assert!(!may_go(says(true, false), says(false, false)), "it cannot listen");
-        assert!(!may_go(None, says(false, true)));
-        assert!(may_go(says(false, true), says(false, true)), "it is drained already");
+        assert!(may_drain(report(true, false), report(true, false)));
+        assert!(may_drain(report(true, false), None));
+        assert!(!may_drain(report(true, false), report(false, true)));
+        assert!(!may_drain(report(true, false), report(false, false)), "it cannot listen");
+        assert!(!may_drain(None, report(false, true)));
+        assert!(may_drain(report(false, true), report(false, true)), "it is drained already");
     }
 }

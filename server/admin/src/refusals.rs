@@ -1,48 +1,48 @@
 //! Explains refusals of the cluster to administrators.
 
 use holdfast_cluster::handle::SubmitError;
-use holdfast_cluster::outcome::Refusal;
+use holdfast_cluster::outcome::CommandRefusal;
 use tonic::Status;
 
-/// The message for a refusal. `who` names its subject, such as "user Jane".
-pub(super) fn refused(refusal: Refusal, who: &str) -> Status {
+/// The message for a refusal. `subject` names its subject, such as "user Jane".
+pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
     match refusal {
-        Refusal::Exists => Status::already_exists(format!("{who} is there already")),
-        Refusal::NotFound => Status::not_found(format!("there is no {who}")),
-        Refusal::InUse => Status::failed_precondition(format!("{who} is in use")),
-        Refusal::UnfitVolume => Status::failed_precondition(format!(
-            "{who}: its volume failed an examination, so nothing on it can be continuously available. \
+        CommandRefusal::Exists => Status::already_exists(format!("{subject} is there already")),
+        CommandRefusal::NotFound => Status::not_found(format!("there is no {subject}")),
+        CommandRefusal::InUse => Status::failed_precondition(format!("{subject} is in use")),
+        CommandRefusal::UnfitVolume => Status::failed_precondition(format!(
+            "{subject}: its volume failed an examination, so nothing on it can be continuously available. \
              `holdfast status` says why, and `holdfast doctor` examines it anew; \
              --not-continuously-available serves it without that promise"
         )),
-        Refusal::OtherFencing => Status::failed_precondition(format!(
-            "{who}: other shares reach the same files, for they lie on the same volume, and have another \
+        CommandRefusal::OtherFencing => Status::failed_precondition(format!(
+            "{subject}: other shares reach the same files, for they lie on the same volume, and have another \
              --fencing (`holdfast share list`): all of them need the same"
         )),
-        Refusal::OldVersion => Status::failed_precondition(format!(
-            "{who}: not every node knows this yet. Update the others first; `holdfast status` names them"
+        CommandRefusal::OldVersion => Status::failed_precondition(format!(
+            "{subject}: not every node knows this yet. Update the others first; `holdfast status` names them"
         )),
-        Refusal::InsufficientResources => {
-            Status::resource_exhausted(format!("{who}: the cluster holds as many as it may"))
+        CommandRefusal::InsufficientResources => {
+            Status::resource_exhausted(format!("{subject}: the cluster holds as many as it may"))
         }
-        other => Status::failed_precondition(format!("{who}: the cluster refuses ({other:?})")),
+        other => Status::failed_precondition(format!("{subject}: the cluster refuses ({other:?})")),
     }
 }
 
 /// The message for a share that cannot be removed. If it is in use, this names the commands that
 /// list and close its files.
-pub(super) fn share_refused(refusal: Refusal, name: &str) -> Status {
+pub(super) fn share_removal_status(refusal: CommandRefusal, name: &str) -> Status {
     match refusal {
-        Refusal::InUse => Status::failed_precondition(format!(
+        CommandRefusal::InUse => Status::failed_precondition(format!(
             "share \"{name}\" is in use: `holdfast file list {name}` tells who has what open there, and \
              `holdfast file close NUMBER` closes it"
         )),
-        other => refused(other, &format!("share «{name}»")),
+        other => refusal_status(other, &format!("share «{name}»")),
     }
 }
 
 /// The message for a command that the cluster has not answered.
-pub(super) fn unanswered(error: SubmitError) -> Status {
+pub(super) fn submit_error_status(error: SubmitError) -> Status {
     match error {
         SubmitError::Unknown => Status::unavailable(
             "the cluster has no quorum now, or is too slow; the change may still be carried out",
@@ -57,8 +57,14 @@ mod tests {
 
     #[test]
     fn a_share_in_use_is_refused_with_commands_that_help() {
-        let told = share_refused(Refusal::InUse, "data").message().to_owned();
-        assert!(told.contains("file list data") && told.contains("file close NUMBER"), "{told}");
-        assert_eq!(share_refused(Refusal::NotFound, "data").message(), "there is no share «data»");
+        let message = share_removal_status(CommandRefusal::InUse, "data").message().to_owned();
+        assert!(
+            message.contains("file list data") && message.contains("file close NUMBER"),
+            "{message}"
+        );
+        assert_eq!(
+            share_removal_status(CommandRefusal::NotFound, "data").message(),
+            "there is no share «data»"
+        );
     }
 }

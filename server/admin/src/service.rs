@@ -12,33 +12,36 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::Member;
-use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_host::certificates::Validity;
-use holdfast_host::fence::FenceLog;
-use holdfast_node::auth::user_sid;
+use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_host::certificates::CertificateExpiry;
+use holdfast_host::fence::FenceHistory;
+use holdfast_node::auth::cluster_sid;
 use holdfast_node::doctor::network::PathLimits;
-use holdfast_node::metrics::Counts;
-use holdfast_node::open_files::SuspectedHolders;
+use holdfast_node::metrics::MetricsSnapshot;
+use holdfast_node::open_files::SuspectedHolderPolicy;
 use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::VolumePath;
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
-use self::share_settings::{settings_of, share_of};
-use super::audit::Act;
-use super::monitoring::LogTimes;
+use self::share_settings::{share_from_proto, share_to_proto};
+use super::audit::AdminAction;
+use super::monitoring::LogLatencies;
 use super::names::{check_group_name, check_share_name, check_stored_share_name};
 use super::pb::admin_server::Admin;
-use super::reading::{self, BeforeJoin, Reading};
-use super::refusals::{refused, share_refused, unanswered};
+use super::refusals::{refusal_status, share_removal_status, submit_error_status};
 use super::settings::SettingsFile;
-use super::status::{show_own_volumes, status_before_join, status_of, unreached_of};
+use super::status::{
+    build_status, refresh_local_volume_troubles, status_before_join, unreachable_to_proto,
+};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
-    share_access, users, volumes, why,
+    share_access, users, volumes,
 };
+use crate::access_explanation;
+use crate::state_view::{self, PreJoinState, StateView};
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
@@ -59,16 +62,16 @@ pub trait NodeView: Send + Sync {
     /// True while an administrator has withdrawn the node from service.
     fn is_withdrawn(&self) -> bool;
     /// While the node has no quorum: the members that do not answer it, and why.
-    async fn unreached(&self) -> Vec<(Member, String)>;
+    async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
     /// When the node's certificates expire; none if it has none.
-    fn certificates(&self) -> Option<Validity>;
+    fn certificate_validity(&self) -> Option<CertificateExpiry>;
 }
 
 /// The volumes in the node's configuration.
 #[async_trait]
 pub trait VolumesView: Send + Sync {
     /// True once all volumes were found.
-    fn are_found(&self) -> bool;
+    fn are_all_found(&self) -> bool;
     /// Why each missing volume could not be opened.
     fn troubles(&self) -> Vec<(VolumeId, String)>;
     /// Where this node has each volume.
@@ -78,91 +81,91 @@ pub trait VolumesView: Send + Sync {
 }
 
 /// What the service needs of a node that has joined its cluster.
-pub struct Membership {
+pub struct JoinedNode {
     pub cluster: Arc<dyn Cluster>,
     pub view: Arc<dyn NodeView>,
     /// Takes part in examinations, and asks other nodes to.
     pub node: Arc<Node>,
     /// Limits for the connections between nodes.
     pub path_limits: PathLimits,
-    pub log_times: LogTimes,
+    pub log_latencies: LogLatencies,
 }
 
 /// The admin service of one node. It answers from the start, so that an administrator can find out
 /// why a node does not join.
 pub struct AdminService {
     node: NodeId,
-    membership: Arc<OnceLock<Membership>>,
-    fencings: Arc<FenceLog>,
+    joined: Arc<OnceLock<JoinedNode>>,
+    fence_log: Arc<FenceHistory>,
     /// The volumes in this node's configuration.
     volumes: BTreeSet<VolumeId>,
     /// The node was started to be added to an existing cluster.
-    waits: bool,
+    waits_to_be_added: bool,
     storage: Arc<dyn VolumesView>,
-    before_join: BeforeJoin,
+    pre_join: PreJoinState,
     /// Where acts are recorded until the node has joined.
     audit_directory: Option<PathBuf>,
-    last_repeated_act: Mutex<Option<auditing::RepeatedAct>>,
+    last_repeated_action: Mutex<Option<auditing::RepeatedAction>>,
 }
 
 impl AdminService {
     /// Creates the service of `node`. The membership is set once the node has joined.
     pub fn new(
         node: NodeId,
-        membership: Arc<OnceLock<Membership>>,
-        fencings: Arc<FenceLog>,
+        joined: Arc<OnceLock<JoinedNode>>,
+        fence_log: Arc<FenceHistory>,
         volumes: BTreeSet<VolumeId>,
-        waits: bool,
+        waits_to_be_added: bool,
         storage: Arc<dyn VolumesView>,
-        before_join: BeforeJoin,
+        pre_join: PreJoinState,
     ) -> AdminService {
         AdminService {
             node,
-            membership,
-            fencings,
+            joined,
+            fence_log,
             volumes,
-            waits,
+            waits_to_be_added,
             storage,
-            before_join,
+            pre_join,
             audit_directory: None,
-            last_repeated_act: Mutex::default(),
+            last_repeated_action: Mutex::default(),
         }
     }
 
     /// Reads the replicated state, also without a quorum.
-    async fn read(&self) -> Result<Reading, Status> {
-        match self.membership.get() {
-            Some(membership) => reading::read(membership).await,
-            None => self.before_join.read(),
+    async fn read_state(&self) -> Result<StateView, Status> {
+        match self.joined.get() {
+            Some(joined) => state_view::read(joined).await,
+            None => self.pre_join.read(),
         }
     }
 
     /// The addresses of all clients, by session. Empty without a quorum.
-    async fn client_addresses(&self, reading: &Reading) -> BTreeMap<u64, String> {
-        self.clients(reading).await.addresses
+    async fn client_addresses(&self, view: &StateView) -> BTreeMap<u64, String> {
+        self.client_reports(view).await.addresses
     }
 
     /// What the nodes report about their clients. Empty without a quorum.
-    async fn clients(&self, reading: &Reading) -> sessions::Clients {
-        match self.membership.get().filter(|_| reading.as_of.is_none()) {
-            Some(membership) => sessions::clients(&*membership.cluster).await,
-            None => sessions::Clients::default(),
+    async fn client_reports(&self, view: &StateView) -> sessions::ClientReports {
+        match self.joined.get().filter(|_| view.stale_since.is_none()) {
+            Some(joined) => sessions::collect_client_reports(&*joined.cluster).await,
+            None => sessions::ClientReports::default(),
         }
     }
 
     /// True if clients can use this node.
     pub fn is_ready(&self) -> bool {
-        self.membership.get().is_some_and(|membership| membership.view.is_serving())
+        self.joined.get().is_some_and(|joined| joined.view.is_serving())
     }
 
     /// What this node has counted.
-    pub(super) fn counts(&self) -> (Counts, LogTimes) {
-        let counts = |it: &Membership| (it.node.metrics.read(), it.log_times.clone());
-        self.membership.get().map(counts).unwrap_or_default()
+    pub(super) fn counts(&self) -> (MetricsSnapshot, LogLatencies) {
+        let counts = |it: &JoinedNode| (it.node.metrics.read(), it.log_latencies.clone());
+        self.joined.get().map(counts).unwrap_or_default()
     }
 
-    fn membership(&self) -> Result<&Membership, Status> {
-        self.membership.get().ok_or_else(|| {
+    fn joined(&self) -> Result<&JoinedNode, Status> {
+        self.joined.get().ok_or_else(|| {
             Status::unavailable(
                 "this node has not joined the cluster yet; `holdfast status` says what it waits for",
             )
@@ -170,43 +173,43 @@ impl AdminService {
     }
 
     fn cluster(&self) -> Result<&dyn Cluster, Status> {
-        self.membership().map(|membership| &*membership.cluster)
+        self.joined().map(|joined| &*joined.cluster)
     }
 
-    /// Submits a command and explains its outcome. `who` names its subject, such as "user Jane".
-    async fn submit(&self, command: Command, who: &str) -> Result<Response<pb::Done>, Status> {
-        self.submit_or(command, |refusal| refused(refusal, who)).await
+    /// Submits a command and explains its outcome. `subject` names its subject, such as "user Jane".
+    async fn submit(&self, command: Command, subject: &str) -> Result<Response<pb::Done>, Status> {
+        self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
     }
 
-    /// Submits a command. `words` explains a refusal.
-    async fn submit_or(
+    /// Submits a command. `explain_refusal` explains a refusal.
+    async fn submit_with(
         &self,
         command: Command,
-        words: impl FnOnce(Refusal) -> Status + Send,
+        explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,
     ) -> Result<Response<pb::Done>, Status> {
-        let Membership { cluster, node, .. } = self.membership()?;
-        let act = Act::of_command(node, &command);
+        let JoinedNode { cluster, node, .. } = self.joined()?;
+        let action = AdminAction::for_command(node, &command);
         let submitted = async {
             match cluster.submit(command).await {
                 Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
-                Ok(Outcome::Refused(refusal)) => Err(words(refusal)),
+                Ok(Outcome::Refused(refusal)) => Err(explain_refusal(refusal)),
                 Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
-                Err(error) => Err(unanswered(error)),
+                Err(error) => Err(submit_error_status(error)),
             }
         };
-        self.audited(act, submitted).await
+        self.audited(action, submitted).await
     }
 
     /// Waits until the replica has applied everything that was acknowledged before.
     async fn catch_up(&self) -> Result<(), Status> {
-        self.cluster()?.read_index().await.map_err(unanswered)
+        self.cluster()?.read_index().await.map_err(submit_error_status)
     }
 
-    async fn must_be_there(&self, there: bool, who: &str) -> Result<(), Status> {
-        if there { Ok(()) } else { Err(refused(Refusal::NotFound, who)) }
+    async fn ensure_exists(&self, exists: bool, subject: &str) -> Result<(), Status> {
+        if exists { Ok(()) } else { Err(refusal_status(CommandRefusal::NotFound, subject)) }
     }
 
-    fn share_settings(&self, share: pb::Share) -> Result<ShareSettings, Status> {
+    fn validate_share(&self, share: pb::Share) -> Result<ShareSettings, Status> {
         check_stored_share_name(&share.name).map_err(Status::invalid_argument)?;
         let volume = VolumeId(share.volume);
         if self.volumes.is_empty() {
@@ -238,7 +241,7 @@ impl AdminService {
                 CA_TIMEOUT_MILLIS.end()
             )));
         }
-        settings_of(share)
+        share_from_proto(share)
     }
 }
 
@@ -248,16 +251,19 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusReply>, Status> {
-        let Some(Membership { cluster, view, node, .. }) = self.membership.get() else {
-            let status = status_before_join(self.node, self.waits, &*self.storage);
+        let Some(JoinedNode { cluster, view, node, .. }) = self.joined.get() else {
+            let status = status_before_join(self.node, self.waits_to_be_added, &*self.storage);
             return Ok(Response::new(status));
         };
         // Done at the same time, so that silent nodes are waited for only once.
-        let (leader, unreached, reports) =
-            tokio::join!(view.leader(), view.unreached(), nodes::reports(&**cluster));
-        let mut status = status_of(&**cluster, leader, &reports, &**view, &self.fencings);
-        show_own_volumes(&mut status, node);
-        let unreached = unreached.into_iter().map(unreached_of).collect();
+        let (leader, unreached, reports) = tokio::join!(
+            view.leader(),
+            view.unreachable_members(),
+            nodes::serving_reports(&**cluster)
+        );
+        let mut status = build_status(&**cluster, leader, &reports, &**view, &self.fence_log);
+        refresh_local_volume_troubles(&mut status, node);
+        let unreached = unreached.into_iter().map(unreachable_to_proto).collect();
         Ok(Response::new(pb::StatusReply { unreached, ..status }))
     }
 
@@ -266,7 +272,7 @@ impl Admin for AdminService {
         request: Request<pb::PutUserRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let request = request.into_inner();
-        let who = format!("user «{}»", request.name);
+        let subject = format!("user «{}»", request.name);
         let replace = request.put == i32::from(pb::Put::Change);
         let mut before = None;
         let mut own = None;
@@ -275,19 +281,19 @@ impl Admin for AdminService {
             let state = self.cluster()?.state();
             let user = state.user_by_name(&request.name);
             before = user.map(|user| user.settings.clone());
-            own = user.zip(state.cluster()).map(|(user, it)| user_sid(it.cluster_id, user.rid));
-            self.must_be_there(before.is_some(), &who).await?;
+            own = user.zip(state.cluster()).map(|(user, it)| cluster_sid(it.cluster_id, user.rid));
+            self.ensure_exists(before.is_some(), &subject).await?;
         }
-        let settings = users::settings(request, before.as_ref(), own)?;
+        let settings = users::merge_settings(request, before.as_ref(), own)?;
         let settings = settings.for_version(self.cluster()?.state().version());
         let sid = settings.sid.as_ref().map(|sid| format!("another user with {sid}"));
-        let words = |refusal: Refusal| match refusal {
-            Refusal::InUse => {
-                Status::already_exists(format!("there is {}", sid.as_ref().unwrap_or(&who)))
+        let explain_refusal = |refusal: CommandRefusal| match refusal {
+            CommandRefusal::InUse => {
+                Status::already_exists(format!("there is {}", sid.as_ref().unwrap_or(&subject)))
             }
-            other => refused(other, &who),
+            other => refusal_status(other, &subject),
         };
-        self.submit_or(Command::PutUser { settings, replace }, words).await
+        self.submit_with(Command::PutUser { settings, replace }, explain_refusal).await
     }
 
     async fn remove_user(
@@ -295,18 +301,18 @@ impl Admin for AdminService {
         request: Request<pb::RemoveUserRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        let who = format!("user «{name}»");
-        self.submit(Command::RemoveUser { name }, &who).await
+        let subject = format!("user «{name}»");
+        self.submit(Command::RemoveUser { name }, &subject).await
     }
 
     async fn list_users(
         &self,
         _: Request<pb::ListUsersRequest>,
     ) -> Result<Response<pb::UserList>, Status> {
-        let reading = self.read().await?;
-        let state = &reading.state;
+        let view = self.read_state().await?;
+        let state = &view.state;
         let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
-        let as_of_micros = reading.as_of_micros();
+        let as_of_micros = view.stale_since_micros();
         Ok(Response::new(pb::UserList { as_of_micros, ..users::list(state, cluster_id) }))
     }
 
@@ -314,7 +320,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ImportUsersRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        let command = users::import(&self.cluster()?.state(), request.into_inner())?;
+        let command = users::import_command(&self.cluster()?.state(), request.into_inner())?;
         self.submit(command, "one of these users").await
     }
 
@@ -324,8 +330,8 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         check_group_name(&name).map_err(Status::invalid_argument)?;
-        let who = format!("user or group «{name}»");
-        self.submit(Command::PutGroup { name }, &who).await
+        let subject = format!("user or group «{name}»");
+        self.submit(Command::PutGroup { name }, &subject).await
     }
 
     async fn remove_group(
@@ -333,8 +339,8 @@ impl Admin for AdminService {
         request: Request<pb::GroupRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        let who = format!("group «{name}»");
-        self.submit(Command::RemoveGroup { name }, &who).await
+        let subject = format!("group «{name}»");
+        self.submit(Command::RemoveGroup { name }, &subject).await
     }
 
     async fn list_groups(
@@ -354,14 +360,14 @@ impl Admin for AdminService {
         self.catch_up().await?;
         let pb::ChangeGroupRequest { group, added, removed } = request.into_inner();
         let state = self.cluster()?.state();
-        self.must_be_there(state.group_by_name(&group).is_some(), &format!("group «{group}»"))
+        self.ensure_exists(state.group_by_name(&group).is_some(), &format!("group «{group}»"))
             .await?;
         for user in added.iter().chain(&removed) {
-            let is_there = state.user_by_name(user).is_some();
-            self.must_be_there(is_there, &format!("user «{user}»")).await?;
+            let exists = state.user_by_name(user).is_some();
+            self.ensure_exists(exists, &format!("user «{user}»")).await?;
         }
-        let who = format!("group «{group}»");
-        self.submit(Command::ChangeMembers { group, added, removed }, &who).await
+        let subject = format!("group «{group}»");
+        self.submit(Command::ChangeMembers { group, added, removed }, &subject).await
     }
 
     async fn put_share(
@@ -370,10 +376,10 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let request = request.into_inner();
         let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
-        let settings = self.share_settings(share)?;
-        let who = format!("share «{}»", settings.name);
+        let settings = self.validate_share(share)?;
+        let subject = format!("share «{}»", settings.name);
         if settings.timed {
-            doctor::must_keep_time(&self.membership()?.node).await?;
+            doctor::ensure_clock_rates_match(&self.joined()?.node).await?;
         }
         let replace = request.put == i32::from(pb::Put::Change);
         if !replace {
@@ -387,12 +393,12 @@ impl Admin for AdminService {
             is_moved = before.is_some_and(|before| {
                 (before.volume, &before.path) != (settings.volume, &settings.path)
             });
-            self.must_be_there(before.is_some(), &who).await?;
+            self.ensure_exists(before.is_some(), &subject).await?;
         }
         if is_moved {
-            volumes::must_have_folder(&self.membership()?.node, &settings).await?;
+            volumes::ensure_share_directory_exists(&self.joined()?.node, &settings).await?;
         }
-        self.submit(Command::PutShare { settings, replace }, &who).await
+        self.submit(Command::PutShare { settings, replace }, &subject).await
     }
 
     async fn remove_share(
@@ -401,16 +407,16 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         let command = Command::RemoveShare { name: name.clone() };
-        self.submit_or(command, |refusal| share_refused(refusal, &name)).await
+        self.submit_with(command, |refusal| share_removal_status(refusal, &name)).await
     }
 
     async fn list_shares(
         &self,
         _: Request<pb::ListSharesRequest>,
     ) -> Result<Response<pb::ShareList>, Status> {
-        let reading = self.read().await?;
-        let shares = reading.state.shares().map(|record| share_of(&record.settings)).collect();
-        Ok(Response::new(pb::ShareList { shares, as_of_micros: reading.as_of_micros() }))
+        let view = self.read_state().await?;
+        let shares = view.state.shares().map(|record| share_to_proto(&record.settings)).collect();
+        Ok(Response::new(pb::ShareList { shares, as_of_micros: view.stale_since_micros() }))
     }
 
     async fn change_share_access(
@@ -420,8 +426,9 @@ impl Admin for AdminService {
         self.catch_up().await?;
         let request = request.into_inner();
         let name = request.share.clone();
-        let command = share_access::change(&self.membership()?.node, request).await?;
-        self.submit_or(command, |refusal| share_access::change_refused(refusal, &name)).await
+        let command = share_access::change_command(&self.joined()?.node, request).await?;
+        self.submit_with(command, |refusal| share_access::change_refusal_status(refusal, &name))
+            .await
     }
 
     async fn share_access(
@@ -429,7 +436,7 @@ impl Admin for AdminService {
         request: Request<pb::ShareAccessRequest>,
     ) -> Result<Response<pb::ShareAccessReply>, Status> {
         self.catch_up().await?;
-        let reply = share_access::list(&self.membership()?.node, &request.get_ref().share).await;
+        let reply = share_access::list(&self.joined()?.node, &request.get_ref().share).await;
         reply.map(Response::new)
     }
 
@@ -438,11 +445,11 @@ impl Admin for AdminService {
         request: Request<pb::SetAuditRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let request = request.into_inner();
-        let who = match &*request.share {
+        let subject = match &*request.share {
             "" => "the cluster".to_owned(),
             share => format!("share «{share}»"),
         };
-        self.submit(audit::set(request)?, &who).await
+        self.submit(audit::set_command(request)?, &subject).await
     }
 
     async fn list_audit(
@@ -458,7 +465,9 @@ impl Admin for AdminService {
         request: Request<pb::WhyRequest>,
     ) -> Result<Response<pb::WhyReply>, Status> {
         self.catch_up().await?;
-        why::explain(&self.membership()?.node, request.get_ref()).await.map(Response::new)
+        access_explanation::explain(&self.joined()?.node, request.get_ref())
+            .await
+            .map(Response::new)
     }
 
     async fn set_encryption(
@@ -474,10 +483,13 @@ impl Admin for AdminService {
         request: Request<pb::PutKeytabRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        let node = &self.membership()?.node;
-        let settings =
-            domain::with_keytab(&node.cluster.state(), request.get_ref(), node.clock.wall())?;
-        self.submit(Command::SetDomain { settings: Some(settings) }, domain::WHO).await
+        let node = &self.joined()?.node;
+        let settings = domain::settings_with_keytab(
+            &node.cluster.state(),
+            request.get_ref(),
+            node.clock.wall(),
+        )?;
+        self.submit(Command::SetDomain { settings: Some(settings) }, domain::SUBJECT).await
     }
 
     async fn set_domain_rules(
@@ -485,8 +497,8 @@ impl Admin for AdminService {
         request: Request<pb::SetDomainRulesRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        let settings = domain::with_rules(&self.membership()?.node, request.get_ref()).await?;
-        self.submit(Command::SetDomain { settings: Some(settings) }, domain::WHO).await
+        let settings = domain::settings_with_rules(&self.joined()?.node, request.get_ref()).await?;
+        self.submit(Command::SetDomain { settings: Some(settings) }, domain::SUBJECT).await
     }
 
     async fn leave_domain(
@@ -494,8 +506,8 @@ impl Admin for AdminService {
         _: Request<pb::LeaveDomainRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        domain::must_be_member(&self.cluster()?.state())?;
-        self.submit(Command::SetDomain { settings: None }, domain::WHO).await
+        domain::require_domain(&self.cluster()?.state())?;
+        self.submit(Command::SetDomain { settings: None }, domain::SUBJECT).await
     }
 
     async fn show_domain(
@@ -503,7 +515,7 @@ impl Admin for AdminService {
         _: Request<pb::ShowDomainRequest>,
     ) -> Result<Response<pb::DomainStatus>, Status> {
         self.catch_up().await?;
-        Ok(Response::new(domain::status(&self.membership()?.node).await))
+        Ok(Response::new(domain::status(&self.joined()?.node).await))
     }
 
     async fn add_address(
@@ -512,9 +524,10 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let pb::AddressRequest { address, force } = request.get_ref();
         self.catch_up().await?;
-        let command = addresses::add(&self.cluster()?.state(), address)?;
+        let command = addresses::add_command(&self.cluster()?.state(), address)?;
         if !force {
-            addresses::must_suit(self.cluster()?, addresses::parse(address)?).await?;
+            addresses::probe_for_conflicts(self.cluster()?, addresses::parse_address(address)?)
+                .await?;
         }
         self.submit(command, &format!("address {address}")).await
     }
@@ -525,7 +538,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let address = &request.get_ref().address;
         self.catch_up().await?;
-        let command = addresses::remove(&self.cluster()?.state(), address)?;
+        let command = addresses::remove_command(&self.cluster()?.state(), address)?;
         self.submit(command, &format!("address {address}")).await
     }
 
@@ -535,7 +548,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let pb::MoveAddressRequest { address, node } = request.get_ref();
         self.catch_up().await?;
-        let command = addresses::move_to(&self.cluster()?.state(), address, *node)?;
+        let command = addresses::move_command(&self.cluster()?.state(), address, *node)?;
         self.submit(command, &format!("address {address}")).await
     }
 
@@ -550,25 +563,27 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ListAddressesRequest>,
     ) -> Result<Response<pb::AddressList>, Status> {
-        let reading = self.read().await?;
-        let addresses = addresses::list(&reading.state);
-        Ok(Response::new(pb::AddressList { addresses, as_of_micros: reading.as_of_micros() }))
+        let view = self.read_state().await?;
+        let addresses = addresses::list(&view.state);
+        Ok(Response::new(pb::AddressList { addresses, as_of_micros: view.stale_since_micros() }))
     }
 
     async fn list_files(
         &self,
         request: Request<pb::ListFilesRequest>,
     ) -> Result<Response<pb::FileList>, Status> {
-        let mut reading = self.read().await?;
-        if let (Some(Membership { node, cluster, .. }), None) =
-            (self.membership.get(), reading.as_of)
+        let mut view = self.read_state().await?;
+        if let (Some(JoinedNode { node, cluster, .. }), None) =
+            (self.joined.get(), view.stale_since)
         {
-            open_files::gather(node, SuspectedHolders::Await).await.map_err(unanswered)?;
-            reading.state = cluster.state();
+            open_files::recall_all_delegations(node, SuspectedHolderPolicy::Await)
+                .await
+                .map_err(submit_error_status)?;
+            view.state = cluster.state();
         }
-        let as_of_micros = reading.as_of_micros();
-        let addresses = self.client_addresses(&reading).await;
-        let files = files::list(&reading.state, &addresses, request.get_ref());
+        let as_of_micros = view.stale_since_micros();
+        let addresses = self.client_addresses(&view).await;
+        let files = files::list(&view.state, &addresses, request.get_ref());
         Ok(Response::new(pb::FileList { as_of_micros, ..files }))
     }
 
@@ -576,16 +591,18 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ExplainFileRequest>,
     ) -> Result<Response<pb::ExplainFileReply>, Status> {
-        let mut reading = self.read().await?;
-        if let (Some(Membership { node, cluster, .. }), None) =
-            (self.membership.get(), reading.as_of)
+        let mut view = self.read_state().await?;
+        if let (Some(JoinedNode { node, cluster, .. }), None) =
+            (self.joined.get(), view.stale_since)
         {
-            open_files::gather(node, SuspectedHolders::Skip).await.map_err(unanswered)?;
-            reading.state = cluster.state();
+            open_files::recall_all_delegations(node, SuspectedHolderPolicy::Skip)
+                .await
+                .map_err(submit_error_status)?;
+            view.state = cluster.state();
         }
-        let addresses = self.client_addresses(&reading).await;
-        let files = file_use::explain(&reading.state, &addresses, &request.get_ref().path);
-        let as_of_micros = reading.as_of_micros();
+        let addresses = self.client_addresses(&view).await;
+        let files = file_use::explain(&view.state, &addresses, &request.get_ref().path);
+        let as_of_micros = view.stale_since_micros();
         Ok(Response::new(pb::ExplainFileReply { files, as_of_micros }))
     }
 
@@ -593,9 +610,9 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ListSessionsRequest>,
     ) -> Result<Response<pb::SessionList>, Status> {
-        let reading = self.read().await?;
-        let sessions = sessions::list(&reading.state, &self.clients(&reading).await);
-        Ok(Response::new(pb::SessionList { sessions, as_of_micros: reading.as_of_micros() }))
+        let view = self.read_state().await?;
+        let sessions = sessions::list(&view.state, &self.client_reports(&view).await);
+        Ok(Response::new(pb::SessionList { sessions, as_of_micros: view.stale_since_micros() }))
     }
 
     async fn close_session(
@@ -604,8 +621,8 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
         let id = request.get_ref().id;
-        let act = Act::on_session("close session", &self.cluster()?.state(), id);
-        self.audited(act, sessions::close(self.cluster()?, id)).await?;
+        let action = AdminAction::on_session("close session", &self.cluster()?.state(), id);
+        self.audited(action, sessions::close(self.cluster()?, id)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -615,9 +632,9 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
         let pb::MoveSessionRequest { id, to } = *request.get_ref();
-        let act = Act::on_session("move session", &self.cluster()?.state(), id);
-        let act = act.change(format!("to node {to}"));
-        self.audited(act, sessions::move_to(self.cluster()?, id, NodeId(to))).await?;
+        let action = AdminAction::on_session("move session", &self.cluster()?.state(), id);
+        let action = action.change(format!("to node {to}"));
+        self.audited(action, sessions::move_to(self.cluster()?, id, NodeId(to))).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -625,10 +642,10 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::CloseFileRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        let node = &self.membership()?.node;
+        let node = &self.joined()?.node;
         let id = request.get_ref().id;
-        let act = Act::of_closing(&node.cluster.state(), id);
-        self.audited(act, files::close(node, id)).await?;
+        let action = AdminAction::for_file_close(&node.cluster.state(), id);
+        self.audited(action, files::close(node, id)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -638,17 +655,21 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::FenceNodeReply>, Status> {
         self.catch_up().await?;
         let pb::FenceNodeRequest { node, force, confirmed, .. } = *request.get_ref();
-        let act = Act::on_node("fence node", node, &[("force", force), ("confirm-off", confirmed)]);
+        let action = AdminAction::on_node(
+            "fence node",
+            node,
+            &[("force", force), ("confirm-off", confirmed)],
+        );
         if confirmed {
             let confirmation = nodes::confirm_fenced(self.cluster()?, NodeId(node)).await;
             if confirmation.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
                 // The cluster may still accept the administrator's word.
-                self.audit_first_step(act.clone()).await;
+                self.audit_once(action.clone()).await;
             }
             confirmation?;
         }
-        let fenced = nodes::fence(self.cluster()?, &self.fencings, request.get_ref())?;
-        self.audit_first_step(act).await;
+        let fenced = nodes::fence(self.cluster()?, &self.fence_log, request.get_ref())?;
+        self.audit_once(action).await;
         Ok(Response::new(fenced))
     }
 
@@ -659,7 +680,7 @@ impl Admin for AdminService {
         self.catch_up().await?;
         let drained = nodes::drain(self.cluster()?, request.get_ref()).await?;
         let pb::DrainNodeRequest { node, force } = *request.get_ref();
-        self.audit_first_step(Act::on_node("drain node", node, &[("force", force)])).await;
+        self.audit_once(AdminAction::on_node("drain node", node, &[("force", force)])).await;
         Ok(Response::new(drained))
     }
 
@@ -668,8 +689,8 @@ impl Admin for AdminService {
         request: Request<pb::ResumeNodeRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let node = NodeId(request.get_ref().node);
-        let act = Act::on_node("resume node", node.0, &[]);
-        self.audited(act, nodes::resume(self.cluster()?, node)).await?;
+        let action = AdminAction::on_node("resume node", node.0, &[]);
+        self.audited(action, nodes::resume(self.cluster()?, node)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -677,9 +698,9 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersReply>, Status> {
-        let act = Act::of_member_change(request.get_ref());
+        let action = AdminAction::for_member_change(request.get_ref());
         let step = members::change(self.cluster()?, request.into_inner()).await?;
-        self.audit_first_step(act).await;
+        self.audit_once(action).await;
         Ok(Response::new(step))
     }
 
@@ -688,12 +709,12 @@ impl Admin for AdminService {
         request: Request<pb::AdoptVolumeRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let volume = VolumeId(request.get_ref().volume);
-        let found = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
-        let found = found.map(|(_, why)| why).unwrap_or_default();
-        let act = Act::new("adopt volume", volume.0.to_string());
+        let previous_state = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
+        let previous_state = previous_state.map(|(_, reason)| reason).unwrap_or_default();
+        let action = AdminAction::new("adopt volume", volume.0.to_string());
         let adopted =
             async { self.storage.adopt(volume).await.map_err(Status::failed_precondition) };
-        self.audited(act.change(format!("new mark; before: {found}")), adopted).await?;
+        self.audited(action.change(format!("new mark; before: {previous_state}")), adopted).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -701,12 +722,12 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ExportSettingsRequest>,
     ) -> Result<Response<pb::ExportSettingsReply>, Status> {
-        let reading = self.read().await?;
-        let file = SettingsFile::of(&reading.state, reading.applied)
+        let view = self.read_state().await?;
+        let file = SettingsFile::from_state(&view.state, view.applied)
             .ok_or_else(|| Status::unavailable("the cluster has not begun yet"))?;
-        let act = Act::new("export settings", String::new()).change(file.summary());
-        let text = self.audited(act, async { file.to_text().map_err(Status::internal) }).await?;
-        let as_of_micros = reading.as_of_micros();
+        let action = AdminAction::new("export settings", String::new()).change(file.summary());
+        let text = self.audited(action, async { file.to_text().map_err(Status::internal) }).await?;
+        let as_of_micros = view.stale_since_micros();
         Ok(Response::new(pb::ExportSettingsReply { text, as_of_micros }))
     }
 
@@ -722,7 +743,7 @@ impl Admin for AdminService {
         _: Request<pb::ListFaultTargetsRequest>,
     ) -> Result<Response<pb::FaultTargets>, Status> {
         self.catch_up().await?;
-        Ok(Response::new(faults::targets(self.cluster()?, self.storage.paths()).await))
+        Ok(Response::new(faults::list_targets(self.cluster()?, self.storage.paths()).await))
     }
 
     async fn begin_fault(
@@ -730,10 +751,10 @@ impl Admin for AdminService {
         request: Request<pb::BeginFaultRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         // Recorded first, because the fault may end this node.
-        let act = Act::on_node("begin fault", request.get_ref().node, &[]);
+        let action = AdminAction::on_node("begin fault", request.get_ref().node, &[]);
         let fault = request.get_ref().fault().as_str_name().to_lowercase();
-        self.auditor().await.record_begun(act.change(fault));
-        faults::begin(self.cluster()?, request.get_ref()).await?;
+        self.auditor().await.record_started(action.change(fault));
+        faults::inject(self.cluster()?, request.get_ref()).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -741,7 +762,7 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ExaminePeersRequest>,
     ) -> Result<Response<pb::Findings>, Status> {
-        let Membership { node, path_limits, .. } = self.membership()?;
+        let JoinedNode { node, path_limits, .. } = self.joined()?;
         Ok(Response::new(doctor::examine_peers(node, path_limits).await))
     }
 
@@ -750,7 +771,7 @@ impl Admin for AdminService {
         request: Request<pb::ExamineVolumeRequest>,
     ) -> Result<Response<pb::ExaminationProgress>, Status> {
         let activity =
-            self.membership()?.node.coherence.activity(VolumeId(request.get_ref().volume));
+            self.joined()?.node.coherence_status.activity(VolumeId(request.get_ref().volume));
         Ok(Response::new(pb::ExaminationProgress { activity: activity.unwrap_or_default() }))
     }
 
@@ -759,8 +780,8 @@ impl Admin for AdminService {
         request: Request<pb::ExamineVolumeRequest>,
     ) -> Result<Response<pb::Findings>, Status> {
         let volume = VolumeId(request.get_ref().volume);
-        let node = &self.membership()?.node;
-        let act = Act::new("examine volume", volume.0.to_string());
-        self.audited(act, doctor::examine_volume(node, volume)).await.map(Response::new)
+        let node = &self.joined()?.node;
+        let action = AdminAction::new("examine volume", volume.0.to_string());
+        self.audited(action, doctor::examine_volume(node, volume)).await.map(Response::new)
     }
 }

@@ -1,32 +1,35 @@
 //! Who may use a share, as administrators see and change it.
 
 use holdfast_cluster::command::{Command, ShareEntry};
-use holdfast_cluster::outcome::Refusal;
-use holdfast_cluster::state::State;
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_node::Node;
-use holdfast_node::access::{Token, granted_by_share};
-use holdfast_node::auth::{DomainNames, groups_of, sid_of, user_sid};
-use holdfast_node::rpc::{Facts, principals};
+use holdfast_node::access::{AccessToken, granted_by_share};
+use holdfast_node::auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
+use holdfast_node::rpc::{RpcContext, principals};
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::types::{AccessMask, FileTime, Sid};
 use tonic::Status;
 
 use super::pb;
-use super::refusals::refused;
+use super::refusals::refusal_status;
 
 /// Translates between the names and the SIDs of users and groups.
-pub(super) struct Names<'a> {
-    state: &'a State,
+pub(super) struct PrincipalResolver<'a> {
+    state: &'a ClusterState,
     identity: ServerIdentity,
-    domain_names: Option<&'a DomainNames>,
+    domain_names: Option<&'a DomainNameCache>,
 }
 
-impl<'a> Names<'a> {
-    pub(super) fn of(state: &'a State, node: &'a Node) -> Result<Names<'a>, Status> {
-        let identity = ServerIdentity::of(state)
+impl<'a> PrincipalResolver<'a> {
+    pub(super) fn new(
+        state: &'a ClusterState,
+        node: &'a Node,
+    ) -> Result<PrincipalResolver<'a>, Status> {
+        let identity = ServerIdentity::from_state(state)
             .ok_or_else(|| Status::unavailable("the cluster is not founded yet"))?;
         let domain_names = state.domain().map(|_| &node.domain_names);
-        Ok(Names { state, identity, domain_names })
+        Ok(PrincipalResolver { state, identity, domain_names })
     }
 
     /// Asks a domain controller for names and SIDs that the cluster does not know.
@@ -36,25 +39,25 @@ impl<'a> Names<'a> {
         names: impl Iterator<Item = &'b String>,
         sids: impl Iterator<Item = &'b Sid>,
     ) {
-        let questions = self.ask(|facts| {
-            let names = names.filter_map(|name| principals::question_of_name(facts, name));
-            names.chain(sids.filter_map(|sid| principals::question_of_sid(facts, sid))).collect()
+        let queries = self.with_context(|facts| {
+            let names = names.filter_map(|name| principals::query_for_name(facts, name));
+            names.chain(sids.filter_map(|sid| principals::query_for_sid(facts, sid))).collect()
         });
-        node.look_up_in_domain(questions).await;
+        node.look_up_in_domain(queries).await;
     }
 
-    fn ask<T>(&self, ask: impl FnOnce(&Facts<'_>) -> T) -> T {
+    fn with_context<T>(&self, query: impl FnOnce(&RpcContext<'_>) -> T) -> T {
         let nobody = Sid::default();
-        let caller = Token::new(&nobody, &[]);
+        let caller = AccessToken::new(&nobody, &[]);
         let state = self.state;
         let identity = &self.identity;
         let domain_names = self.domain_names;
-        ask(&Facts { state, identity, caller, now: FileTime(0), domain_names })
+        query(&RpcContext { state, identity, caller, now: FileTime(0), domain_names })
     }
 
     /// The SID by which an entry names a user or group, given by name or SID. For a user of the cluster this is the SID
     /// of the cluster, which the user keeps whatever other SID the settings name.
-    pub(super) fn sid(&self, name: &str) -> Result<Sid, Status> {
+    pub(super) fn resolve_name(&self, name: &str) -> Result<Sid, Status> {
         if let Ok(sid) = name.parse::<Sid>() {
             return match (sid.authority, &sid.sub_authorities[..]) {
                 (5, [21, _, _, _, _] | [32, _] | [11]) | (1, [0]) => Ok(sid),
@@ -63,26 +66,26 @@ impl<'a> Names<'a> {
                 ))),
             };
         }
-        let found = self.ask(|facts| principals::by_name(facts, name));
+        let found = self.with_context(|facts| principals::by_name(facts, name));
         let sid = found.map(|principal| principal.sid).ok_or_else(|| {
-            let why = match self.domain_names.is_some() && name.contains(['\\', '@']) {
+            let hint = match self.domain_names.is_some() && name.contains(['\\', '@']) {
                 true => "names of a domain need winbind on this node; without it, give the SID",
                 false => "`holdfast user list` and `holdfast group list` list them",
             };
-            Status::not_found(format!("there is no user or group «{name}»; {why}"))
+            Status::not_found(format!("there is no user or group «{name}»; {hint}"))
         })?;
         let cluster_id = self.identity.cluster_id;
-        let user = self.state.users().find(|user| sid_of(cluster_id, user) == sid);
-        Ok(user.map_or(sid, |user| user_sid(cluster_id, user.rid)))
+        let user = self.state.users().find(|user| sid_of_user(cluster_id, user) == sid);
+        Ok(user.map_or(sid, |user| cluster_sid(cluster_id, user.rid)))
     }
 
     /// The name of a user or group; none if it is unknown.
-    pub(super) fn name(&self, sid: &Sid) -> Option<String> {
+    pub(super) fn resolve_sid(&self, sid: &Sid) -> Option<String> {
         let cluster_id = self.identity.cluster_id;
         let mut users = self.state.users();
-        match users.find(|user| user_sid(cluster_id, user.rid) == *sid) {
+        match users.find(|user| cluster_sid(cluster_id, user.rid) == *sid) {
             Some(user) => Some(user.settings.name.clone()),
-            None => self.ask(|facts| {
+            None => self.with_context(|facts| {
                 let found = principals::by_sid(facts, sid)?;
                 let is_foreign = found.domain.sid.sub_authorities.first() == Some(&21)
                     && found.domain.name != facts.identity.names.netbios;
@@ -96,16 +99,20 @@ impl<'a> Names<'a> {
 }
 
 /// The command for a change that an administrator requests.
-pub(super) async fn change(
+pub(super) async fn change_command(
     node: &Node,
     request: pb::ChangeShareAccessRequest,
 ) -> Result<Command, Status> {
     let state = node.cluster.state();
-    let names = Names::of(&state, node)?;
-    names.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
+    let resolver = PrincipalResolver::new(&state, node)?;
+    resolver.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
     let access = AccessMask(request.access) & AccessMask::FILE_ALL;
     let entry = |name: &String| {
-        Ok::<_, Status>(ShareEntry { sid: names.sid(name)?, access, denied: request.denied })
+        Ok::<_, Status>(ShareEntry {
+            sid: resolver.resolve_name(name)?,
+            access,
+            denied: request.denied,
+        })
     };
     let mut entries = request.names.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
     if !entries.is_empty() && access == AccessMask::NONE {
@@ -113,14 +120,15 @@ pub(super) async fn change(
     }
     entries.sort_by(|a, b| a.sid.cmp(&b.sid));
     entries.dedup();
-    let who = format!("share «{}»", request.share);
-    let share =
-        state.share_by_name(&request.share).ok_or_else(|| refused(Refusal::NotFound, &who))?;
+    let subject = format!("share «{}»", request.share);
+    let share = state
+        .share_by_name(&request.share)
+        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
     let mut removed = Vec::new();
     for name in &request.removed {
-        let sid = names.sid(name)?;
+        let sid = resolver.resolve_name(name)?;
         if !share.access.iter().any(|entry| entry.sid == sid) {
-            return Err(Status::not_found(format!("{who} has no entry for «{name}»")));
+            return Err(Status::not_found(format!("{subject} has no entry for «{name}»")));
         }
         removed.push(sid);
     }
@@ -128,41 +136,42 @@ pub(super) async fn change(
         share: request.share,
         entries,
         removed,
-        opened: request.opened,
+        allow_everyone: request.opened,
     })
 }
 
 /// Explains why the cluster has refused a change.
-pub(super) fn change_refused(refusal: Refusal, share: &str) -> Status {
+pub(super) fn change_refusal_status(refusal: CommandRefusal, share: &str) -> Status {
     match refusal {
-        Refusal::InvalidParameter => Status::failed_precondition(format!(
+        CommandRefusal::InvalidParameter => Status::failed_precondition(format!(
             "share «{share}»: this would leave no entry, or too many. Without entries every user may use the share; \
              `holdfast share revoke {share} --all` does that"
         )),
-        other => refused(other, &format!("share «{share}»")),
+        other => refusal_status(other, &format!("share «{share}»")),
     }
 }
 
 /// The entries of a share, and what follows from them for each user of the cluster.
 pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessReply, Status> {
     let state = node.cluster.state();
-    let names = Names::of(&state, node)?;
+    let resolver = PrincipalResolver::new(&state, node)?;
     let share = state
         .share_by_name(share)
-        .ok_or_else(|| refused(Refusal::NotFound, &format!("share «{share}»")))?;
-    names.look_up(node, [].iter(), share.access.iter().map(|entry| &entry.sid)).await;
+        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share «{share}»")))?;
+    resolver.look_up(node, [].iter(), share.access.iter().map(|entry| &entry.sid)).await;
     let entry = |entry: &ShareEntry| pb::ShareAccessEntry {
-        name: names.name(&entry.sid).unwrap_or_default(),
+        name: resolver.resolve_sid(&entry.sid).unwrap_or_default(),
         sid: entry.sid.to_string(),
         access: entry.access.0,
         denied: entry.denied,
     };
-    let cluster_id = names.identity.cluster_id;
+    let cluster_id = resolver.identity.cluster_id;
     let users = state.users().map(|user| {
-        let sid = sid_of(cluster_id, user);
-        let groups = groups_of(&state, cluster_id, user);
-        let token = Token::new(&sid, &groups);
-        let applies = share.access.iter().zip(1..).filter(|(entry, _)| token.holds(&entry.sid));
+        let sid = sid_of_user(cluster_id, user);
+        let groups = groups_of_user(&state, cluster_id, user);
+        let token = AccessToken::new(&sid, &groups);
+        let applies =
+            share.access.iter().zip(1..).filter(|(entry, _)| token.contains_sid(&entry.sid));
         pb::UserAccess {
             name: user.settings.name.clone(),
             access: granted_by_share(&share.access, token).0,
@@ -201,13 +210,13 @@ mod tests {
         cluster.apply(Command::PutGroup { name: "staff".to_owned() });
         let domain = "S-1-5-21-1-2-3-1104";
         let names = [USER, "ALICE", "staff", domain, "Everyone"];
-        let command = change(&node, request(&names, false)).await.unwrap();
+        let command = change_command(&node, request(&names, false)).await.unwrap();
         assert_eq!(cluster.apply(command), Outcome::Done);
-        let told = list(&node, "DATA").await.unwrap();
-        let mut named: Vec<_> = told.entries.iter().map(|entry| &*entry.name).collect();
+        let reply = list(&node, "DATA").await.unwrap();
+        let mut named: Vec<_> = reply.entries.iter().map(|entry| &*entry.name).collect();
         named.sort_unstable();
         assert_eq!(named, ["", "Everyone", USER, "staff"]);
-        assert!(told.entries.iter().any(|entry| entry.sid == domain));
+        assert!(reply.entries.iter().any(|entry| entry.sid == domain));
 
         // A user who gets another SID keeps the entry.
         let settings = UserSettings {
@@ -215,18 +224,18 @@ mod tests {
             ..cluster.state().user_by_name(USER).unwrap().settings.clone()
         };
         cluster.apply(Command::PutUser { settings, replace: true });
-        let command = change(&node, request(&[USER], true)).await.unwrap();
+        let command = change_command(&node, request(&[USER], true)).await.unwrap();
         assert_eq!(cluster.apply(command), Outcome::Done);
-        let told = list(&node, "data").await.unwrap();
-        assert_eq!((&*told.entries[0].name, told.entries[0].denied), (USER, true));
-        assert_eq!((told.users[0].access, &told.users[0].entries[..1]), (0, &[1][..]));
+        let reply = list(&node, "data").await.unwrap();
+        assert_eq!((&*reply.entries[0].name, reply.entries[0].denied), (USER, true));
+        assert_eq!((reply.users[0].access, &reply.users[0].entries[..1]), (0, &[1][..]));
     }
 
     #[tokio::test]
     async fn what_is_unknown_is_refused() {
         let (node, _cluster) = testing::node(std::collections::BTreeMap::new());
         let refused =
-            async |request| change(&node, request).await.unwrap_err().message().to_owned();
+            async |request| change_command(&node, request).await.unwrap_err().message().to_owned();
         assert!(refused(request(&["nobody"], false)).await.contains("no user or group «nobody»"));
         assert!(refused(request(&["S-1-22-1-1000"], false)).await.contains("not the SID"));
         let removed = vec![USER.to_owned()];

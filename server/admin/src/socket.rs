@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::stream;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use tokio::net::UnixListener;
 
-use super::audit::WithActor;
+use super::audit::PeerCredentialsService;
 use super::pb::admin_server::AdminServer;
 use super::service::AdminService;
 
 /// The longest path that fits into the address of a Unix socket.
-const ADDRESS_MAX: usize = 107;
+const SOCKET_PATH_MAX: usize = 107;
 /// Maximum bytes of a message: settings of the maximum number of users fit into one.
-pub(super) const MESSAGE_MAX: usize = 64 << 20;
+pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Path of the admin socket. It always fits into a socket address: for a data directory with a long
 /// path it leads through `/proc`.
@@ -26,20 +26,20 @@ pub(super) const MESSAGE_MAX: usize = 64 << 20;
 pub struct AdminSocket {
     path: PathBuf,
     /// The data directory that a path through `/proc` refers to. Kept open while the path is used.
-    _folder: Option<File>,
+    _directory: Option<File>,
 }
 
 impl AdminSocket {
     /// The admin socket of a data directory.
-    pub fn of(folder: &NodeFolder) -> io::Result<AdminSocket> {
-        let path = folder.admin_socket();
-        if path.as_os_str().len() <= ADDRESS_MAX {
-            return Ok(AdminSocket { path, _folder: None });
+    pub fn locate(data_directory: &DataDirectory) -> io::Result<AdminSocket> {
+        let path = data_directory.admin_socket();
+        if path.as_os_str().len() <= SOCKET_PATH_MAX {
+            return Ok(AdminSocket { path, _directory: None });
         }
-        let opened = File::open(folder.path())?;
+        let opened = File::open(data_directory.path())?;
         let path =
             Path::new("/proc/self/fd").join(opened.as_raw_fd().to_string()).join("admin.sock");
-        Ok(AdminSocket { path, _folder: Some(opened) })
+        Ok(AdminSocket { path, _directory: Some(opened) })
     }
 
     /// The path to bind or connect to.
@@ -63,21 +63,21 @@ impl AdminSocket {
 
 /// Serves administrators until `stop` resolves.
 pub async fn serve(
-    folder: &NodeFolder,
+    data_directory: &DataDirectory,
     service: Arc<AdminService>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let socket = AdminSocket::of(folder)?;
+    let socket = AdminSocket::locate(data_directory)?;
     let listener = socket.listen()?;
     let incoming = stream::unfold(listener, |listener| async move {
         let accepted = listener.accept().await.map(|(stream, _)| stream);
         Some((accepted, listener))
     });
     let service = AdminServer::from_arc(service)
-        .max_decoding_message_size(MESSAGE_MAX)
-        .max_encoding_message_size(MESSAGE_MAX);
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
     tonic::transport::Server::builder()
-        .add_service(WithActor(service))
+        .add_service(PeerCredentialsService(service))
         .serve_with_incoming_shutdown(incoming, stop)
         .await?;
     Ok(())

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::Member;
-use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
-use holdfast_host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
+use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
+use holdfast_host::fence::{FenceEvidence, FenceFailure, FenceHistory, FenceRecord};
 use holdfast_node::{Node, storage_health};
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -23,14 +23,15 @@ const DELEGATED_PATHS_MAX: usize = 10;
 /// Status of a node that waits for its storage, for a quorum, or to be added.
 pub(super) fn status_before_join(
     node: NodeId,
-    waits: bool,
+    waits_to_be_added: bool,
     storage: &dyn VolumesView,
 ) -> pb::StatusReply {
-    let trouble = |(volume, why): (VolumeId, String)| pb::MissingVolume { volume: volume.0, why };
+    let trouble =
+        |(volume, reason): (VolumeId, String)| pb::MissingVolume { volume: volume.0, why: reason };
     pb::StatusReply {
         node: node.0,
-        waits_to_be_added: waits,
-        waits_for_storage: !storage.are_found(),
+        waits_to_be_added,
+        waits_for_storage: !storage.are_all_found(),
         missing_volumes: storage.troubles().into_iter().map(trouble).collect(),
         ..pb::StatusReply::default()
     }
@@ -38,27 +39,27 @@ pub(super) fn status_before_join(
 
 /// Status from the local replica, which may lag; the reply contains the index that it has applied.
 /// `reports` has what the nodes say about themselves.
-pub(super) fn status_of(
+pub(super) fn build_status(
     cluster: &dyn Cluster,
     mut leader: Option<NodeId>,
     reports: &BTreeMap<NodeId, Serving>,
     view: &dyn NodeView,
-    fencings: &FenceLog,
+    fence_log: &FenceHistory,
 ) -> pb::StatusReply {
-    let life = cluster.life();
-    let applied = cluster.applied();
+    let incarnation = cluster.incarnation();
+    let applied = cluster.applied_index();
     let state = cluster.state();
     let info = state.cluster();
     let members = cluster.members();
-    let mut nodes = nodes_of(&state, &members, reports);
+    let mut nodes = list_nodes(&state, &members, reports);
     if !cluster.node_lease().is_connected() {
-        let answers = |node: NodeId| node == life.node || reports.contains_key(&node);
-        doubt_silent_nodes(&mut nodes, answers);
-        leader = leader.filter(|leader| answers(*leader));
+        let is_responsive = |node: NodeId| node == incarnation.node || reports.contains_key(&node);
+        mark_unresponsive_unknown(&mut nodes, is_responsive);
+        leader = leader.filter(|leader| is_responsive(*leader));
     }
     pb::StatusReply {
-        node: life.node.0,
-        incarnation: life.incarnation.0,
+        node: incarnation.node.0,
+        incarnation: incarnation.number.0,
         serving: view.is_serving(),
         withdrawn: view.is_withdrawn(),
         leader: leader.map_or(0, |node| node.0),
@@ -70,26 +71,26 @@ pub(super) fn status_of(
         sessions: state.sessions().count() as u64,
         users: state.users().count() as u64,
         shares: state.shares().count() as u64,
-        fencings: fencings.records().iter().map(fencing_of).collect(),
+        fencings: fence_log.records().iter().map(fencing_to_proto).collect(),
         encryption_required: info.is_some_and(|info| info.encrypt_data),
         unencrypted_accepted: !state.rejects_unencrypted(),
-        fencing_failures: fencings
+        fencing_failures: fence_log
             .failures()
             .iter()
             // For the others, another node has brought the proof.
             .filter(|failure| match failure.volume {
-                Some(volume) => !state.is_cut_off(failure.life, volume),
-                None => !state.has_ended(failure.life),
+                Some(volume) => !state.is_fenced_on(failure.incarnation, volume),
+                None => !state.has_ended(failure.incarnation),
             })
-            .map(failure_of)
+            .map(failure_to_proto)
             .collect(),
         addresses: addresses::list(&state),
-        certificate_until_micros: micros(view.certificates().map(|until| until.node)),
-        authority_until_micros: micros(view.certificates().map(|until| until.authority)),
+        certificate_until_micros: to_micros(view.certificate_validity().map(|until| until.node)),
+        authority_until_micros: to_micros(view.certificate_validity().map(|until| until.ca)),
         unreached: Vec::new(),
         timed_volumes: state.timed_volumes().iter().map(|volume| volume.0).collect(),
         waits_to_be_added: false,
-        outdated_nodes: outdated(&state),
+        outdated_nodes: outdated_nodes(&state),
         arbiter: view.is_arbiter(),
         log_trouble: view.log_trouble().unwrap_or_default(),
         listen_trouble: view.listen_trouble().unwrap_or_default(),
@@ -99,15 +100,15 @@ pub(super) fn status_of(
         unfit_volumes: state
             .unfit_volumes()
             .iter()
-            .map(|unfit| pb::UnfitVolume { volume: unfit.volume.0, why: unfit.why.clone() })
+            .map(|unfit| pb::UnfitVolume { volume: unfit.volume.0, why: unfit.reason.clone() })
             .collect(),
     }
 }
 
 /// Shows live nodes that do not answer as unknown. Without a quorum the log cannot record the end of a node.
-fn doubt_silent_nodes(nodes: &mut [pb::Node], answers: impl Fn(NodeId) -> bool) {
+fn mark_unresponsive_unknown(nodes: &mut [pb::Node], is_responsive: impl Fn(NodeId) -> bool) {
     for node in nodes {
-        if node.standing() == Standing::Live && !answers(NodeId(node.id)) {
+        if node.standing() == Standing::Live && !is_responsive(NodeId(node.id)) {
             node.set_standing(Standing::Unknown);
             node.detail = "it does not answer".to_owned();
         }
@@ -115,35 +116,36 @@ fn doubt_silent_nodes(nodes: &mut [pb::Node], answers: impl Fn(NodeId) -> bool) 
 }
 
 /// Nodes whose program knows an older version than another node's.
-fn outdated(state: &State) -> Vec<u64> {
-    let known = || state.nodes().map(|(node, record)| (node.0, record.identity.known_version()));
+fn outdated_nodes(state: &ClusterState) -> Vec<u64> {
+    let known =
+        || state.nodes().map(|(node, record)| (node.0, record.identity.supported_version()));
     let newest = known().map(|(_, version)| version).max();
     known().filter(|(_, version)| Some(*version) < newest).map(|(node, _)| node).collect()
 }
 
 /// Converts a member that does not answer, and the reason.
-pub(super) fn unreached_of((member, why): (Member, String)) -> pb::Unreached {
-    pb::Unreached { node: member.node.0, address: member.address, why }
+pub(super) fn unreachable_to_proto((member, reason): (MemberInfo, String)) -> pb::Unreached {
+    pb::Unreached { node: member.node.0, address: member.address, why: reason }
 }
 
 /// Every node that has joined, and every member that has not, by id.
-fn nodes_of(
-    state: &State,
-    members: &[Member],
+fn list_nodes(
+    state: &ClusterState,
+    members: &[MemberInfo],
     reports: &BTreeMap<NodeId, Serving>,
 ) -> Vec<pb::Node> {
     let role = |id: NodeId| match members.iter().find(|member| member.node == id) {
-        Some(Member { arbiter: true, votes: true, .. }) => "arbiter",
-        Some(Member { votes: true, .. }) => "votes",
+        Some(MemberInfo { is_arbiter: true, is_voter: true, .. }) => "arbiter",
+        Some(MemberInfo { is_voter: true, .. }) => "votes",
         Some(_) => "learns",
         None => "removed",
     };
     let mut nodes: Vec<pb::Node> =
-        state.nodes().map(|(id, record)| node_of(state, id, record)).collect();
-    let strangers = members.iter().filter(|member| state.node(member.node).is_none());
-    nodes.extend(strangers.map(|member| pb::Node {
+        state.nodes().map(|(id, record)| node_to_proto(state, id, record)).collect();
+    let never_joined = members.iter().filter(|member| state.node(member.node).is_none());
+    nodes.extend(never_joined.map(|member| pb::Node {
         id: member.node.0,
-        detail: match member.arbiter {
+        detail: match member.is_arbiter {
             true => "it votes, and serves nobody".to_owned(),
             false => "it has not joined yet".to_owned(),
         },
@@ -164,17 +166,19 @@ fn nodes_of(
     nodes
 }
 
-fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
+fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::Node {
     let (standing, detail) = match &record.status {
         NodeStatus::Live => (Standing::Live, String::new()),
-        NodeStatus::Suspected { fencer } => (Standing::Suspected, awaited(record, *fencer)),
-        NodeStatus::Ended(NodeEnd::Fenced(proof)) => {
-            (Standing::Fenced, proof_of(proof, &record.identity))
+        NodeStatus::Suspected { fencer } => {
+            (Standing::Suspected, describe_pending_fence(record, *fencer))
         }
-        NodeStatus::Ended(NodeEnd::Left) => (Standing::Left, String::new()),
+        NodeStatus::Ended(IncarnationEnd::Fenced(proof)) => {
+            (Standing::Fenced, describe_proof(proof, &record.identity))
+        }
+        NodeStatus::Ended(IncarnationEnd::Left) => (Standing::Left, String::new()),
     };
-    let life = record.life(id);
-    let delegated = || state.delegations().map(|(_, it)| it).filter(|it| it.holder == life);
+    let incarnation = record.node_incarnation(id);
+    let delegated = || state.delegations().map(|(_, it)| it).filter(|it| it.holder == incarnation);
     pb::Node {
         id: id.0,
         name: record.identity.name.clone(),
@@ -184,43 +188,48 @@ fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
         smb_address: record.identity.smb_address.clone(),
         peer_address: record.identity.peer_address.clone(),
         pid: record.identity.pid,
-        opens: state.node_opens(life).count() as u64,
-        sessions: state.node_sessions(life).count() as u64,
+        opens: state.node_opens(incarnation).count() as u64,
+        sessions: state.node_sessions(incarnation).count() as u64,
         delegations: delegated().count() as u64,
         delegated_paths: delegated()
             .take(DELEGATED_PATHS_MAX)
-            .map(|it| format!("/{}", it.place.path))
+            .map(|it| format!("/{}", it.location.path))
             .collect(),
-        volume_troubles: record.volume_troubles.iter().map(volume_trouble_of).collect(),
-        unproven_volumes: record.left.iter().map(|volume| volume.0).collect(),
+        volume_troubles: record.volume_troubles.iter().map(volume_trouble_to_proto).collect(),
+        unproven_volumes: record.unfenced_volumes.iter().map(|volume| volume.0).collect(),
         ..pb::Node::default()
     }
 }
 
-fn volume_trouble_of(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
+fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
     let state = storage_health::state_name(trouble.kind).to_owned();
-    pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.why.clone() }
+    pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.reason.clone() }
 }
 
 /// Shows the answering node's volumes as they are now. The log lags, and records nothing without a quorum.
-pub(super) fn show_own_volumes(status: &mut pb::StatusReply, node: &Node) {
-    let troubles = node.storage.troubles(node.clock.boot());
-    if let Some(own) = status.nodes.iter_mut().find(|own| own.id == status.node) {
-        own.volume_troubles = troubles.iter().map(volume_trouble_of).collect();
+pub(super) fn refresh_local_volume_troubles(status: &mut pb::StatusReply, node: &Node) {
+    let troubles = node.storage_health.troubles(node.clock.boot());
+    if let Some(local) = status.nodes.iter_mut().find(|local| local.id == status.node) {
+        local.volume_troubles = troubles.iter().map(volume_trouble_to_proto).collect();
     }
 }
 
 /// The proof that the opens of a suspected node wait for.
-pub(super) fn awaited(record: &NodeRecord, fencer: NodeId) -> String {
-    let left: Vec<String> = record.left.iter().map(|volume| volume.0.to_string()).collect();
-    match left.as_slice() {
+pub(super) fn describe_pending_fence(record: &NodeRecord, fencer: NodeId) -> String {
+    let unfenced_volumes: Vec<String> =
+        record.unfenced_volumes.iter().map(|volume| volume.0.to_string()).collect();
+    match unfenced_volumes.as_slice() {
         [] => format!("node {} is to bring the proof", fencer.0),
         [one] => format!("node {} is to bring the proof for volume {one}", fencer.0),
-        _ => format!("node {} is to bring the proofs for volumes {}", fencer.0, left.join(", ")),
+        _ => format!(
+            "node {} is to bring the proofs for volumes {}",
+            fencer.0,
+            unfenced_volumes.join(", ")
+        ),
     }
 }
 
-pub(super) fn proof_of(proof: &FenceProof, identity: &NodeIdentity) -> String {
+pub(super) fn describe_proof(proof: &FenceProof, identity: &NodeIdentity) -> String {
     match proof {
         FenceProof::ProcessEnded { pid, lock_dropped: true } => {
             format!("process {pid} has ended and its lock has dropped")
@@ -235,32 +244,32 @@ pub(super) fn proof_of(proof: &FenceProof, identity: &NodeIdentity) -> String {
             "its storage clients were evicted, or are gone".to_owned()
         }
         FenceProof::Command { exit_status } => format!("fence command, exit status {exit_status}"),
-        FenceProof::LeaseOver => "without a proof: its lease was over".to_owned(),
+        FenceProof::LeaseExpired => "without a proof: its lease was over".to_owned(),
     }
 }
 
-fn fencing_of(record: &FenceRecord) -> pb::Fencing {
+fn fencing_to_proto(record: &FenceRecord) -> pb::Fencing {
     let mut fencing = pb::Fencing {
-        node: record.life.node.0,
-        incarnation: record.life.incarnation.0,
+        node: record.incarnation.node.0,
+        incarnation: record.incarnation.number.0,
         pid: record.pid,
-        asked_micros: micros(Some(record.asked)),
+        asked_micros: to_micros(Some(record.requested_at)),
         ..pb::Fencing::default()
     };
-    match &record.means {
-        FenceMeans::Process(end) => {
-            fencing.killed_micros = micros(end.killed);
-            fencing.exited_micros = micros(end.exited);
-            fencing.lock_dropped_micros = micros(end.lock_dropped);
+    match &record.evidence {
+        FenceEvidence::Process(end) => {
+            fencing.killed_micros = to_micros(end.killed_at);
+            fencing.exited_micros = to_micros(end.exited_at);
+            fencing.lock_dropped_micros = to_micros(end.lock_released_at);
         }
-        FenceMeans::HostRebooted => fencing.set_means(Means::HostRebooted),
-        FenceMeans::Watchdog { .. } => fencing.set_means(Means::Watchdog),
-        FenceMeans::Command(proof) => {
+        FenceEvidence::HostRebooted => fencing.set_means(Means::HostRebooted),
+        FenceEvidence::Watchdog { .. } => fencing.set_means(Means::Watchdog),
+        FenceEvidence::Command(proof) => {
             fencing.set_means(Means::Command);
             fencing.command = Some(pb::FenceCommandRun {
                 program: proof.program.clone(),
-                started_micros: micros(Some(proof.started)),
-                ended_micros: micros(Some(proof.ended)),
+                started_micros: to_micros(Some(proof.started_at)),
+                ended_micros: to_micros(Some(proof.ended_at)),
                 exit_status: proof.exit_status,
                 attempt: proof.attempt,
                 volume: proof.volume.map_or(0, |volume| volume.0),
@@ -270,41 +279,41 @@ fn fencing_of(record: &FenceRecord) -> pb::Fencing {
     fencing
 }
 
-pub(super) fn failure_of(failure: &FenceFailure) -> pb::FencingFailure {
+pub(super) fn failure_to_proto(failure: &FenceFailure) -> pb::FencingFailure {
     pb::FencingFailure {
-        node: failure.life.node.0,
-        incarnation: failure.life.incarnation.0,
+        node: failure.incarnation.node.0,
+        incarnation: failure.incarnation.number.0,
         attempts: failure.attempts,
-        last_micros: micros(Some(failure.last)),
-        why: failure.why.clone(),
+        last_micros: to_micros(Some(failure.last_attempt_at)),
+        why: failure.reason.clone(),
         volume: failure.volume.map_or(0, |volume| volume.0),
     }
 }
 
-fn micros(time: Option<Duration>) -> u64 {
+fn to_micros(time: Option<Duration>) -> u64 {
     time.map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
 mod tests {
     use holdfast_cluster::command::Command;
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
 
     use super::*;
 
     #[test]
     fn only_live_nodes_are_reported_as_drained() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         cluster.join(NodeId(2));
-        let told = || {
+        let drained_flags = || {
             let report = Serving { withdrawn: true, ..Serving::default() };
             let reports = BTreeMap::from([(NodeId(2), report)]);
-            let nodes = nodes_of(&cluster.state(), &cluster.members(), &reports);
+            let nodes = list_nodes(&cluster.state(), &cluster.members(), &reports);
             nodes.iter().map(|node| node.withdrawn).collect::<Vec<_>>()
         };
-        assert_eq!(told(), [false, true]);
-        let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
-        cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
-        assert_eq!(told(), [false, false]);
+        assert_eq!(drained_flags(), [false, true]);
+        let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
+        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        assert_eq!(drained_flags(), [false, false]);
     }
 }

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{Command, KerberosKeys, UserSettings};
-use holdfast_cluster::state::{GroupRecord, State, UserRecord};
-use holdfast_node::auth::{sid_of, sid_of_group};
+use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
+use holdfast_node::auth::{sid_of_group, sid_of_user};
 use holdfast_proto::types::{Guid, Sid};
 use tonic::Status;
 
 use super::names::check_user_name;
 use super::pb;
 
-/// The settings that a request leads to. Fields that the request omits stay as they were. `own` is
+/// The settings that a request leads to. Fields that the request omits stay as they were. `cluster_sid` is
 /// the SID that the cluster has given an existing user.
-pub(super) fn settings(
+pub(super) fn merge_settings(
     request: pb::PutUserRequest,
     before: Option<&UserSettings>,
-    own: Option<Sid>,
+    cluster_sid: Option<Sid>,
 ) -> Result<UserSettings, Status> {
     let mut settings = before.cloned().unwrap_or_default();
     if before.is_none() {
@@ -35,11 +35,12 @@ pub(super) fn settings(
     }
     settings.disabled = request.disabled.unwrap_or(settings.disabled);
     if let Some(pb::Sids { user, groups }) = request.sids {
-        settings.sid = if user.is_empty() { None } else { Some(user_sid(&user)?) };
-        settings.groups = groups.iter().map(|group| group_sid(group)).collect::<Result<_, _>>()?;
+        settings.sid = if user.is_empty() { None } else { Some(parse_user_sid(&user)?) };
+        settings.groups =
+            groups.iter().map(|group| parse_group_sid(group)).collect::<Result<_, _>>()?;
         if settings.sid.is_none() && !settings.groups.is_empty() {
             // The log accepts groups only for a user whose SID is set.
-            settings.sid = Some(own.ok_or_else(|| {
+            settings.sid = Some(cluster_sid.ok_or_else(|| {
                 Status::invalid_argument(
                     "a new user without a SID given has no groups yet: `holdfast user sid` gives them",
                 )
@@ -50,7 +51,7 @@ pub(super) fn settings(
 }
 
 /// Every user, by name.
-pub(super) fn list(state: &State, cluster_id: Guid) -> pb::UserList {
+pub(super) fn list(state: &ClusterState, cluster_id: Guid) -> pb::UserList {
     let name_of = |rid: &u32| {
         let group = state.groups().find(|group| group.rid == *rid);
         group.map(|group| group.name.clone())
@@ -60,7 +61,7 @@ pub(super) fn list(state: &State, cluster_id: Guid) -> pb::UserList {
         pb::User {
             name: name.clone(),
             disabled: *disabled,
-            sid: sid_of(cluster_id, record).to_string(),
+            sid: sid_of_user(cluster_id, record).to_string(),
             groups: groups.iter().map(Sid::to_string).collect(),
             member_of: record.member_of.iter().filter_map(name_of).collect(),
         }
@@ -69,7 +70,7 @@ pub(super) fn list(state: &State, cluster_id: Guid) -> pb::UserList {
 }
 
 /// The names of the members of all groups, by the relative identifiers of the groups.
-pub(super) fn members_by_group(state: &State) -> BTreeMap<u32, Vec<String>> {
+pub(super) fn members_by_group(state: &ClusterState) -> BTreeMap<u32, Vec<String>> {
     let mut members: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for user in state.users() {
         for group in &user.member_of {
@@ -80,7 +81,7 @@ pub(super) fn members_by_group(state: &State) -> BTreeMap<u32, Vec<String>> {
 }
 
 /// Every group, by name.
-pub(super) fn list_groups(state: &State, cluster_id: Guid) -> pb::GroupList {
+pub(super) fn list_groups(state: &ClusterState, cluster_id: Guid) -> pb::GroupList {
     let mut members = members_by_group(state);
     let group = |group: &GroupRecord| pb::Group {
         name: group.name.clone(),
@@ -91,7 +92,10 @@ pub(super) fn list_groups(state: &State, cluster_id: Guid) -> pb::GroupList {
 }
 
 /// The command that creates many users at once.
-pub(super) fn import(state: &State, request: pb::ImportUsersRequest) -> Result<Command, Status> {
+pub(super) fn import_command(
+    state: &ClusterState,
+    request: pb::ImportUsersRequest,
+) -> Result<Command, Status> {
     let settings = |user: pb::ImportedUser| {
         if state.user_by_name(&user.name).is_none() {
             check_user_name(&user.name).map_err(Status::invalid_argument)?;
@@ -110,8 +114,8 @@ pub(super) fn import(state: &State, request: pb::ImportUsersRequest) -> Result<C
 
 /// Parses the SID of a user: of a domain or machine account, or the one that Samba gives a Unix
 /// user.
-fn user_sid(text: &str) -> Result<Sid, Status> {
-    let sid = parse(text)?;
+fn parse_user_sid(text: &str) -> Result<Sid, Status> {
+    let sid = parse_sid(text)?;
     match (sid.authority, &sid.sub_authorities[..]) {
         (5, [21, _, _, _, _]) | (22, [1, _]) => Ok(sid),
         _ => Err(Status::invalid_argument(format!(
@@ -121,8 +125,8 @@ fn user_sid(text: &str) -> Result<Sid, Status> {
 }
 
 /// Parses the SID of a group: of a domain or machine, of Unix, or a built-in one.
-fn group_sid(text: &str) -> Result<Sid, Status> {
-    let sid = parse(text)?;
+fn parse_group_sid(text: &str) -> Result<Sid, Status> {
+    let sid = parse_sid(text)?;
     match (sid.authority, &sid.sub_authorities[..]) {
         (5, [21, _, _, _, _] | [32, _]) | (22, [2, _]) => Ok(sid),
         _ => Err(Status::invalid_argument(format!(
@@ -132,7 +136,7 @@ fn group_sid(text: &str) -> Result<Sid, Status> {
     }
 }
 
-fn parse(text: &str) -> Result<Sid, Status> {
+fn parse_sid(text: &str) -> Result<Sid, Status> {
     text.parse().map_err(|error| Status::invalid_argument(format!("{text}: {error}")))
 }
 
@@ -140,7 +144,7 @@ fn parse(text: &str) -> Result<Sid, Status> {
 mod tests {
     use super::*;
 
-    fn asked(sids: Option<(&str, &[&str])>) -> pb::PutUserRequest {
+    fn put_request(sids: Option<(&str, &[&str])>) -> pb::PutUserRequest {
         let sids = sids.map(|(user, groups)| pb::Sids {
             user: user.to_owned(),
             groups: groups.iter().map(|group| (*group).to_owned()).collect(),
@@ -158,10 +162,14 @@ mod tests {
             groups: vec![Sid::administrators()],
             kerberos_keys: KerberosKeys(vec![7; KerberosKeys::BYTES]),
         };
-        assert_eq!(settings(asked(None), Some(&before), None).unwrap(), before);
-        let own = settings(asked(Some(("", &[]))), Some(&before), None).unwrap();
-        assert_eq!(own, UserSettings { sid: None, groups: Vec::new(), ..before.clone() });
-        assert!(settings(asked(None), None, None).is_err(), "nobody is made without a password");
+        assert_eq!(merge_settings(put_request(None), Some(&before), None).unwrap(), before);
+        let cluster_sid =
+            merge_settings(put_request(Some(("", &[]))), Some(&before), None).unwrap();
+        assert_eq!(cluster_sid, UserSettings { sid: None, groups: Vec::new(), ..before.clone() });
+        assert!(
+            merge_settings(put_request(None), None, None).is_err(),
+            "nobody is made without a password"
+        );
     }
 
     #[test]
@@ -169,8 +177,9 @@ mod tests {
         let kerberos_keys = KerberosKeys(vec![7; KerberosKeys::BYTES]);
         let before = UserSettings { kerberos_keys, ..UserSettings::default() };
         let change = |kerberos_keys: Vec<u8>| {
-            let request = pb::PutUserRequest { nt_hash: vec![8; 16], kerberos_keys, ..asked(None) };
-            settings(request, Some(&before), None)
+            let request =
+                pb::PutUserRequest { nt_hash: vec![8; 16], kerberos_keys, ..put_request(None) };
+            merge_settings(request, Some(&before), None)
         };
         assert!(change(Vec::new()).unwrap().kerberos_keys.0.is_empty());
         assert_eq!(change(vec![8; 64]).unwrap().kerberos_keys.0, [8; 64]);
@@ -181,7 +190,7 @@ mod tests {
     fn only_sids_of_accounts_are_accepted() {
         let before = UserSettings::default();
         let given = |user: &str, groups: &[&str]| {
-            settings(asked(Some((user, groups))), Some(&before), None)
+            merge_settings(put_request(Some((user, groups))), Some(&before), None)
         };
         assert!(given("S-1-22-1-1000", &["S-1-22-2-100", "S-1-5-32-544"]).is_ok());
         for (user, groups) in [
@@ -194,17 +203,20 @@ mod tests {
             assert!(given(user, groups).is_err(), "{user} {groups:?}");
         }
         // An existing user needs no other SID to be in a group.
-        let own = Some(Sid::new(5, &[21, 4, 5, 6, 1001]));
-        let asked = asked(Some(("", &["S-1-5-32-544"])));
-        assert_eq!(settings(asked, Some(&before), own.clone()).unwrap().sid, own);
+        let cluster_sid = Some(Sid::new(5, &[21, 4, 5, 6, 1001]));
+        let request = put_request(Some(("", &["S-1-5-32-544"])));
+        assert_eq!(
+            merge_settings(request, Some(&before), cluster_sid.clone()).unwrap().sid,
+            cluster_sid
+        );
     }
 
     #[test]
     fn a_stored_user_with_an_invisible_character_can_be_changed() {
         let name = "\u{feff}jane".to_owned();
         let before = UserSettings { name: name.clone(), ..UserSettings::default() };
-        let request = pb::PutUserRequest { name, nt_hash: vec![8; 16], ..asked(None) };
-        assert_eq!(settings(request.clone(), Some(&before), None).unwrap().nt_hash, [8; 16]);
-        assert!(settings(request, None, None).unwrap_err().message().contains("U+FEFF"));
+        let request = pb::PutUserRequest { name, nt_hash: vec![8; 16], ..put_request(None) };
+        assert_eq!(merge_settings(request.clone(), Some(&before), None).unwrap().nt_hash, [8; 16]);
+        assert!(merge_settings(request, None, None).unwrap_err().message().contains("U+FEFF"));
     }
 }

@@ -6,7 +6,10 @@ use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
 
 /// Refuses a share whose folder this node does not find: clients would not find it either.
-pub(super) async fn must_have_folder(node: &Node, settings: &ShareSettings) -> Result<(), Status> {
+pub(super) async fn ensure_share_directory_exists(
+    node: &Node,
+    settings: &ShareSettings,
+) -> Result<(), Status> {
     let id = settings.volume.0;
     let path = &settings.path;
     let Some(volume) = node.volume(settings.volume) else {
@@ -14,14 +17,14 @@ pub(super) async fn must_have_folder(node: &Node, settings: &ShareSettings) -> R
             "this node has no volume {id}: ask another one"
         )));
     };
-    let folder =
+    let directory =
         VolumePath::parse(path).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let _permit = node.gate.enter_to_look().await.map_err(|_| {
+    let _permit = node.gate.enter_for_lookup().await.map_err(|_| {
         Status::unavailable(
             "this node may not touch the storage now; ask another one, or try again",
         )
     })?;
-    match volume.root(node.issuer(), &folder).await {
+    match volume.share_root(node.issuer(), &directory).await {
         Ok(_) => Ok(()),
         Err(VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory) => {
             Err(Status::failed_precondition(format!(
@@ -57,20 +60,20 @@ mod tests {
         let volume: Arc<dyn Vfs> =
             Arc::new(LocalVolume::open(scratch.path(), VolumeId(1)).unwrap());
         let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
-        let told = async |volume: u64, path: &str| {
+        let error_for = async |volume: u64, path: &str| {
             let volume = VolumeId(volume);
             let path = path.to_owned();
             let settings = ShareSettings { volume, path, ..ShareSettings::default() };
-            let answer = must_have_folder(&node, &settings).await;
-            answer.err().map(|status| status.message().to_owned()).unwrap_or_default()
+            let result = ensure_share_directory_exists(&node, &settings).await;
+            result.err().map(|status| status.message().to_owned()).unwrap_or_default()
         };
-        for there in ["", "projects", "projects/plans", "/projects/"] {
-            assert_eq!(told(1, there).await, "");
+        for existing in ["", "projects", "projects/plans", "/projects/"] {
+            assert_eq!(error_for(1, existing).await, "");
         }
         let host = scratch.path().join("projects").display().to_string();
         for missing in ["nowhere", "Projects", "file", host.as_str()] {
-            assert!(told(1, missing).await.contains("there is no folder"), "{missing}");
+            assert!(error_for(1, missing).await.contains("there is no folder"), "{missing}");
         }
-        assert!(told(2, "projects").await.contains("no volume 2"));
+        assert!(error_for(2, "projects").await.contains("no volume 2"));
     }
 }

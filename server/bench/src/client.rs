@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cli::share_address::Server;
-use holdfast_client::connection::{Connection, Leases, Watcher};
-use holdfast_client::{Exchange, LoggedOn, Logon, LogonError, LogonStep, Offer, Patience};
-use holdfast_cluster::ports::{Clock, Random as _};
+use holdfast_cli::share_address::ServerAddress;
+use holdfast_client::connection::{ClientConnection, ConnectionMonitor, LeaseCache};
+use holdfast_client::{
+    ClientOffer, LogonAttempt, LogonError, LogonStep, ResponseTimeouts, ShareSession, SmbConnection,
+};
+use holdfast_cluster::ports::{Clock, RandomSource as _};
 use holdfast_host::clock::HostClock;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::crypto::Cipher;
@@ -26,22 +28,26 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 /// Time limit for a connection, and for the first response.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for every later response.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-const PATIENCE: Patience = Patience { answer: ANSWER_LIMIT, pending: ANSWER_LIMIT, cancel: false };
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUTS: ResponseTimeouts = ResponseTimeouts {
+    response: RESPONSE_TIMEOUT,
+    after_interim: RESPONSE_TIMEOUT,
+    cancel_on_timeout: false,
+};
 /// Time limit for a response that is of no use any more.
-const GOODBYE: Duration = Duration::from_secs(2);
+const LOGOFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 const DIALECTS: &[Dialect] = &[Dialect::SMB_3_0, Dialect::SMB_3_0_2, Dialect::SMB_3_1_1];
 const CIPHERS: &[Cipher] =
     &[Cipher::Aes128Gcm, Cipher::Aes128Ccm, Cipher::Aes256Gcm, Cipher::Aes256Ccm];
 /// Others may do everything with a file that a client has open.
-const SHARED: ShareAccess =
+const SHARE_ALL: ShareAccess =
     ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0 | ShareAccess::DELETE.0);
 
 /// The account of the clients, their share, and how they protect messages.
-pub struct Account {
+pub struct LogonSettings {
     /// `NAME` or `DOMAIN\NAME`.
     pub user: String,
     pub password: String,
@@ -54,41 +60,43 @@ pub struct Account {
 /// A request without success.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RequestError {
-    #[error("{0} did not answer within {ANSWER_LIMIT:?}")]
-    NoAnswer(Server),
+    #[error("{0} did not answer within {RESPONSE_TIMEOUT:?}")]
+    Timeout(ServerAddress),
     #[error("{0} closed the connection")]
-    Closed(Server),
+    ConnectionClosed(ServerAddress),
     #[error("{0} refuses {1}: {2}")]
-    Refused(Server, Opcode, NtStatus),
+    ErrorStatus(ServerAddress, Opcode, NtStatus),
     #[error("{0} gives a wrong answer to {1}")]
-    Wrong(Server, Opcode),
+    InvalidResponse(ServerAddress, Opcode),
 }
 
 impl RequestError {
     /// The status with which the server has refused the request.
     pub fn status(&self) -> Option<NtStatus> {
         match self {
-            RequestError::Refused(.., status) => Some(*status),
-            RequestError::NoAnswer(_) | RequestError::Closed(_) | RequestError::Wrong(..) => None,
+            RequestError::ErrorStatus(.., status) => Some(*status),
+            RequestError::Timeout(_)
+            | RequestError::ConnectionClosed(_)
+            | RequestError::InvalidResponse(..) => None,
         }
     }
 }
 
 /// Wrong messages end the connection, which the requests report.
-struct NoWatcher;
+struct LoggingObserver;
 
-impl Watcher for NoWatcher {
-    fn bad_answer(&self, what: String) {
+impl ConnectionMonitor for LoggingObserver {
+    fn protocol_violation(&self, what: String) {
         tracing::debug!("wrong answer: {what}");
     }
 
-    fn heard_late(&self, _bytes: usize) {}
+    fn received_after_close(&self, _bytes: usize) {}
 }
 
 /// Random numbers for the logon.
-struct Keys;
+struct LogonRandom;
 
-impl holdfast_client::Random for Keys {
+impl holdfast_client::RandomSource for LogonRandom {
     fn fill(&mut self, bytes: &mut [u8]) {
         HostRandom.fill(bytes);
     }
@@ -106,62 +114,64 @@ pub fn new_guid() -> Guid {
 }
 
 /// A session with a tree connect to the share. Its connection ends with it.
-pub struct Client {
-    pub server: Server,
+pub struct BenchClient {
+    pub server: ServerAddress,
     pub guid: ClientGuid,
-    pub logon: LoggedOn,
+    pub logon: ShareSession,
     /// Leases whose breaks are acknowledged.
-    pub leases: Arc<Mutex<Leases>>,
-    connection: Connection,
+    pub leases: Arc<Mutex<LeaseCache>>,
+    connection: ClientConnection,
 }
 
-impl Drop for Client {
+impl Drop for BenchClient {
     fn drop(&mut self) {
         self.connection.close();
     }
 }
 
-impl Client {
-    /// Logs on. `previous` is the session that the client has lost, or 0.
+impl BenchClient {
+    /// Logs on. `previous_session` is the session that the client has lost, or 0.
     ///
     /// # Errors
     /// A sentence for the user, with a remedy.
     pub async fn log_on(
-        server: &Server,
-        account: &Account,
+        server: &ServerAddress,
+        settings: &LogonSettings,
         guid: ClientGuid,
-        previous: SessionId,
-    ) -> Result<Client, String> {
-        let leases = Arc::<Mutex<Leases>>::default();
+        previous_session: SessionId,
+    ) -> Result<BenchClient, String> {
+        let leases = Arc::<Mutex<LeaseCache>>::default();
         let connection = connect(server, &leases).await?;
-        let (domain, user) = account.user.split_once('\\').unwrap_or(("", &account.user));
+        let (domain, user) = settings.user.split_once('\\').unwrap_or(("", &settings.user));
         let now = HostClock.wall();
-        let logon = Logon {
+        let logon = LogonAttempt {
             user,
-            password: &account.password,
-            share: &account.share,
-            offer: Offer {
+            password: &settings.password,
+            share: &settings.share,
+            offer: ClientOffer {
                 server: &server.host,
                 domain,
                 dialects: DIALECTS,
                 ciphers: CIPHERS,
-                encrypt: account.encrypt,
-                is_to_cluster: false,
+                encrypt: settings.encrypt,
+                expects_cluster: false,
             },
             workstation: "HOLDFAST-BENCH",
             client_guid: guid,
-            previous,
-            binds: SessionId(0),
-            gmac: !account.cmac,
+            previous_session,
+            bind_to_session: SessionId(0),
+            prefers_gmac: !settings.cmac,
             time: FileTime::from_unix(now.as_secs() as i64, now.subsec_nanos()),
-            connect: CONNECT_LIMIT,
-            limit: ANSWER_LIMIT,
+            negotiate_timeout: CONNECT_TIMEOUT,
+            response_timeout: RESPONSE_TIMEOUT,
         };
-        match logon.run(&connection, &mut Keys, &mut SessionId(0)).await {
-            Ok(logon) => Ok(Client { server: server.clone(), guid, logon, leases, connection }),
+        match logon.run(&connection, &mut LogonRandom, &mut SessionId(0)).await {
+            Ok(logon) => {
+                Ok(BenchClient { server: server.clone(), guid, logon, leases, connection })
+            }
             Err(error) => {
                 connection.close();
-                Err(explained(server, account, error))
+                Err(describe_logon_error(server, settings, error))
             }
         }
     }
@@ -171,26 +181,30 @@ impl Client {
     }
 
     /// Sends a request, and returns its successful response.
-    pub async fn ask(&self, request: impl Into<Request>) -> Result<Response, RequestError> {
+    pub async fn request(&self, request: impl Into<Request>) -> Result<Response, RequestError> {
         let request = request.into();
-        let answer = self.connection.ask(&request, self.envelope(), PATIENCE).await;
-        let (status, response) = answer.map_err(|_| self.unanswered())?;
-        self.successful(request.opcode(), status, response)
+        let result = self.connection.request(&request, self.envelope(), REQUEST_TIMEOUTS).await;
+        let (status, response) = result.map_err(|_| self.transport_error())?;
+        self.check_status(request.opcode(), status, response)
     }
 
     /// Sends related requests in one message. The first one that fails decides.
-    pub async fn ask_compound(&self, requests: &[Request]) -> Result<Vec<Response>, RequestError> {
-        let answers = self.connection.ask_compound(requests, self.envelope(), PATIENCE).await;
-        let answers = answers.map_err(|_| self.unanswered())?;
-        let answers = requests.iter().zip(answers);
-        answers
+    pub async fn request_compound(
+        &self,
+        requests: &[Request],
+    ) -> Result<Vec<Response>, RequestError> {
+        let responses =
+            self.connection.request_compound(requests, self.envelope(), REQUEST_TIMEOUTS).await;
+        let responses = responses.map_err(|_| self.transport_error())?;
+        let responses = requests.iter().zip(responses);
+        responses
             .map(|(request, (status, response))| {
-                self.successful(request.opcode(), status, response)
+                self.check_status(request.opcode(), status, response)
             })
             .collect()
     }
 
-    fn successful(
+    fn check_status(
         &self,
         command: Opcode,
         status: NtStatus,
@@ -198,61 +212,65 @@ impl Client {
     ) -> Result<Response, RequestError> {
         match status {
             NtStatus::SUCCESS => Ok(response),
-            status => Err(RequestError::Refused(self.server.clone(), command, status)),
+            status => Err(RequestError::ErrorStatus(self.server.clone(), command, status)),
         }
     }
 
-    fn unanswered(&self) -> RequestError {
+    fn transport_error(&self) -> RequestError {
         match self.connection.is_closed() {
-            true => RequestError::Closed(self.server.clone()),
-            false => RequestError::NoAnswer(self.server.clone()),
+            true => RequestError::ConnectionClosed(self.server.clone()),
+            false => RequestError::Timeout(self.server.clone()),
         }
     }
 
     /// The error for a response that does not fit its request.
-    pub fn wrong(&self, command: Opcode) -> RequestError {
-        RequestError::Wrong(self.server.clone(), command)
+    pub fn invalid_response(&self, command: Opcode) -> RequestError {
+        RequestError::InvalidResponse(self.server.clone(), command)
     }
 
     /// Opens or creates a file.
     pub async fn create(&self, request: CreateRequest) -> Result<CreateResponse, RequestError> {
-        match self.ask(request).await? {
+        match self.request(request).await? {
             Response::Create(created) => Ok(created),
-            _ => Err(self.wrong(Opcode::CREATE)),
+            _ => Err(self.invalid_response(Opcode::CREATE)),
         }
     }
 
     /// Opens a file with a lease for all caching, as clients of Windows and Linux do. Afterwards, call
-    /// [`Client::close_leased`].
+    /// [`BenchClient::close_leased`].
     pub async fn open_leased(
         &self,
         mut request: CreateRequest,
         key: LeaseKey,
     ) -> Result<CreateResponse, RequestError> {
-        self.leases.lock().expect(key);
+        self.leases.lock().register(key);
         request.requested_oplock_level = OplockLevel::LEASE;
-        request.contexts.lease = Some(lease(key));
+        request.contexts.lease = Some(rwh_lease_context(key));
         let created = self.create(request).await;
         if created.is_err() {
-            self.leases.lock().forget(key);
+            self.leases.lock().unregister(key);
         }
         created
     }
 
     pub async fn close_leased(&self, file_id: FileId, key: LeaseKey) -> Result<(), RequestError> {
         let closed = self.close(file_id).await;
-        self.leases.lock().forget(key);
+        self.leases.lock().unregister(key);
         closed
     }
 
     pub async fn close(&self, file_id: FileId) -> Result<(), RequestError> {
-        self.ask(CloseRequest { file_id, ..CloseRequest::default() }).await.map(|_| ())
+        self.request(CloseRequest { file_id, ..CloseRequest::default() }).await.map(|_| ())
     }
 
     /// Ends the session, so that the server closes everything that is still open.
     pub async fn log_off(&self) {
-        let patience = Patience { answer: GOODBYE, pending: GOODBYE, cancel: false };
-        let _ = self.connection.ask(&LogoffRequest.into(), self.envelope(), patience).await;
+        let timeouts = ResponseTimeouts {
+            response: LOGOFF_TIMEOUT,
+            after_interim: LOGOFF_TIMEOUT,
+            cancel_on_timeout: false,
+        };
+        let _ = self.connection.request(&LogoffRequest.into(), self.envelope(), timeouts).await;
         self.connection.close();
     }
 
@@ -263,7 +281,7 @@ impl Client {
 }
 
 /// A lease for all caching.
-pub fn lease(key: LeaseKey) -> LeaseContext {
+pub fn rwh_lease_context(key: LeaseKey) -> LeaseContext {
     LeaseContext {
         lease_key: key,
         lease_state: LeaseState::RWH,
@@ -273,10 +291,10 @@ pub fn lease(key: LeaseKey) -> LeaseContext {
 }
 
 /// A request to open an existing file for reading.
-pub fn opening(name: String) -> CreateRequest {
+pub fn open_request(name: String) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::FILE_GENERIC_READ,
-        share_access: SHARED,
+        share_access: SHARE_ALL,
         create_options: CreateOptions::NON_DIRECTORY_FILE,
         name,
         ..CreateRequest::default()
@@ -284,32 +302,37 @@ pub fn opening(name: String) -> CreateRequest {
 }
 
 /// A request to create a file, which must not exist yet.
-pub fn creating(name: String) -> CreateRequest {
+pub fn create_request(name: String) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::FILE_GENERIC_READ | AccessMask::FILE_GENERIC_WRITE,
         create_disposition: CreateDisposition::CREATE,
-        ..opening(name)
+        ..open_request(name)
     }
 }
 
 /// A request to open a file or an empty folder that is deleted when it is closed.
-pub fn deleting(name: String) -> CreateRequest {
+pub fn delete_request(name: String) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::DELETE | AccessMask::READ_ATTRIBUTES,
         create_options: CreateOptions::DELETE_ON_CLOSE | CreateOptions::OPEN_REPARSE_POINT,
-        ..opening(name)
+        ..open_request(name)
     }
 }
 
 /// Requests that close in one message what the first of them opens.
-pub fn and_close(create: CreateRequest) -> [Request; 2] {
+pub fn with_close(create: CreateRequest) -> [Request; 2] {
     let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
     [create.into(), close.into()]
 }
 
-async fn connect(server: &Server, leases: &Arc<Mutex<Leases>>) -> Result<Connection, String> {
-    let limit = CONNECT_LIMIT;
-    let found = match timeout(limit, lookup_host((server.host.as_str(), server.port))).await {
+async fn connect(
+    server: &ServerAddress,
+    leases: &Arc<Mutex<LeaseCache>>,
+) -> Result<ClientConnection, String> {
+    let limit = CONNECT_TIMEOUT;
+    let addresses_found = match timeout(limit, lookup_host((server.host.as_str(), server.port)))
+        .await
+    {
         Ok(Ok(addresses)) => addresses.collect::<Vec<SocketAddr>>(),
         Ok(Err(error)) => {
             let host = &server.host;
@@ -317,15 +340,15 @@ async fn connect(server: &Server, leases: &Arc<Mutex<Leases>>) -> Result<Connect
         }
         Err(_) => return Err(format!("no name server answers for \"{}\"", server.host)),
     };
-    let mut last = None;
-    for address in found {
-        let watcher = Arc::new(NoWatcher);
-        match Connection::open(address, limit, true, watcher, leases.clone()).await {
+    let mut last_error = None;
+    for address in addresses_found {
+        let watcher = Arc::new(LoggingObserver);
+        match ClientConnection::open(address, limit, true, watcher, leases.clone()).await {
             Ok(connection) => return Ok(connection),
-            Err(error) => last = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    Err(match last {
+    Err(match last_error {
         Some(error) if error.kind() == ErrorKind::ConnectionRefused => format!(
             "no server listens on port {} of {}; check both (SMB uses port 445)",
             server.port, server.host
@@ -339,10 +362,14 @@ async fn connect(server: &Server, leases: &Arc<Mutex<Leases>>) -> Result<Connect
 }
 
 /// Explains a failed logon to the user.
-fn explained(server: &Server, account: &Account, error: LogonError) -> String {
-    let Account { user, share, .. } = account;
+fn describe_logon_error(
+    server: &ServerAddress,
+    settings: &LogonSettings,
+    error: LogonError,
+) -> String {
+    let LogonSettings { user, share, .. } = settings;
     match error {
-        LogonError::NoAnswer => {
+        LogonError::NoResponse => {
             format!("{server} does not answer as an SMB 3 server does; check name and port")
         }
         LogonError::Guest => format!(
@@ -378,8 +405,8 @@ mod tests {
 
     #[test]
     fn failed_logons_are_explained_with_a_remedy() {
-        let server = Server { host: "files".to_owned(), port: 445 };
-        let account = Account {
+        let server = ServerAddress { host: "files".to_owned(), port: 445 };
+        let settings = LogonSettings {
             user: "jane".to_owned(),
             password: String::new(),
             share: "plans".to_owned(),
@@ -387,7 +414,7 @@ mod tests {
             cmac: false,
         };
         for (error, cause, remedy) in [
-            (LogonError::NoAnswer, "as an SMB 3 server", "check name and port"),
+            (LogonError::NoResponse, "as an SMB 3 server", "check name and port"),
             (LogonError::Guest, "guest", "name a user"),
             (LogonError::NoCipher, "cannot encrypt", "leave out --encrypt"),
             (
@@ -401,9 +428,9 @@ mod tests {
                 "smbclient -L files -p 445 -U jane",
             ),
         ] {
-            let told = explained(&server, &account, error);
-            assert!(told.starts_with("files "), "{told}");
-            assert!(told.contains(cause) && told.contains(remedy), "{told}");
+            let message = describe_logon_error(&server, &settings, error);
+            assert!(message.starts_with("files "), "{message}");
+            assert!(message.contains(cause) && message.contains(remedy), "{message}");
         }
     }
 }

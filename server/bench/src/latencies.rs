@@ -9,19 +9,19 @@ const PART_BITS: u32 = PARTS.trailing_zeros();
 const BUCKETS: usize = (u64::BITS as usize - PART_BITS as usize + 1) * PARTS;
 
 /// A histogram of latencies. Its buckets grow with the latency.
-pub struct Latencies {
+pub struct LatencyHistogram {
     buckets: Vec<u64>,
     count: u64,
 }
 
-impl Default for Latencies {
-    fn default() -> Latencies {
-        Latencies { buckets: vec![0; BUCKETS], count: 0 }
+impl Default for LatencyHistogram {
+    fn default() -> LatencyHistogram {
+        LatencyHistogram { buckets: vec![0; BUCKETS], count: 0 }
     }
 }
 
-impl Latencies {
-    pub fn add(&mut self, latency: Duration) {
+impl LatencyHistogram {
+    pub fn record(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.buckets[bucket(nanos)] += 1;
         self.count += 1;
@@ -66,10 +66,10 @@ mod tests {
 
     #[test]
     fn percentiles_are_near_the_exact_ones() {
-        let mut latencies = Latencies::default();
+        let mut latencies = LatencyHistogram::default();
         assert_eq!(latencies.percentile(50), Duration::ZERO);
         for micros in (1..=1000).rev() {
-            latencies.add(Duration::from_micros(micros));
+            latencies.record(Duration::from_micros(micros));
         }
         assert_eq!(latencies.count(), 1000);
         for (percent, exact) in [(1, 10.0), (50, 500.0), (99, 990.0), (100, 1000.0)] {

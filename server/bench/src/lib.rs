@@ -1,7 +1,6 @@
 //! `holdfast bench`: how fast a share is, seen from its clients. It works with any SMB 3 server.
 
 mod client;
-mod folder;
 mod latencies;
 mod lease_breaks;
 mod listings;
@@ -12,6 +11,7 @@ mod progress;
 mod reconnects;
 mod report;
 mod transfers;
+mod work_directory;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use holdfast_cli::share_address::{self, ShareAddress};
-use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::stop_signal::StopToken;
 use holdfast_cli::{CommandResult, argument_values, password};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
 use tokio::time::{Instant, sleep};
+use work_directory::WorkDirectory;
 
-use client::{Account, Client, RequestError, new_guid};
-use folder::Folder;
-use measurement::{Bench, Measured, Measurement, NoFigures};
-use progress::Progress;
+use client::{BenchClient, LogonSettings, RequestError, new_guid};
+use measurement::{BenchContext, Measurement, MeasurementError, MeasurementResult};
+use progress::ProgressLine;
 
 pub const LONG_ABOUT: &str = "Measure how fast a share is, on this cluster or any other SMB 3 server.\n\n\
     Clients in this program log on, work on the share at the same time, and measure rates and latencies. They work in \
@@ -52,15 +52,15 @@ const CLIENTS_MAX: u64 = 512;
 /// Most files in the directory that is listed.
 const FILES_MAX: u64 = 100_000;
 /// Range of the time for each measurement, in seconds.
-const SECONDS: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
+const DURATION_SECONDS: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 /// Range of the size of reads and writes, in bytes.
-const SIZE: std::ops::RangeInclusive<u32> = 1 << 10..=8 << 20;
+const IO_SIZE_BYTES: std::ops::RangeInclusive<u32> = 1 << 10..=8 << 20;
 /// For how long a server may be away when the folder is to be deleted.
-const AWAY_LIMIT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for deleting the folder that cannot be interrupted.
-const CLEANUP_MIN: Duration = Duration::from_secs(3);
+const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
 /// Pause before the next server is asked to delete the folder.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What to measure, and how.
 #[derive(Args)]
@@ -70,16 +70,16 @@ pub struct BenchArguments {
     #[arg(required = true, value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
     share: Vec<ShareAddress>,
     /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
-    #[arg(long, value_name = "NAME", value_parser = share_address::user)]
+    #[arg(long, value_name = "NAME", value_parser = share_address::parse_user_name)]
     user: String,
     /// Number of clients that work at the same time
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX))]
     clients: u64,
     /// Time for each measurement, such as 5, 0.5 or 2m
-    #[arg(long, default_value = "5", value_parser = duration)]
+    #[arg(long, default_value = "5", value_parser = parse_duration)]
     seconds: Duration,
     /// Size of each read and write, such as 64k or 1m
-    #[arg(long, default_value = "1m", value_parser = size)]
+    #[arg(long, default_value = "1m", value_parser = parse_size)]
     size: u32,
     /// Number of files in the directory that is listed
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=FILES_MAX))]
@@ -101,20 +101,24 @@ pub struct BenchArguments {
     json: bool,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let decimal = text.strip_suffix('s').unwrap_or(text).parse::<f64>().ok();
     let seconds = match decimal {
         Some(seconds) => seconds,
-        None => argument_values::seconds(text)? as f64,
+        None => argument_values::parse_seconds(text)? as f64,
     };
-    match SECONDS.contains(&seconds) {
+    match DURATION_SECONDS.contains(&seconds) {
         true => Ok(Duration::from_secs_f64(seconds)),
-        false => Err(format!("write a time from {} to {} seconds", SECONDS.start(), SECONDS.end())),
+        false => Err(format!(
+            "write a time from {} to {} seconds",
+            DURATION_SECONDS.start(),
+            DURATION_SECONDS.end()
+        )),
     }
 }
 
 /// Parses a size: `65536`, `64k` or `1m`. Returns bytes.
-fn size(text: &str) -> Result<u32, String> {
+fn parse_size(text: &str) -> Result<u32, String> {
     let lower = text.to_ascii_lowercase();
     let (number, unit) = match (lower.strip_suffix('k'), lower.strip_suffix('m')) {
         (Some(number), _) => (number, 1 << 10),
@@ -123,18 +127,18 @@ fn size(text: &str) -> Result<u32, String> {
     };
     let bytes = number.parse::<u32>().ok().and_then(|number| number.checked_mul(unit));
     bytes
-        .filter(|bytes| SIZE.contains(bytes))
+        .filter(|bytes| IO_SIZE_BYTES.contains(bytes))
         .ok_or_else(|| "write a size from 1k to 8m, such as 64k".to_owned())
 }
 
 pub fn run(arguments: BenchArguments) -> CommandResult {
-    let target = ShareAddress::join(arguments.share.clone())?;
+    let target = ShareAddress::merge(arguments.share.clone())?;
     let password = password::read(&arguments.user)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let done = runtime.block_on(measure(&arguments, target, password));
+    let result = runtime.block_on(measure(&arguments, target, password));
     // A name server that does not answer must not hold up the end.
     runtime.shutdown_background();
-    done
+    result
 }
 
 async fn measure(
@@ -142,8 +146,8 @@ async fn measure(
     target: ShareAddress,
     password: String,
 ) -> CommandResult {
-    let stop = Stop::on_signals()?;
-    let account = Account {
+    let stop = StopToken::on_signals()?;
+    let account = LogonSettings {
         user: arguments.user.clone(),
         password,
         share: target.share,
@@ -151,19 +155,19 @@ async fn measure(
         cmac: arguments.cmac,
     };
     let first = tokio::select! {
-        first = Client::log_on(&target.servers[0], &account, new_guid(), SessionId(0)) => first?,
+        first = BenchClient::log_on(&target.servers[0], &account, new_guid(), SessionId(0)) => first?,
         () = stop.requested() => return Err("interrupted".into()),
     };
     let server = first.logon.server;
-    let bench = Bench {
+    let bench = BenchContext {
         servers: target.servers,
         account: Arc::new(account),
-        folder: Folder::with_random_name(arguments.folder_per_client),
-        clients: arguments.clients as usize,
+        directory: WorkDirectory::with_random_name(arguments.folder_per_client),
+        client_count: arguments.clients as usize,
         duration: arguments.seconds,
-        size: arguments.size.min(server.max_read).min(server.max_write),
-        files: arguments.files as usize,
-        progress: Progress::new(!arguments.json),
+        io_size: arguments.size.min(server.max_read).min(server.max_write),
+        file_count: arguments.files as usize,
+        progress: ProgressLine::new(!arguments.json),
         stop,
     };
     let selected = match arguments.only.as_slice() {
@@ -173,14 +177,14 @@ async fn measure(
     let first = Arc::new(first);
     let results = tokio::select! {
         results = measure_all(&bench, &first, selected, arguments.json) => results,
-        () = bench.stop.overdue() => Err("interrupted".to_owned()),
+        () = bench.stop.grace_period_expired() => Err("interrupted".to_owned()),
     };
     clean_up(&bench, first.clone()).await?;
     let results = results?;
     if arguments.json {
-        println!("{}", report::json(&bench, &first.logon, &results));
+        println!("{}", report::report_json(&bench, &first.logon, &results));
     }
-    let failed = results.iter().filter(|(_, measured)| is_failed(measured)).count();
+    let failed = results.iter().filter(|(_, result)| is_failed(result)).count();
     match failed {
         _ if bench.stop.is_requested() => Err("interrupted; nothing is left on the share".into()),
         0 => Ok(()),
@@ -188,37 +192,37 @@ async fn measure(
     }
 }
 
-fn is_failed(measured: &Measured) -> bool {
-    !matches!(measured, Ok(_) | Err(NoFigures::NotOffered(_)))
+fn is_failed(result: &MeasurementResult) -> bool {
+    !matches!(result, Ok(_) | Err(MeasurementError::NotOffered(_)))
 }
 
 /// Creates the folder and carries out the measurements. Prints each result as a line, unless `is_json`.
 async fn measure_all(
-    bench: &Bench,
-    first: &Client,
+    bench: &BenchContext,
+    first: &BenchClient,
     selected: &[Measurement],
     is_json: bool,
-) -> Result<Vec<(Measurement, Measured)>, String> {
-    let say = |text: &str| {
+) -> Result<Vec<(Measurement, MeasurementResult)>, String> {
+    let print_line = |text: &str| {
         // Without a reader, it is of no use to go on.
         if !is_json && writeln!(std::io::stdout(), "{text}").is_err() {
             bench.stop.request();
         }
     };
-    bench.folder.create(first).await.map_err(|error| not_writable(bench, &error))?;
-    check_servers(bench).await?;
-    say(&report::introduction(bench, &first.logon));
-    say(report::HEADINGS);
+    bench.directory.create(first).await.map_err(|error| describe_create_error(bench, &error))?;
+    ensure_same_files(bench).await?;
+    print_line(&report::format_header(bench, &first.logon));
+    print_line(report::HEADINGS);
     let mut results = Vec::new();
     for measurement in selected {
         let work = bench.measure(*measurement);
-        let measured = bench.progress.during(&measurement.name(), "measuring", work).await;
+        let result = bench.progress.show_during(&measurement.name(), "measuring", work).await;
         if bench.stop.is_requested() {
             break;
         }
-        say(&report::line(*measurement, &measured));
-        let is_unreachable = matches!(measured, Err(NoFigures::Unreachable(_)));
-        results.push((*measurement, measured));
+        print_line(&report::format_row(*measurement, &result));
+        let is_unreachable = matches!(result, Err(MeasurementError::Unreachable(_)));
+        results.push((*measurement, result));
         if is_unreachable {
             break;
         }
@@ -227,8 +231,8 @@ async fn measure_all(
 }
 
 /// Explains why the folder cannot be created.
-fn not_writable(bench: &Bench, error: &RequestError) -> String {
-    let Account { user, share, .. } = &*bench.account;
+fn describe_create_error(bench: &BenchContext, error: &RequestError) -> String {
+    let LogonSettings { user, share, .. } = &*bench.account;
     match error.status() {
         Some(NtStatus::ACCESS_DENIED | NtStatus::MEDIA_WRITE_PROTECTED) => format!(
             "\"{user}\" may not create a folder in the share \"{share}\", or the share is read-only; \
@@ -239,12 +243,13 @@ fn not_writable(bench: &Bench, error: &RequestError) -> String {
 }
 
 /// Checks that all servers offer the same files.
-async fn check_servers(bench: &Bench) -> Result<(), String> {
+async fn ensure_same_files(bench: &BenchContext) -> Result<(), String> {
     for server in bench.servers.iter().skip(1) {
-        let client = Client::log_on(server, &bench.account, new_guid(), SessionId(0)).await?;
-        let is_seen = bench.folder.is_seen_by(&client).await.map_err(|error| error.to_string())?;
+        let client = BenchClient::log_on(server, &bench.account, new_guid(), SessionId(0)).await?;
+        let is_visible =
+            bench.directory.is_visible_to(&client).await.map_err(|error| error.to_string())?;
         client.log_off().await;
-        if !is_seen {
+        if !is_visible {
             return Err(format!(
                 "{server} and {} have different files in the share \"{}\"; name servers of one \
                  cluster, or measure them one after the other",
@@ -256,31 +261,31 @@ async fn check_servers(bench: &Bench) -> Result<(), String> {
 }
 
 /// Deletes the folder. If a server is gone, the next one is asked, until there was time for a node to return.
-async fn clean_up(bench: &Bench, first: Arc<Client>) -> Result<(), String> {
-    let work = remove_folder(bench, first);
+async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
+    let work = remove_directory(bench, first);
     let result = tokio::select! {
-        result = bench.progress.during(&bench.folder.name, "deleting the folder", work) => result,
+        result = bench.progress.show_during(&bench.directory.name, "deleting the folder", work) => result,
         () = async {
             // People often press Ctrl-C several times. That must not leave the folder behind.
-            sleep(CLEANUP_MIN).await;
-            bench.stop.again().await;
+            sleep(UNINTERRUPTIBLE_CLEANUP).await;
+            bench.stop.next_request().await;
         } => Err("interrupted".to_owned()),
     };
     result.map_err(|error| {
         format!(
             "the folder \"{}\" remains in the share \"{}\" ({error}); delete it",
-            bench.folder.name, bench.account.share
+            bench.directory.name, bench.account.share
         )
     })
 }
 
-async fn remove_folder(bench: &Bench, first: Arc<Client>) -> Result<(), String> {
-    let deadline = Instant::now() + AWAY_LIMIT;
+async fn remove_directory(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
+    let deadline = Instant::now() + CLEANUP_TIMEOUT;
     let mut client = Ok(first);
     let mut attempts = 0;
     loop {
         let error = match client {
-            Ok(client) => match bench.folder.remove(&client).await {
+            Ok(client) => match bench.directory.remove(&client).await {
                 Ok(()) => {
                     client.log_off().await;
                     return Ok(());
@@ -293,11 +298,12 @@ async fn remove_folder(bench: &Bench, first: Arc<Client>) -> Result<(), String> 
         if Instant::now() >= deadline {
             return Err(error);
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_DELAY).await;
         attempts += 1;
         let server = bench.server(attempts);
-        client =
-            Client::log_on(server, &bench.account, new_guid(), SessionId(0)).await.map(Arc::new);
+        client = BenchClient::log_on(server, &bench.account, new_guid(), SessionId(0))
+            .await
+            .map(Arc::new);
     }
 }
 
@@ -308,16 +314,16 @@ mod tests {
     #[test]
     fn times_and_sizes_are_read_in_usual_forms() {
         for (text, millis) in [("5", 5000), ("0.5", 500), ("10s", 10_000), ("2m", 120_000)] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
         for wrong in ["0", "2h", "-1", "nan", "soon", "inf"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+            assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
         for (text, bytes) in [("64k", 64 << 10), ("1M", 1 << 20), ("4096", 4096), ("8m", 8 << 20)] {
-            assert_eq!(size(text), Ok(bytes), "{text}");
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
         for wrong in ["", "k", "9m", "100", "1g", "5000m"] {
-            assert!(size(wrong).is_err(), "{wrong}");
+            assert!(parse_size(wrong).is_err(), "{wrong}");
         }
     }
 }

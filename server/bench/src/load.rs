@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::stop_signal::StopToken;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::client::RequestError;
-use super::latencies::Latencies;
+use super::latencies::LatencyHistogram;
 
 /// Operations that were carried out.
-pub struct Load {
-    pub latencies: Latencies,
+pub struct LoadResult {
+    pub latencies: LatencyHistogram,
     pub elapsed: Duration,
 }
 
@@ -23,18 +23,18 @@ pub struct Load {
 ///
 /// # Errors
 /// The first operation that fails. The others end in order before.
-pub async fn repeat<F, Fut>(
+pub async fn repeat_for<F, Fut>(
     duration: Duration,
-    stop: &Stop,
+    stop: &StopToken,
     workers: usize,
     operation: F,
-) -> Result<Load, RequestError>
+) -> Result<LoadResult, RequestError>
 where
     F: Fn(usize) -> Fut + Clone + Send + 'static,
     Fut: Future<Output = Result<Duration, RequestError>> + Send,
 {
-    let begun = Instant::now();
-    let latencies = Arc::<Mutex<Latencies>>::default();
+    let started_at = Instant::now();
+    let latencies = Arc::<Mutex<LatencyHistogram>>::default();
     let has_failed = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
     for worker in 0..workers {
@@ -45,28 +45,28 @@ where
         tasks.spawn(async move {
             loop {
                 match operation(worker).await {
-                    Ok(latency) => latencies.lock().add(latency),
+                    Ok(latency) => latencies.lock().record(latency),
                     Err(error) => {
                         has_failed.store(true, Ordering::Relaxed);
                         return Err(error);
                     }
                 }
-                let is_over = begun.elapsed() >= duration || stop.is_requested();
+                let is_over = started_at.elapsed() >= duration || stop.is_requested();
                 if is_over || has_failed.load(Ordering::Relaxed) {
                     return Ok(());
                 }
             }
         });
     }
-    joined(tasks).await?;
+    join_workers(tasks).await?;
     let latencies = std::mem::take(&mut *latencies.lock());
-    Ok(Load { latencies, elapsed: begun.elapsed() })
+    Ok(LoadResult { latencies, elapsed: started_at.elapsed() })
 }
 
 /// Runs `operation` once for each number below `count`, with many workers. Ends early if `stop` is requested.
-pub async fn each<F, Fut>(
+pub async fn for_each_index<F, Fut>(
     count: usize,
-    stop: Option<&Stop>,
+    stop: Option<&StopToken>,
     workers: usize,
     operation: F,
 ) -> Result<(), RequestError>
@@ -83,29 +83,29 @@ where
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed) as usize;
-                if number >= count || stop.as_ref().is_some_and(Stop::is_requested) {
+                if number >= count || stop.as_ref().is_some_and(StopToken::is_requested) {
                     return Ok(());
                 }
                 operation(worker, number).await?;
             }
         });
     }
-    joined(tasks).await
+    join_workers(tasks).await
 }
 
 /// Waits for all tasks, and returns the first error.
-async fn joined(mut tasks: JoinSet<Result<(), RequestError>>) -> Result<(), RequestError> {
+async fn join_workers(mut tasks: JoinSet<Result<(), RequestError>>) -> Result<(), RequestError> {
     let mut result = Ok(());
-    while let Some(done) = tasks.join_next().await {
+    while let Some(outcome) = tasks.join_next().await {
         // A task that panics is a defect of this program.
-        result = result.and(done.expect("no task panics"));
+        result = result.and(outcome.expect("no task panics"));
     }
     result
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cli::share_address::Server;
+    use holdfast_cli::share_address::ServerAddress;
 
     use super::*;
 
@@ -117,10 +117,10 @@ mod tests {
     #[test]
     fn every_worker_works_even_after_a_stop() {
         run(async {
-            let stop = Stop::new();
+            let stop = StopToken::new();
             stop.request();
             let operation = |worker| async move { Ok(Duration::from_millis(worker as u64 + 1)) };
-            let load = repeat(Duration::from_secs(60), &stop, 3, operation).await.unwrap();
+            let load = repeat_for(Duration::from_secs(60), &stop, 3, operation).await.unwrap();
             assert_eq!(load.latencies.count(), 3);
             assert!(load.latencies.percentile(100) > Duration::from_micros(2900));
         });
@@ -129,7 +129,10 @@ mod tests {
     #[test]
     fn the_first_error_ends_all_workers() {
         run(async {
-            let error = RequestError::Closed(Server { host: "files".to_owned(), port: 445 });
+            let error = RequestError::ConnectionClosed(ServerAddress {
+                host: "files".to_owned(),
+                port: 445,
+            });
             let failing = error.clone();
             let operation = move |worker| {
                 let error = failing.clone();
@@ -138,8 +141,9 @@ mod tests {
                     if worker == 1 { Err(error) } else { Ok(Duration::ZERO) }
                 }
             };
-            let done = repeat(Duration::from_secs(60), &Stop::new(), 3, operation).await;
-            assert_eq!(done.err(), Some(error));
+            let outcome =
+                repeat_for(Duration::from_secs(60), &StopToken::new(), 3, operation).await;
+            assert_eq!(outcome.err(), Some(error));
         });
     }
 
@@ -155,7 +159,7 @@ mod tests {
                     Ok(())
                 }
             };
-            each(100, None, 7, operation).await.unwrap();
+            for_each_index(100, None, 7, operation).await.unwrap();
             assert_eq!(sum.load(Ordering::Relaxed), 4950);
         });
     }

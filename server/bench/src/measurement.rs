@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use futures::future::{join_all, try_join_all};
-use holdfast_cli::share_address::Server;
-use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::share_address::ServerAddress;
+use holdfast_cli::stop_signal::StopToken;
 use holdfast_proto::types::SessionId;
 
-use super::client::{Account, Client, RequestError, new_guid};
-use super::folder::Folder;
-use super::lease_breaks::Until;
-use super::load::Load;
-use super::opens::Handle;
-use super::progress::Progress;
+use super::client::{BenchClient, LogonSettings, RequestError, new_guid};
+use super::lease_breaks::BreakLatencyEnd;
+use super::load::LoadResult;
+use super::opens::HandleKind;
+use super::progress::ProgressLine;
 use super::{lease_breaks, listings, opens, reconnects, transfers};
+use crate::work_directory::WorkDirectory;
 
 /// What can be measured. The names are arguments and fields of the JSON output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -59,7 +59,7 @@ impl Measurement {
 
 /// Why there are no figures.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum NoFigures {
+pub enum MeasurementError {
     /// The server or the share does not offer this.
     NotOffered(String),
     Failed(String),
@@ -67,91 +67,95 @@ pub enum NoFigures {
     Unreachable(String),
 }
 
-impl From<RequestError> for NoFigures {
-    fn from(error: RequestError) -> NoFigures {
-        NoFigures::Failed(error.to_string())
+impl From<RequestError> for MeasurementError {
+    fn from(error: RequestError) -> MeasurementError {
+        MeasurementError::Failed(error.to_string())
     }
 }
 
 /// The figures of a measurement.
-pub struct Figures {
-    pub load: Load,
+pub struct MeasurementFigures {
+    pub load: LoadResult,
     /// Bytes of each operation, if it transfers data.
-    pub size: Option<u32>,
+    pub io_size: Option<u32>,
 }
 
-impl From<Load> for Figures {
-    fn from(load: Load) -> Figures {
-        Figures { load, size: None }
+impl From<LoadResult> for MeasurementFigures {
+    fn from(load: LoadResult) -> MeasurementFigures {
+        MeasurementFigures { load, io_size: None }
     }
 }
 
 /// What was measured, or why not.
-pub type Measured = Result<Figures, NoFigures>;
+pub type MeasurementResult = Result<MeasurementFigures, MeasurementError>;
 
 /// The clients of a measurement, spread over the servers.
-pub type Clients = Arc<[Client]>;
+pub type ClientSet = Arc<[BenchClient]>;
 
 /// What all measurements share.
-pub struct Bench {
-    pub servers: Vec<Server>,
-    pub account: Arc<Account>,
-    pub folder: Folder,
-    pub clients: usize,
+pub struct BenchContext {
+    pub servers: Vec<ServerAddress>,
+    pub account: Arc<LogonSettings>,
+    pub directory: WorkDirectory,
+    pub client_count: usize,
     pub duration: Duration,
     /// Bytes of each read and write.
-    pub size: u32,
+    pub io_size: u32,
     /// Files in the directory that is listed.
-    pub files: usize,
-    pub stop: Stop,
-    pub progress: Progress,
+    pub file_count: usize,
+    pub stop: StopToken,
+    pub progress: ProgressLine,
 }
 
-impl Bench {
+impl BenchContext {
     /// The server of a client.
-    pub fn server(&self, client: usize) -> &Server {
+    pub fn server(&self, client: usize) -> &ServerAddress {
         &self.servers[client % self.servers.len()]
     }
 
-    async fn log_on(&self, count: usize) -> Result<Clients, NoFigures> {
+    async fn log_on(&self, count: usize) -> Result<ClientSet, MeasurementError> {
         let clients = (0..count).map(|client| {
-            Client::log_on(self.server(client), &self.account, new_guid(), SessionId(0))
+            BenchClient::log_on(self.server(client), &self.account, new_guid(), SessionId(0))
         });
-        let clients = try_join_all(clients).await.map_err(NoFigures::Unreachable)?;
+        let clients = try_join_all(clients).await.map_err(MeasurementError::Unreachable)?;
         Ok(clients.into())
     }
 
     /// Carries out a measurement with clients of its own.
-    pub async fn measure(&self, measurement: Measurement) -> Measured {
+    pub async fn measure(&self, measurement: Measurement) -> MeasurementResult {
         let count = match measurement {
             // Its clients work in pairs.
-            Measurement::LeaseBreak | Measurement::LeaseNotice => self.clients.next_multiple_of(2),
-            _ => self.clients,
+            Measurement::LeaseBreak | Measurement::LeaseNotice => {
+                self.client_count.next_multiple_of(2)
+            }
+            _ => self.client_count,
         };
         let clients = self.log_on(count).await?;
-        self.folder.prepare(&clients).await?;
-        let measured = match measurement {
+        self.directory.create_client_directories(&clients).await?;
+        let result = match measurement {
             Measurement::Write => transfers::write(self, &clients).await,
             Measurement::Read => transfers::read(self, &clients).await,
             Measurement::Open => opens::open(self, &clients).await,
             Measurement::Stat => opens::stat(self, &clients).await,
             Measurement::Query => opens::query(self, &clients).await,
             Measurement::Create => opens::create(self, &clients).await,
-            Measurement::Temp => opens::temporary(self, &clients, Handle::Plain).await,
-            Measurement::TempDurable => opens::temporary(self, &clients, Handle::Durable).await,
+            Measurement::Temp => opens::temporary(self, &clients, HandleKind::Plain).await,
+            Measurement::TempDurable => opens::temporary(self, &clients, HandleKind::Durable).await,
             Measurement::TempPersistent => {
-                opens::temporary(self, &clients, Handle::Persistent).await
+                opens::temporary(self, &clients, HandleKind::Persistent).await
             }
             Measurement::List => listings::list(self, &clients).await,
             Measurement::Persistent => opens::persistent(self, &clients).await,
-            Measurement::LeaseBreak => lease_breaks::measure(self, &clients, Until::Opened).await,
+            Measurement::LeaseBreak => {
+                lease_breaks::measure(self, &clients, BreakLatencyEnd::Opened).await
+            }
             Measurement::LeaseNotice => {
-                lease_breaks::measure(self, &clients, Until::Notified).await
+                lease_breaks::measure(self, &clients, BreakLatencyEnd::Notified).await
             }
             Measurement::Reconnect => reconnects::measure(self, &clients).await,
         };
         // The server then closes what a failed measurement has left open.
-        join_all(clients.iter().map(Client::log_off)).await;
-        measured
+        join_all(clients.iter().map(BenchClient::log_off)).await;
+        result
     }
 }

@@ -13,18 +13,20 @@ use holdfast_proto::msg::{CloseRequest, CreateRequest, QueryInfoRequest};
 use holdfast_proto::types::{AccessMask, CreateOptions, FileId};
 use tokio::time::Instant;
 
-use super::client::{Client, RequestError, and_close, creating, deleting, new_guid, opening};
-use super::load::repeat;
-use super::measurement::{Bench, Clients, Measured, NoFigures};
+use super::client::{
+    BenchClient, RequestError, create_request, delete_request, new_guid, open_request, with_close,
+};
+use super::load::repeat_for;
+use super::measurement::{BenchContext, ClientSet, MeasurementError, MeasurementResult};
 
 /// Time for which the server keeps a persistent open if this program fails, in milliseconds.
-pub const KEPT_MILLIS: u32 = 20_000;
+pub const DURABLE_TIMEOUT_MILLIS: u32 = 20_000;
 /// Output buffer for the attributes.
 const ATTRIBUTES_BYTES: u32 = 1024;
 
 /// What an open has to survive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Handle {
+pub enum HandleKind {
     Plain,
     /// The loss of its connection.
     Durable,
@@ -32,16 +34,19 @@ pub enum Handle {
     Persistent,
 }
 
-impl Handle {
+impl HandleKind {
     /// Makes a request ask for such a handle.
-    fn of(self, mut request: CreateRequest) -> CreateRequest {
+    fn apply_to(self, mut request: CreateRequest) -> CreateRequest {
         let flags = match self {
-            Handle::Plain => return request,
-            Handle::Durable => DurableHandleFlags::NONE,
-            Handle::Persistent => DurableHandleFlags::PERSISTENT,
+            HandleKind::Plain => return request,
+            HandleKind::Durable => DurableHandleFlags::NONE,
+            HandleKind::Persistent => DurableHandleFlags::PERSISTENT,
         };
-        let durable =
-            DurableHandleRequestV2 { flags, create_guid: new_guid(), timeout: KEPT_MILLIS };
+        let durable = DurableHandleRequestV2 {
+            flags,
+            create_guid: new_guid(),
+            timeout: DURABLE_TIMEOUT_MILLIS,
+        };
         request.contexts.durable_request_v2 = Some(durable);
         request
     }
@@ -49,51 +54,57 @@ impl Handle {
 
 /// Creates an empty file for each client, and returns a function that gives its path.
 pub async fn create_files(
-    bench: &Bench,
-    clients: &Clients,
+    bench: &BenchContext,
+    clients: &ClientSet,
     kind: &'static str,
 ) -> Result<impl Fn(usize) -> String + Clone + Send + Sync + 'static, RequestError> {
-    let folder = bench.folder.clone();
-    let path = move |client: usize| folder.path_of(client, kind);
+    let directory = bench.directory.clone();
+    let path = move |client: usize| directory.client_path(client, kind);
     let requests: Vec<_> =
-        (0..clients.len()).map(|client| and_close(creating(path(client)))).collect();
+        (0..clients.len()).map(|client| with_close(create_request(path(client)))).collect();
     let created = clients.iter().zip(&requests);
-    try_join_all(created.map(|(client, requests)| client.ask_compound(requests))).await?;
+    try_join_all(created.map(|(client, requests)| client.request_compound(requests))).await?;
     Ok(path)
 }
 
 /// Opens and closes, with a lease as usual clients request it.
-pub async fn open(bench: &Bench, clients: &Clients) -> Measured {
+pub async fn open(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let path = create_files(bench, clients, "open").await?;
-    opens_and_closes(bench, clients, move |client| opening(path(client))).await
+    measure_open_close(bench, clients, move |client| open_request(path(client))).await
 }
 
 /// Opens persistently and closes.
-pub async fn persistent(bench: &Bench, clients: &Clients) -> Measured {
-    if let Some(reason) = clients.first().and_then(why_not_persistent) {
-        return Err(NoFigures::NotOffered(reason.to_owned()));
+pub async fn persistent(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
+    if let Some(reason) = clients.first().and_then(persistence_unavailable) {
+        return Err(MeasurementError::NotOffered(reason.to_owned()));
     }
     let path = create_files(bench, clients, "persistent").await?;
-    opens_and_closes(bench, clients, move |client| Handle::Persistent.of(opening(path(client))))
-        .await
+    measure_open_close(bench, clients, move |client| {
+        HandleKind::Persistent.apply_to(open_request(path(client)))
+    })
+    .await
 }
 
 /// Creates files that are deleted when they are closed, and closes them. Each has a new name.
-pub async fn temporary(bench: &Bench, clients: &Clients, handle: Handle) -> Measured {
-    let folder = bench.folder.clone();
+pub async fn temporary(
+    bench: &BenchContext,
+    clients: &ClientSet,
+    handle: HandleKind,
+) -> MeasurementResult {
+    let directory = bench.directory.clone();
     let numbers = Arc::<AtomicU64>::default();
     let request = move |client: usize| {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
-        let mut request = creating(folder.path_of(client, &format!("temp-{number}")));
+        let mut request = create_request(directory.client_path(client, &format!("temp-{number}")));
         request.desired_access |= AccessMask::DELETE;
         request.create_options |= CreateOptions::DELETE_ON_CLOSE;
-        handle.of(request)
+        handle.apply_to(request)
     };
-    if handle != Handle::Plain {
-        if let Some(reason) = why_not_granted(&clients[0], request(0), handle).await? {
-            return Err(NoFigures::NotOffered(reason.to_owned()));
+    if handle != HandleKind::Plain {
+        if let Some(reason) = durability_refusal(&clients[0], request(0), handle).await? {
+            return Err(MeasurementError::NotOffered(reason.to_owned()));
         }
-        return opens_and_closes(bench, clients, request).await;
+        return measure_open_close(bench, clients, request).await;
     }
     let shared = clients.clone();
     let operation = move |worker: usize| {
@@ -101,21 +112,23 @@ pub async fn temporary(bench: &Bench, clients: &Clients, handle: Handle) -> Meas
         let request = request(worker);
         async move {
             let client = &clients[worker];
-            let begun = Instant::now();
+            let started_at = Instant::now();
             client.close(client.create(request).await?.file_id).await?;
-            Ok(begun.elapsed())
+            Ok(started_at.elapsed())
         }
     };
-    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+    Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
 /// Tries a request that asks for a durable or persistent handle. Returns the reason if it gets none.
-async fn why_not_granted(
-    client: &Client,
+async fn durability_refusal(
+    client: &BenchClient,
     request: CreateRequest,
-    handle: Handle,
+    handle: HandleKind,
 ) -> Result<Option<&'static str>, RequestError> {
-    if let Some(reason) = why_not_persistent(client).filter(|_| handle == Handle::Persistent) {
+    if let Some(reason) =
+        persistence_unavailable(client).filter(|_| handle == HandleKind::Persistent)
+    {
         return Ok(Some(reason));
     }
     let lease = new_guid();
@@ -125,7 +138,7 @@ async fn why_not_granted(
 }
 
 /// The reason why a client cannot open files persistently, if there is one.
-pub fn why_not_persistent(client: &Client) -> Option<&'static str> {
+pub fn persistence_unavailable(client: &BenchClient) -> Option<&'static str> {
     let logon = &client.logon;
     if !logon.server.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES) {
         return Some("the server has no persistent handles");
@@ -135,11 +148,11 @@ pub fn why_not_persistent(client: &Client) -> Option<&'static str> {
     (!is_available).then_some("the share is not continuously available")
 }
 
-async fn opens_and_closes(
-    bench: &Bench,
-    clients: &Clients,
+async fn measure_open_close(
+    bench: &BenchContext,
+    clients: &ClientSet,
     request: impl Fn(usize) -> CreateRequest + Clone + Send + Sync + 'static,
-) -> Measured {
+) -> MeasurementResult {
     let shared = clients.clone();
     let operation = move |worker: usize| {
         let clients = shared.clone();
@@ -147,59 +160,59 @@ async fn opens_and_closes(
         async move {
             let client = &clients[worker];
             let lease = new_guid();
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let opened = client.open_leased(request, lease).await?;
             client.close_leased(opened.file_id, lease).await?;
-            Ok(begun.elapsed())
+            Ok(started_at.elapsed())
         }
     };
-    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+    Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
 /// Reads attributes: opens, asks and closes in one message.
-pub async fn stat(bench: &Bench, clients: &Clients) -> Measured {
+pub async fn stat(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let path = create_files(bench, clients, "stat").await?;
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let open = opening_for_attributes(path(worker));
-        let query = querying(FileId::ANY);
+        let open = attributes_open_request(path(worker));
+        let query = query_all_request(FileId::ANY);
         let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
         let clients = shared.clone();
         async move {
-            let begun = Instant::now();
-            clients[worker].ask_compound(&[open.into(), query.into(), close.into()]).await?;
-            Ok(begun.elapsed())
+            let started_at = Instant::now();
+            clients[worker].request_compound(&[open.into(), query.into(), close.into()]).await?;
+            Ok(started_at.elapsed())
         }
     };
-    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+    Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
 /// Reads the attributes of files that stay open.
-pub async fn query(bench: &Bench, clients: &Clients) -> Measured {
+pub async fn query(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let path = create_files(bench, clients, "query").await?;
     let numbered = clients.iter().enumerate();
     let opened =
-        numbered.map(|(number, client)| client.create(opening_for_attributes(path(number))));
+        numbered.map(|(number, client)| client.create(attributes_open_request(path(number))));
     let files: Arc<[FileId]> = try_join_all(opened).await?.iter().map(|it| it.file_id).collect();
     let shared = clients.clone();
     let operation = move |worker: usize| {
         let clients = shared.clone();
-        let query = querying(files[worker]);
+        let query = query_all_request(files[worker]);
         async move {
-            let begun = Instant::now();
-            clients[worker].ask(query).await?;
-            Ok(begun.elapsed())
+            let started_at = Instant::now();
+            clients[worker].request(query).await?;
+            Ok(started_at.elapsed())
         }
     };
     // The files are closed when the clients log off.
-    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+    Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
-fn opening_for_attributes(path: String) -> CreateRequest {
-    CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..opening(path) }
+fn attributes_open_request(path: String) -> CreateRequest {
+    CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..open_request(path) }
 }
 
-fn querying(file_id: FileId) -> QueryInfoRequest {
+fn query_all_request(file_id: FileId) -> QueryInfoRequest {
     QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: FileInformationClass::ALL_INFORMATION.0,
@@ -210,21 +223,21 @@ fn querying(file_id: FileId) -> QueryInfoRequest {
 }
 
 /// Creates files and deletes them, with an open and a close for each.
-pub async fn create(bench: &Bench, clients: &Clients) -> Measured {
+pub async fn create(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let shared = clients.clone();
-    let folder = bench.folder.clone();
+    let directory = bench.directory.clone();
     let operation = move |worker: usize| {
         let clients = shared.clone();
-        let path = folder.path_of(worker, "create");
+        let path = directory.client_path(worker, "create");
         async move {
             let client = &clients[worker];
-            let begun = Instant::now();
-            let created = client.create(creating(path.clone())).await?;
+            let started_at = Instant::now();
+            let created = client.create(create_request(path.clone())).await?;
             client.close(created.file_id).await?;
-            let opened = client.create(deleting(path)).await?;
+            let opened = client.create(delete_request(path)).await?;
             client.close(opened.file_id).await?;
-            Ok(begun.elapsed())
+            Ok(started_at.elapsed())
         }
     };
-    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+    Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }

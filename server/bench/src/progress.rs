@@ -7,45 +7,48 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// Time between two updates of the line.
-const INTERVAL: Duration = Duration::from_millis(500);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the current measurement does. Shown only if standard error is a terminal.
-pub struct Progress {
+pub struct ProgressLine {
     is_shown: bool,
-    doing: Mutex<&'static str>,
+    activity: Mutex<&'static str>,
 }
 
-impl Progress {
-    /// `wanted` is false if the output is for programs.
-    pub fn new(wanted: bool) -> Progress {
-        Progress { is_shown: wanted && io::stderr().is_terminal(), doing: Mutex::new("") }
+impl ProgressLine {
+    /// `is_enabled` is false if the output is for programs.
+    pub fn new(is_enabled: bool) -> ProgressLine {
+        ProgressLine {
+            is_shown: is_enabled && io::stderr().is_terminal(),
+            activity: Mutex::new(""),
+        }
     }
 
-    pub fn doing(&self, what: &'static str) {
-        *self.doing.lock() = what;
+    pub fn activity(&self, activity: &'static str) {
+        *self.activity.lock() = activity;
     }
 
     /// Runs `work` and shows the line meanwhile: the name of the work, and what it does at first.
-    pub async fn during<T>(
+    pub async fn show_during<T>(
         &self,
         name: &str,
-        doing: &'static str,
+        activity: &'static str,
         work: impl Future<Output = T>,
     ) -> T {
-        self.doing(doing);
-        let begun = Instant::now();
-        let done = tokio::select! {
-            done = work => done,
+        self.activity(activity);
+        let started_at = Instant::now();
+        let result = tokio::select! {
+            result = work => result,
             () = async {
                 loop {
-                    let doing = *self.doing.lock();
-                    self.write(&format!("{name}: {doing}, {} s", begun.elapsed().as_secs()));
-                    sleep(INTERVAL).await;
+                    let activity = *self.activity.lock();
+                    self.write(&format!("{name}: {activity}, {} s", started_at.elapsed().as_secs()));
+                    sleep(UPDATE_INTERVAL).await;
                 }
             } => unreachable!("the line is updated without end"),
         };
         self.write("");
-        done
+        result
     }
 
     /// Replaces the line.

@@ -8,8 +8,8 @@ use libloading::Library;
 use crate::CephError;
 
 /// A handle of a library.
-pub(crate) type Handle = *mut c_void;
-type Text = *const c_char;
+pub(crate) type RawHandle = *mut c_void;
+type CStrPointer = *const c_char;
 
 /// Declares the functions of one library, and how it is loaded.
 macro_rules! library {
@@ -43,46 +43,46 @@ macro_rules! library {
 }
 
 library!(Librados = "librados.so.2" {
-    rados_create(*mut Handle, Text) -> c_int;
-    rados_conf_read_file(Handle, Text) -> c_int;
-    rados_conf_set(Handle, Text, Text) -> c_int;
-    rados_connect(Handle) -> c_int;
-    rados_shutdown(Handle);
+    rados_create(*mut RawHandle, CStrPointer) -> c_int;
+    rados_conf_read_file(RawHandle, CStrPointer) -> c_int;
+    rados_conf_set(RawHandle, CStrPointer, CStrPointer) -> c_int;
+    rados_connect(RawHandle) -> c_int;
+    rados_shutdown(RawHandle);
     rados_mon_command(
-        Handle, *const Text, usize, Text, usize, *mut *mut c_char, *mut usize, *mut *mut c_char,
+        RawHandle, *const CStrPointer, usize, CStrPointer, usize, *mut *mut c_char, *mut usize, *mut *mut c_char,
         *mut usize,
     ) -> c_int;
     rados_buffer_free(*mut c_char);
-    rados_wait_for_latest_osdmap(Handle) -> c_int;
-    rados_ioctx_create2(Handle, i64, *mut Handle) -> c_int;
-    rados_ioctx_set_namespace(Handle, Text);
-    rados_ioctx_destroy(Handle);
-    rados_aio_create_completion2(Handle, Handle, *mut Handle) -> c_int;
-    rados_aio_stat(Handle, Text, Handle, *mut u64, *mut c_void) -> c_int;
-    rados_aio_wait_for_complete(Handle) -> c_int;
-    rados_aio_get_return_value(Handle) -> c_int;
-    rados_aio_release(Handle);
+    rados_wait_for_latest_osdmap(RawHandle) -> c_int;
+    rados_ioctx_create2(RawHandle, i64, *mut RawHandle) -> c_int;
+    rados_ioctx_set_namespace(RawHandle, CStrPointer);
+    rados_ioctx_destroy(RawHandle);
+    rados_aio_create_completion2(RawHandle, RawHandle, *mut RawHandle) -> c_int;
+    rados_aio_stat(RawHandle, CStrPointer, RawHandle, *mut u64, *mut c_void) -> c_int;
+    rados_aio_wait_for_complete(RawHandle) -> c_int;
+    rados_aio_get_return_value(RawHandle) -> c_int;
+    rados_aio_release(RawHandle);
 });
 
 library!(Libcephfs = "libcephfs.so.2" {
-    ceph_create(*mut Handle, Text) -> c_int;
-    ceph_conf_read_file(Handle, Text) -> c_int;
-    ceph_conf_set(Handle, Text, Text) -> c_int;
-    ceph_conf_get(Handle, Text, *mut c_char, usize) -> c_int;
-    ceph_init(Handle) -> c_int;
-    ceph_shutdown(Handle);
+    ceph_create(*mut RawHandle, CStrPointer) -> c_int;
+    ceph_conf_read_file(RawHandle, CStrPointer) -> c_int;
+    ceph_conf_set(RawHandle, CStrPointer, CStrPointer) -> c_int;
+    ceph_conf_get(RawHandle, CStrPointer, *mut c_char, usize) -> c_int;
+    ceph_init(RawHandle) -> c_int;
+    ceph_shutdown(RawHandle);
     ceph_mds_command(
-        Handle, Text, *const Text, usize, Text, usize, *mut *mut c_char, *mut usize,
+        RawHandle, CStrPointer, *const CStrPointer, usize, CStrPointer, usize, *mut *mut c_char, *mut usize,
         *mut *mut c_char, *mut usize,
     ) -> c_int;
     ceph_buffer_free(*mut c_char);
-    ceph_select_filesystem(Handle, Text) -> c_int;
-    ceph_mount(Handle, Text) -> c_int;
-    ceph_abort_conn(Handle) -> c_int;
-    ceph_get_instance_id(Handle) -> u64;
-    ceph_open(Handle, Text, c_int, u32) -> c_int;
-    ceph_unlink(Handle, Text) -> c_int;
-    ceph_fsetxattr(Handle, c_int, Text, *const c_void, usize, c_int) -> c_int;
-    ceph_write(Handle, c_int, Text, i64, i64) -> c_int;
-    ceph_fsync(Handle, c_int, c_int) -> c_int;
+    ceph_select_filesystem(RawHandle, CStrPointer) -> c_int;
+    ceph_mount(RawHandle, CStrPointer) -> c_int;
+    ceph_abort_conn(RawHandle) -> c_int;
+    ceph_get_instance_id(RawHandle) -> u64;
+    ceph_open(RawHandle, CStrPointer, c_int, u32) -> c_int;
+    ceph_unlink(RawHandle, CStrPointer) -> c_int;
+    ceph_fsetxattr(RawHandle, c_int, CStrPointer, *const c_void, usize, c_int) -> c_int;
+    ceph_write(RawHandle, c_int, CStrPointer, i64, i64) -> c_int;
+    ceph_fsync(RawHandle, c_int, c_int) -> c_int;
 });

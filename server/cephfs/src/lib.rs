@@ -17,7 +17,7 @@ pub use rados_client::RadosClient;
 
 /// How a client connects to a Ceph cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClientSettings {
+pub struct CephClientSettings {
     /// Path of `ceph.conf`.
     pub config: PathBuf,
     /// The Ceph user, without `client.`.
@@ -27,7 +27,7 @@ pub struct ClientSettings {
     pub timeout: Duration,
 }
 
-impl ClientSettings {
+impl CephClientSettings {
     /// Options that override `ceph.conf`.
     fn options(&self) -> Result<Vec<(CString, CString)>, CephError> {
         let seconds = self.timeout.as_secs().max(1).to_string();
@@ -71,7 +71,7 @@ impl CephError {
 }
 
 /// Converts the result of a function that returns a negative error number.
-fn checked(result: c_int) -> Result<c_int, CephError> {
+fn check_errno(result: c_int) -> Result<c_int, CephError> {
     match result {
         0.. => Ok(result),
         _ => Err(CephError::Call { errno: result.saturating_neg(), detail: String::new() }),

@@ -3,8 +3,8 @@
 use std::ffi::{CStr, c_int};
 use std::ptr::{null, null_mut};
 
-use crate::functions::{Handle, Libcephfs};
-use crate::{CephError, ClientSettings, ReplyBuffer, c_string, checked};
+use crate::functions::{Libcephfs, RawHandle};
+use crate::{CephClientSettings, CephError, ReplyBuffer, c_string, check_errno};
 
 /// `O_RDWR | O_CREAT | O_EXCL` of Linux.
 const CREATE_NEW: c_int = 0o2 | 0o100 | 0o200;
@@ -12,7 +12,7 @@ const CREATE_NEW: c_int = 0o2 | 0o100 | 0o200;
 /// A connection through libcephfs. It has no session with a metadata server, and holds no capabilities.
 pub struct MetadataClient {
     library: &'static Libcephfs,
-    handle: Handle,
+    handle: RawHandle,
 }
 
 // SAFETY: libcephfs guards an initialised client with a lock of its own.
@@ -22,34 +22,34 @@ unsafe impl Sync for MetadataClient {}
 
 impl MetadataClient {
     /// Connects to the monitors, and authenticates.
-    pub fn connect(settings: &ClientSettings) -> Result<MetadataClient, CephError> {
+    pub fn connect(settings: &CephClientSettings) -> Result<MetadataClient, CephError> {
         let library = Libcephfs::load()?;
         let user = c_string(&settings.user)?;
         let config = c_string(&settings.config.to_string_lossy())?;
         let mut handle = null_mut();
         // SAFETY: the string ends with NUL, and `handle` may be written.
-        checked(unsafe { (library.ceph_create)(&mut handle, user.as_ptr()) })?;
+        check_errno(unsafe { (library.ceph_create)(&mut handle, user.as_ptr()) })?;
         let client = MetadataClient { library, handle };
         // SAFETY: the handle is valid, and the library copies the strings, which end with NUL.
         unsafe {
-            checked((library.ceph_conf_read_file)(handle, config.as_ptr()))?;
+            check_errno((library.ceph_conf_read_file)(handle, config.as_ptr()))?;
             for (name, value) in settings.options()? {
-                checked((library.ceph_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
+                check_errno((library.ceph_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
             }
             // The rights of the Ceph user decide about a trial file, not those of the Unix user.
-            checked((library.ceph_conf_set)(
+            check_errno((library.ceph_conf_set)(
                 handle,
                 c"client_permissions".as_ptr(),
                 c"false".as_ptr(),
             ))?;
-            checked((library.ceph_init)(handle))?;
+            check_errno((library.ceph_init)(handle))?;
         }
         Ok(client)
     }
 
     /// Sends a command in JSON to the metadata server with that global id, and returns its output.
-    pub fn server_command(&self, server: u64, command: &str) -> Result<String, CephError> {
-        let server = c_string(&server.to_string())?;
+    pub fn mds_command(&self, mds_gid: u64, command: &str) -> Result<String, CephError> {
+        let mds_gid = c_string(&mds_gid.to_string())?;
         let command = c_string(command)?;
         let mut output = ReplyBuffer::new(self.library.ceph_buffer_free);
         let mut message = ReplyBuffer::new(self.library.ceph_buffer_free);
@@ -57,7 +57,7 @@ impl MetadataClient {
         let result = unsafe {
             (self.library.ceph_mds_command)(
                 self.handle,
-                server.as_ptr(),
+                mds_gid.as_ptr(),
                 &command.as_ptr(),
                 1,
                 null(),
@@ -76,7 +76,7 @@ impl MetadataClient {
         let name = c_string(name)?;
         let mut value = [0_u8; 256];
         // SAFETY: the handle is valid, and the library writes at most the given length.
-        checked(unsafe {
+        check_errno(unsafe {
             (self.library.ceph_conf_get)(
                 self.handle,
                 name.as_ptr(),
@@ -104,7 +104,7 @@ pub struct TrialFile {
 impl TrialFile {
     /// Mounts the file system, creates the file at `path` and removes its name. Its data goes to `namespace` of the pool.
     pub fn create(
-        settings: &ClientSettings,
+        settings: &CephClientSettings,
         file_system: &str,
         path: &str,
         namespace: &str,
@@ -116,12 +116,12 @@ impl TrialFile {
         let layout = c"ceph.file.layout.pool_namespace";
         // SAFETY: the handle is initialised, the strings end with NUL, and the value has the given length.
         let descriptor = unsafe {
-            checked((library.ceph_select_filesystem)(handle, file_system.as_ptr()))?;
-            checked((library.ceph_mount)(handle, c"/".as_ptr()))?;
+            check_errno((library.ceph_select_filesystem)(handle, file_system.as_ptr()))?;
+            check_errno((library.ceph_mount)(handle, c"/".as_ptr()))?;
             let descriptor =
-                checked((library.ceph_open)(handle, path.as_ptr(), CREATE_NEW, 0o600))?;
+                check_errno((library.ceph_open)(handle, path.as_ptr(), CREATE_NEW, 0o600))?;
             let value = namespace.as_ptr().cast();
-            let placed = (library.ceph_fsetxattr)(
+            let layout_result = (library.ceph_fsetxattr)(
                 handle,
                 descriptor,
                 layout.as_ptr(),
@@ -129,8 +129,8 @@ impl TrialFile {
                 namespace.len(),
                 0,
             );
-            checked((library.ceph_unlink)(handle, path.as_ptr()))?;
-            checked(placed)?;
+            check_errno((library.ceph_unlink)(handle, path.as_ptr()))?;
+            check_errno(layout_result)?;
             descriptor
         };
         Ok(TrialFile { client, descriptor })
@@ -147,14 +147,14 @@ impl TrialFile {
         let MetadataClient { library, handle } = self.client;
         // SAFETY: the handle is mounted, the file is open, and the buffer has one byte.
         unsafe {
-            checked((library.ceph_write)(handle, self.descriptor, c"x".as_ptr(), 1, 0))?;
-            checked((library.ceph_fsync)(handle, self.descriptor, 1)).map(drop)
+            check_errno((library.ceph_write)(handle, self.descriptor, c"x".as_ptr(), 1, 0))?;
+            check_errno((library.ceph_fsync)(handle, self.descriptor, 1)).map(drop)
         }
     }
 
     /// Ends a client that was fenced. An orderly unmount would wait for servers that do not answer it any more.
     pub fn abort(self) -> Result<(), CephError> {
         // SAFETY: the handle is mounted. Afterwards it is only shut down.
-        checked(unsafe { (self.client.library.ceph_abort_conn)(self.client.handle) }).map(drop)
+        check_errno(unsafe { (self.client.library.ceph_abort_conn)(self.client.handle) }).map(drop)
     }
 }

@@ -4,8 +4,8 @@ use std::ffi::CString;
 use std::io;
 use std::ptr::{null, null_mut};
 
-use crate::functions::{Handle, Librados};
-use crate::{CephError, ClientSettings, ReplyBuffer, c_string, checked};
+use crate::functions::{Librados, RawHandle};
+use crate::{CephClientSettings, CephError, ReplyBuffer, c_string, check_errno};
 
 /// The most requests that [`RadosClient::stat_objects`] has in flight.
 const REQUESTS_IN_FLIGHT: usize = 512;
@@ -13,7 +13,7 @@ const REQUESTS_IN_FLIGHT: usize = 512;
 /// A connection through librados. It reconnects by itself.
 pub struct RadosClient {
     library: &'static Librados,
-    handle: Handle,
+    handle: RawHandle,
 }
 
 // SAFETY: librados documents a connected cluster handle as usable by several threads at once.
@@ -23,21 +23,21 @@ unsafe impl Sync for RadosClient {}
 
 impl RadosClient {
     /// Connects to the monitors, and authenticates.
-    pub fn connect(settings: &ClientSettings) -> Result<RadosClient, CephError> {
+    pub fn connect(settings: &CephClientSettings) -> Result<RadosClient, CephError> {
         let library = Librados::load()?;
         let user = c_string(&settings.user)?;
         let config = c_string(&settings.config.to_string_lossy())?;
         let mut handle = null_mut();
         // SAFETY: the string ends with NUL, and `handle` may be written.
-        checked(unsafe { (library.rados_create)(&mut handle, user.as_ptr()) })?;
+        check_errno(unsafe { (library.rados_create)(&mut handle, user.as_ptr()) })?;
         let client = RadosClient { library, handle };
         // SAFETY: the handle is valid, and the library copies the strings, which end with NUL.
         unsafe {
-            checked((library.rados_conf_read_file)(handle, config.as_ptr()))?;
+            check_errno((library.rados_conf_read_file)(handle, config.as_ptr()))?;
             for (name, value) in settings.options()? {
-                checked((library.rados_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
+                check_errno((library.rados_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
             }
-            checked((library.rados_connect)(handle))?;
+            check_errno((library.rados_connect)(handle))?;
         }
         Ok(client)
     }
@@ -67,7 +67,7 @@ impl RadosClient {
     /// Fetches the newest OSD map. An OSD answers later requests of this client only when it has that map, too.
     pub fn wait_for_latest_osd_map(&self) -> Result<(), CephError> {
         // SAFETY: the handle is connected.
-        checked(unsafe { (self.library.rados_wait_for_latest_osdmap)(self.handle) }).map(drop)
+        check_errno(unsafe { (self.library.rados_wait_for_latest_osdmap)(self.handle) }).map(drop)
     }
 
     /// Asks for each object whether it exists. Succeeds if the OSDs have answered for all, with yes or no.
@@ -81,12 +81,14 @@ impl RadosClient {
         let names = names.iter().map(|name| c_string(name)).collect::<Result<Vec<_>, _>>()?;
         let mut context = null_mut();
         // SAFETY: the handle is connected, and `context` may be written.
-        checked(unsafe { (self.library.rados_ioctx_create2)(self.handle, pool, &mut context) })?;
+        check_errno(unsafe {
+            (self.library.rados_ioctx_create2)(self.handle, pool, &mut context)
+        })?;
         let pool = PoolContext { library: self.library, handle: context };
         // SAFETY: the context is valid, and the library copies the string.
         unsafe { (self.library.rados_ioctx_set_namespace)(pool.handle, namespace.as_ptr()) };
         for batch in names.chunks(REQUESTS_IN_FLIGHT) {
-            let requests = batch.iter().map(|name| pool.begin_stat(name));
+            let requests = batch.iter().map(|name| pool.submit_stat(name));
             for request in requests.collect::<Result<Vec<_>, _>>()? {
                 match request.wait() {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -108,27 +110,27 @@ impl Drop for RadosClient {
 /// A `rados_ioctx_t`.
 struct PoolContext {
     library: &'static Librados,
-    handle: Handle,
+    handle: RawHandle,
 }
 
 impl PoolContext {
-    fn begin_stat(&self, name: &CString) -> Result<Request<'_>, CephError> {
+    fn submit_stat(&self, name: &CString) -> Result<StatRequest<'_>, CephError> {
         let library = self.library;
         let mut completion = null_mut();
         // SAFETY: there is no callback, and `completion` may be written.
-        checked(unsafe {
+        check_errno(unsafe {
             (library.rados_aio_create_completion2)(null_mut(), null_mut(), &mut completion)
         })?;
         // SAFETY: both handles are valid, the name is copied, and neither size nor time is asked for.
-        let begun = checked(unsafe {
+        let submitted = check_errno(unsafe {
             (library.rados_aio_stat)(self.handle, name.as_ptr(), completion, null_mut(), null_mut())
         });
-        if let Err(error) = begun {
+        if let Err(error) = submitted {
             // SAFETY: no request uses the completion.
             unsafe { (library.rados_aio_release)(completion) };
             return Err(error);
         }
-        Ok(Request { pool: self, completion })
+        Ok(StatRequest { pool: self, completion })
     }
 }
 
@@ -140,22 +142,22 @@ impl Drop for PoolContext {
 }
 
 /// A request that was sent. Dropping it waits for its end.
-struct Request<'p> {
+struct StatRequest<'p> {
     pool: &'p PoolContext,
-    completion: Handle,
+    completion: RawHandle,
 }
 
-impl Request<'_> {
+impl StatRequest<'_> {
     fn wait(&self) -> Result<(), CephError> {
         // SAFETY: the completion is valid until `self` is dropped, and may be awaited repeatedly.
         unsafe {
             (self.pool.library.rados_aio_wait_for_complete)(self.completion);
-            checked((self.pool.library.rados_aio_get_return_value)(self.completion)).map(drop)
+            check_errno((self.pool.library.rados_aio_get_return_value)(self.completion)).map(drop)
         }
     }
 }
 
-impl Drop for Request<'_> {
+impl Drop for StatRequest<'_> {
     fn drop(&mut self) {
         // SAFETY: the completion is valid, and is not used afterwards.
         unsafe {

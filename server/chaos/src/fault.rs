@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_proto::Opcode;
 
-use super::moment::Message;
 use super::spelling;
+use crate::trigger_point::MessageKind;
 
 /// What goes wrong while the command works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,13 +31,13 @@ pub enum Fault {
 
 /// The part of the world in which a fault happens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum FaultLayer {
     /// A node of the cluster.
     Node,
     /// The connection between the command and its node.
     Connection,
     /// A response of the server.
-    Answer,
+    Response,
 }
 
 impl Fault {
@@ -87,11 +87,11 @@ impl Fault {
     /// # Errors
     /// The nearest name, or all names.
     pub fn from_name(name: &str) -> Result<Fault, String> {
-        let wanted = name.to_ascii_lowercase().replace('_', "-");
-        let found = Fault::ALL.into_iter().find(|fault| fault.name() == wanted);
+        let normalized = name.to_ascii_lowercase().replace('_', "-");
+        let found = Fault::ALL.into_iter().find(|fault| fault.name() == normalized);
         found.ok_or_else(|| {
             let names = Fault::ALL.map(Fault::name);
-            format!("there is no fault \"{name}\"; {}", spelling::remedy(&wanted, &names))
+            format!("there is no fault \"{name}\"; {}", spelling::suggestion(&normalized, &names))
         })
     }
 
@@ -132,7 +132,7 @@ impl Fault {
     }
 
     /// What the client is to do, with the section of \[MS-SMB2\].
-    pub fn duty(self) -> (&'static str, &'static str) {
+    pub fn expected_client_behaviour(self) -> (&'static str, &'static str) {
         match self {
             Fault::Crash
             | Fault::Restart
@@ -166,27 +166,27 @@ impl Fault {
         }
     }
 
-    pub fn place(self) -> Place {
+    pub fn layer(self) -> FaultLayer {
         match self {
             Fault::Crash | Fault::Freeze | Fault::Restart | Fault::RestartAll | Fault::Drain => {
-                Place::Node
+                FaultLayer::Node
             }
             Fault::Reset
             | Fault::ResponseLost
             | Fault::Cut
             | Fault::Silence
             | Fault::Slow
-            | Fault::HandleGone => Place::Connection,
+            | Fault::HandleGone => FaultLayer::Connection,
             Fault::FewCredits
             | Fault::SessionExpired
             | Fault::DiskFull
             | Fault::BreakLate
-            | Fault::BreakTwice => Place::Answer,
+            | Fault::BreakTwice => FaultLayer::Response,
         }
     }
 
     /// How long the fault lasts if a plan does not say it. None if it is over at once.
-    pub fn lasts(self) -> Option<Duration> {
+    pub fn default_duration(self) -> Option<Duration> {
         match self {
             // Longer than the others wait before they fence a silent node.
             Fault::Freeze => Some(Duration::from_secs(10)),
@@ -211,23 +211,23 @@ impl Fault {
 
     /// True if the fault strikes one node, which a plan can choose.
     pub fn has_target(self) -> bool {
-        self.place() == Place::Node && self != Fault::RestartAll
+        self.layer() == FaultLayer::Node && self != Fault::RestartAll
     }
 
     /// True if a command may fail in this fault, as long as it says so: no client can store data on a full disk.
-    pub fn may_fail(self) -> bool {
+    pub fn permits_failure(self) -> bool {
         self == Fault::DiskFull
     }
 
     /// True if the fault can begin with such a message. Faults during the logon are only drawn if they are asked for:
     /// there is nothing yet that could survive.
-    pub fn begins_with(self, message: Message) -> bool {
-        let is_of_breaks = matches!(self, Fault::BreakLate | Fault::BreakTwice);
-        let Message::Request(command) = message else {
-            return is_of_breaks || self.place() == Place::Node || self == Fault::Reset;
+    pub fn can_trigger_on(self, message: MessageKind) -> bool {
+        let is_break_fault = matches!(self, Fault::BreakLate | Fault::BreakTwice);
+        let MessageKind::Request(command) = message else {
+            return is_break_fault || self.layer() == FaultLayer::Node || self == Fault::Reset;
         };
         match self {
-            _ if is_of_breaks => false,
+            _ if is_break_fault => false,
             Fault::DiskFull => command == Opcode::WRITE,
             // Something must be open.
             Fault::HandleGone => matches!(
@@ -263,20 +263,21 @@ impl fmt::Display for Fault {
 /// The text of `--list`.
 pub fn list() -> String {
     let mut text = String::new();
-    for (place, title) in [
-        (Place::Node, "The node that serves the command"),
-        (Place::Connection, "The connection between the command and its node"),
-        (Place::Answer, "What the server answers"),
+    for (layer, title) in [
+        (FaultLayer::Node, "The node that serves the command"),
+        (FaultLayer::Connection, "The connection between the command and its node"),
+        (FaultLayer::Response, "What the server answers"),
     ] {
         text += &format!("{title}:\n");
-        for fault in Fault::ALL.into_iter().filter(|fault| fault.place() == place) {
-            let (section, duty) = fault.duty();
-            let lasts = fault.lasts().map(|lasts| format!(" ({} s)", lasts.as_secs()));
+        for fault in Fault::ALL.into_iter().filter(|fault| fault.layer() == layer) {
+            let (section, expected) = fault.expected_client_behaviour();
+            let duration =
+                fault.default_duration().map(|duration| format!(" ({} s)", duration.as_secs()));
             text += &format!(
-                "  {:<16} {}{}\n  {:<16} the client is to {duty} ([MS-SMB2] {section})\n",
+                "  {:<16} {}{}\n  {:<16} the client is to {expected} ([MS-SMB2] {section})\n",
                 fault.name(),
                 fault.help(),
-                lasts.unwrap_or_default(),
+                duration.unwrap_or_default(),
                 ""
             );
         }
@@ -302,9 +303,9 @@ mod tests {
 
     #[test]
     fn a_wrong_name_is_answered_by_the_nearest_one() {
-        let told = Fault::from_name("respons-lost").unwrap_err();
-        assert!(told.contains("did you mean \"response-lost\"?"), "{told}");
-        let told = Fault::from_name("earthquake").unwrap_err();
-        assert!(told.contains("crash, freeze"), "{told}");
+        let message = Fault::from_name("respons-lost").unwrap_err();
+        assert!(message.contains("did you mean \"response-lost\"?"), "{message}");
+        let message = Fault::from_name("earthquake").unwrap_err();
+        assert!(message.contains("crash, freeze"), "{message}");
     }
 }

@@ -1,14 +1,13 @@
 //! `holdfast chaos`: runs another program against a cluster on this machine, and breaks things meanwhile.
 
 mod child_nodes;
-mod cluster;
 pub mod dev;
+mod failover;
 mod fault;
-mod files;
+mod fault_injector;
 mod live;
 mod local_cluster;
-mod moment;
-mod nodes;
+mod node_control;
 mod placeholders;
 mod plan;
 mod process_tree;
@@ -20,14 +19,15 @@ mod report;
 mod rounds;
 mod running_cluster;
 mod schedule;
+mod scheduled_fault;
 mod scratch_cluster;
 mod shell;
 mod spelling;
-mod story;
-mod strike;
 mod test_cluster;
 mod test_share;
 mod timeline;
+mod tree_snapshot;
+mod trigger_point;
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -36,30 +36,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_cli::node_selector::RunningNode;
+use holdfast_cli::node_selector::ExplicitNodeSelector;
 use holdfast_cli::{CommandResult, argument_values};
-use holdfast_cluster::ports::Random as _;
+use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::NODES_MAX;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
+use node_control::Error;
+use scheduled_fault::ScheduledFault;
 use tokio::time::Instant;
 
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::shell::quoted;
+use crate::shell::shell_quote;
 use fault::Fault;
-use live::{Board, LivePage};
-use nodes::Error;
-use placeholders::Access;
-use plan::Plan;
-use proxy::Proxy;
-use report::{Forms, Report, Setup};
-use rounds::Stage;
+use live::{FailoverBoard, LivePage};
+use placeholders::PlaceholderValues;
+use plan::ChaosPlan;
+use proxy::FaultProxy;
+use report::{ChaosReport, OutputFormats, RunSetup};
+use rounds::RoundRunner;
 use running_cluster::RunningCluster;
-use schedule::{Choice, Schedule};
+use schedule::{FaultChoice, FaultSchedule};
 use scratch_cluster::ScratchCluster;
-use strike::Strike;
-use test_cluster::{Impossible, TestCluster};
-use timeline::Timeline;
+use test_cluster::{ImpossibleFault, TestCluster};
+use timeline::RoundTimeline;
 
 pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its file server.\n\n\
     This starts a cluster on this machine and runs your command again and again. In each round something breaks while \
@@ -89,7 +89,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
 /// Rounds if neither their number nor a time is given.
 const ROUNDS_DEFAULT: u32 = 20;
 /// Time limit for the command.
-const LIMIT_DEFAULT: Duration = Duration::from_secs(60);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const NODES_DEFAULT: u8 = 3;
 
 /// What to run, and what to break.
@@ -99,22 +99,22 @@ pub struct ChaosArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rounds: Option<u32>,
     /// Begin no further round after this time, such as 90s or 10m
-    #[arg(long, value_name = "TIME", value_parser = argument_values::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = argument_values::parse_seconds)]
     time: Option<u64>,
     /// Only these faults, as a list. FAULT@REQUEST:N sets the moment, such as crash@write:2
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
-    faults: Vec<Choice>,
+    faults: Vec<FaultChoice>,
     /// Determines faults and moments; random unless given
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Time limit for the command in each round; 60 seconds unless given
-    #[arg(long, value_name = "TIME", value_parser = argument_values::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = argument_values::parse_seconds)]
     limit: Option<u64>,
     /// Number of nodes; 3 unless given
     #[arg(long, value_name = "N", conflicts_with_all = ["node_dir", "config"], value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     nodes: Option<u8>,
     #[command(flatten)]
-    running: RunningNode,
+    running: ExplicitNodeSelector,
     /// Take faults and settings from this file; options of the command line replace its settings
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     plan: Option<PathBuf>,
@@ -122,7 +122,7 @@ pub struct ChaosArguments {
     #[arg(long, value_name = "N", conflicts_with_all = ["rounds", "time"], value_parser = clap::value_parser!(u32).range(1..))]
     round: Option<u32>,
     #[command(flatten)]
-    forms: Forms,
+    forms: OutputFormats,
     /// List the faults, and what clients are to do about them
     #[arg(long)]
     list: bool,
@@ -135,48 +135,51 @@ pub struct ChaosArguments {
 }
 
 /// What a run consists of: the command line, completed by a plan and by usual values.
-struct Settings {
+struct RunSettings {
     command: Vec<OsString>,
-    plan: Option<Plan>,
+    plan: Option<ChaosPlan>,
     /// Empty: every fault.
-    choices: Vec<Choice>,
+    choices: Vec<FaultChoice>,
     /// Numbers of the rounds.
     rounds: std::ops::RangeInclusive<u32>,
-    time: Option<Duration>,
+    time_budget: Option<Duration>,
     seed: u64,
-    limit: Duration,
+    timeout: Duration,
     nodes: u8,
     /// A node of the cluster to use. None: a scratch cluster.
-    running: Option<NodeFolder>,
+    running_node: Option<DataDirectory>,
 }
 
-impl Settings {
-    fn new(arguments: &ChaosArguments) -> Result<Settings, Error> {
-        let plan = arguments.plan.as_deref().map(Plan::read).transpose()?;
-        let said = plan.clone().unwrap_or_default();
-        let running = arguments.running.folder()?;
-        if running.is_some() && said.nodes.is_some() {
+impl RunSettings {
+    fn new(arguments: &ChaosArguments) -> Result<RunSettings, Error> {
+        let plan = arguments.plan.as_deref().map(ChaosPlan::read).transpose()?;
+        let planned = plan.clone().unwrap_or_default();
+        let running_node = arguments.running.data_directory()?;
+        if running_node.is_some() && planned.nodes.is_some() {
             return Err(
                 "the plan sets the number of nodes, which a running cluster has already: remove \
                         `nodes` from the plan"
                     .into(),
             );
         }
-        let time = arguments.time.map(Duration::from_secs);
-        let without_number = if time.is_some() { u32::MAX } else { ROUNDS_DEFAULT };
-        let last = arguments.rounds.or(said.rounds).unwrap_or(without_number);
+        let time_budget = arguments.time.map(Duration::from_secs);
+        let default_rounds = if time_budget.is_some() { u32::MAX } else { ROUNDS_DEFAULT };
+        let last = arguments.rounds.or(planned.rounds).unwrap_or(default_rounds);
         let limit = arguments.limit.map(Duration::from_secs);
-        Ok(Settings {
+        Ok(RunSettings {
             command: arguments.command.clone(),
             choices: arguments.faults.clone(),
             rounds: arguments.round.map_or(1..=last, |round| round..=round),
-            time,
+            time_budget,
             // Short enough to be typed.
-            seed: arguments.seed.or(said.seed).unwrap_or_else(|| HostRandom.next_u64() % 1_000_000),
-            limit: limit.or(said.limit).unwrap_or(LIMIT_DEFAULT),
-            nodes: arguments.nodes.or(said.nodes).unwrap_or(NODES_DEFAULT),
+            seed: arguments
+                .seed
+                .or(planned.seed)
+                .unwrap_or_else(|| HostRandom.next_u64() % 1_000_000),
+            timeout: limit.or(planned.timeout).unwrap_or(TIMEOUT_DEFAULT),
+            nodes: arguments.nodes.or(planned.nodes).unwrap_or(NODES_DEFAULT),
             plan,
-            running,
+            running_node,
         })
     }
 
@@ -187,16 +190,16 @@ impl Settings {
     fn choices(
         &self,
         cluster: &dyn TestCluster,
-    ) -> Result<(Vec<Choice>, Option<Impossible>), String> {
-        let planned = || self.plan.iter().flat_map(Plan::all_strikes);
-        for strike in planned() {
-            cluster.must_have(strike.node)?;
+    ) -> Result<(Vec<FaultChoice>, Option<ImpossibleFault>), String> {
+        let planned = || self.plan.iter().flat_map(ChaosPlan::all_faults);
+        for scheduled in planned() {
+            cluster.ensure_target_exists(scheduled.target)?;
         }
-        let impossible = cluster.impossible();
+        let impossible = cluster.impossible_fault();
         let named = self.choices.iter().map(|choice| choice.fault);
-        for fault in named.chain(planned().map(|strike| strike.fault)) {
-            if let Some((_, why)) = impossible.filter(|(it, _)| *it == fault) {
-                return Err(format!("{fault} cannot happen: {why}"));
+        for fault in named.chain(planned().map(|scheduled| scheduled.fault)) {
+            if let Some((_, reason)) = impossible.filter(|(it, _)| *it == fault) {
+                return Err(format!("{fault} cannot happen: {reason}"));
             }
         }
         if !self.choices.is_empty() {
@@ -204,7 +207,7 @@ impl Settings {
         }
         let possible =
             Fault::ALL.into_iter().filter(|fault| impossible.is_none_or(|(it, _)| it != *fault));
-        Ok((possible.map(|fault| Choice { fault, moment: None }).collect(), impossible))
+        Ok((possible.map(|fault| FaultChoice { fault, point: None }).collect(), impossible))
     }
 }
 
@@ -221,133 +224,137 @@ pub fn run(arguments: ChaosArguments) -> CommandResult {
     if !program::exists(program) {
         return Err(format!("there is no program \"{}\"", program.display()).into());
     }
-    for warning in placeholders::misspelt(&arguments.command) {
+    for warning in placeholders::misspelling_warnings(&arguments.command) {
         eprintln!("holdfast: {warning}");
     }
-    let settings = Settings::new(&arguments)?;
+    let settings = RunSettings::new(&arguments)?;
     // One thread: the nodes' death signal is tied to the thread that starts them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(with_cluster(&settings, arguments))
 }
 
 /// The options that a repetition needs, too.
-fn options(settings: &Settings, arguments: &ChaosArguments) -> String {
-    let running = settings.running.as_ref();
-    let running =
-        running.map(|node| format!(" --node-dir {}", quoted(&node.path().to_string_lossy())));
+fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String {
+    let node_option = settings.running_node.as_ref();
+    let node_option = node_option
+        .map(|node| format!(" --node-dir {}", shell_quote(&node.path().to_string_lossy())));
     let nodes = arguments.nodes.map(|nodes| format!(" --nodes {nodes}"));
     let limit = arguments.limit.map(|limit| format!(" --limit {limit}"));
-    [running, nodes, limit].into_iter().flatten().collect()
+    [node_option, nodes, limit].into_iter().flatten().collect()
 }
 
 /// Starts or finds the cluster, runs everything, and removes in any case what was made.
-async fn with_cluster(settings: &Settings, arguments: ChaosArguments) -> CommandResult {
-    let timeline = Arc::new(Timeline::new());
+async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> CommandResult {
+    let timeline = Arc::new(RoundTimeline::new());
     // Asked first: a cluster that allows no faults is to find nothing changed.
-    let running = match &settings.running {
+    let running = match &settings.running_node {
         Some(node) => Some(RunningCluster::find(node.clone(), &timeline).await?),
         None => None,
     };
     if let Some(running) = &running {
         settings.choices(running)?;
-        running.must_be_reachable().await?;
+        running.ensure_reachable().await?;
     }
-    let options = options(settings, &arguments);
-    let mut report = Report::new(arguments.forms, arguments.command, options, arguments.plan)?;
+    let options = repeat_options(settings, &arguments);
+    let mut report = ChaosReport::new(arguments.forms, arguments.command, options, arguments.plan)?;
     let mut stop_signals = StopSignals::listen()?;
     let cluster: Arc<dyn TestCluster> = match running {
         Some(running) => Arc::new(running),
         None => Arc::new(ScratchCluster::start(settings.nodes, &timeline).await?),
     };
-    report.starting(&cluster.title())?;
-    let board = Arc::new(Board::of_rounds(timeline));
-    let page = LivePage::start(Arc::clone(cluster.cluster()), Arc::clone(&board), None).await?;
-    report.watch_at(&page.address)?;
-    let done = tokio::select! {
+    report.print_title(&cluster.title())?;
+    let board = Arc::new(FailoverBoard::with_rounds(timeline));
+    let page = LivePage::start(Arc::clone(cluster.injector()), Arc::clone(&board), None).await?;
+    report.print_live_address(&page.address)?;
+    let result = tokio::select! {
         biased;
         () = stop_signals.received() => Err("interrupted".into()),
-        done = all_rounds(settings, &cluster, &board, &mut report) => done,
+        result = run_rounds(settings, &cluster, &board, &mut report) => result,
     };
-    let ended = cluster.end(&mut stop_signals).await;
-    report.end()?;
-    match (done, ended) {
-        (Err(why), Err(left)) => return Err(format!("{why}\n{left}").into()),
-        (done, ended) => done.and(ended)?,
+    let ended = cluster.clean_up(&mut stop_signals).await;
+    report.finish()?;
+    match (result, ended) {
+        (Err(reason), Err(cleanup_error)) => {
+            return Err(format!("{reason}\n{cleanup_error}").into());
+        }
+        (result, ended) => result.and(ended)?,
     }
-    match report.failures() {
+    match report.failure_count() {
         0 => Ok(()),
         1 => Err("the command did not survive one round".into()),
         failures => Err(format!("the command did not survive {failures} rounds").into()),
     }
 }
 
-async fn all_rounds(
-    settings: &Settings,
+async fn run_rounds(
+    settings: &RunSettings,
     cluster: &Arc<dyn TestCluster>,
-    board: &Board,
-    report: &mut Report,
+    board: &FailoverBoard,
+    report: &mut ChaosReport,
 ) -> CommandResult {
-    let begun = Instant::now();
-    let stage = stage(settings, cluster, &board.timeline).await?;
-    let rehearsed = stage.rehearse().await?;
-    let messages = &rehearsed.messages;
+    let started_at = Instant::now();
+    let runner = prepare_runner(settings, cluster, &board.timeline).await?;
+    let baseline = runner.run_baseline().await?;
+    let messages = &baseline.messages;
     let (choices, impossible) = settings.choices(&**cluster)?;
-    let (schedule, mut unfit) = Schedule::new(settings.seed, &choices, messages.clone());
+    let (schedule, mut inapplicable) =
+        FaultSchedule::new(settings.seed, &choices, messages.clone());
     if settings.plan.is_some() {
-        unfit.clear();
+        inapplicable.clear();
     }
     let impossible = impossible.filter(|_| settings.plan.is_none());
-    let setup = Setup { seed: settings.seed, ready_in: begun.elapsed(), unfit, impossible };
-    report.begin(setup, &rehearsed)?;
-    let strikes = |round| -> Vec<Strike> {
+    let setup =
+        RunSetup { seed: settings.seed, ready_in: started_at.elapsed(), inapplicable, impossible };
+    report.begin(setup, &baseline)?;
+    let faults = |round| -> Vec<ScheduledFault> {
         match &settings.plan {
-            Some(plan) => plan.strikes(round, settings.seed, messages),
-            None => schedule.strike(round).into_iter().collect(),
+            Some(plan) => plan.faults_for_round(round, settings.seed, messages),
+            None => schedule.fault_for_round(round).into_iter().collect(),
         }
     };
-    let first = Instant::now();
+    let first_round_at = Instant::now();
     for number in settings.rounds.clone() {
-        if settings.time.is_some_and(|time| first.elapsed() >= time) {
+        if settings.time_budget.is_some_and(|time| first_round_at.elapsed() >= time) {
             break;
         }
-        let strikes = strikes(number);
-        if strikes.is_empty() && settings.plan.is_none() {
+        let faults = faults(number);
+        if faults.is_empty() && settings.plan.is_none() {
             return Err("none of the faults can happen to this command".into());
         }
-        report.trying(number, &strikes);
-        board.begin_round(number, &strikes);
-        let round = stage.play(number, strikes, &rehearsed).await?;
+        report.print_progress(number, &faults);
+        board.begin_round(number, &faults);
+        let round = runner.run_round(number, faults, &baseline).await?;
         board.end_round(&round);
-        report.round(round)?;
+        report.add_round(round)?;
     }
     Ok(())
 }
 
 /// Waits for the cluster, and puts the proxy in front of it.
-async fn stage(
-    settings: &Settings,
-    own: &Arc<dyn TestCluster>,
-    timeline: &Arc<Timeline>,
-) -> Result<Stage, Box<dyn std::error::Error + Send + Sync>> {
-    own.ready().await?;
-    let cluster = Arc::clone(own.cluster());
-    let access = &own.cluster().access;
-    let password = access.password.clone().unwrap_or_default();
+async fn prepare_runner(
+    settings: &RunSettings,
+    test_cluster: &Arc<dyn TestCluster>,
+    timeline: &Arc<RoundTimeline>,
+) -> Result<RoundRunner, Box<dyn std::error::Error + Send + Sync>> {
+    test_cluster.prepare().await?;
+    let cluster = Arc::clone(test_cluster.injector());
+    let placeholders = &test_cluster.injector().login;
+    let password = placeholders.password.clone().unwrap_or_default();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let proxy = Proxy::start(address, cluster, Arc::clone(timeline), &password).await?;
-    let access = Access {
+    let proxy = FaultProxy::start(address, cluster, Arc::clone(timeline), &password).await?;
+    let placeholders = PlaceholderValues {
         address: proxy.address.ip().to_string(),
         port: proxy.address.port(),
-        share: access.share.clone(),
-        user: access.user.clone(),
+        share: placeholders.share.clone(),
+        user: placeholders.user.clone(),
         password,
     };
-    Ok(Stage {
-        own: Arc::clone(own),
+    Ok(RoundRunner {
+        test_cluster: Arc::clone(test_cluster),
         timeline: Arc::clone(timeline),
         proxy,
-        access,
-        words: settings.command.clone(),
-        limit: settings.limit,
+        placeholders,
+        command_line: settings.command.clone(),
+        timeout: settings.timeout,
     })
 }

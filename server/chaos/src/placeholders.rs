@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use super::spelling;
 
 /// What a command gets: each value in `{name}` and in the environment variable `HOLDFAST_NAME`.
-pub struct Access {
+pub struct PlaceholderValues {
     pub address: String,
     pub port: u16,
     pub share: String,
@@ -16,7 +16,7 @@ pub struct Access {
 /// The names of all values.
 pub const NAMES: [&str; 6] = ["address", "port", "share", "user", "password", "round"];
 
-impl Access {
+impl PlaceholderValues {
     fn values(&self, round: u32) -> [(&'static str, String); 6] {
         let values = [
             self.address.clone(),
@@ -37,7 +37,7 @@ impl Access {
     }
 
     /// Replaces the placeholders in a word. Everything else in braces stays, because it may be code.
-    pub fn fill(&self, word: &OsStr, round: u32) -> OsString {
+    pub fn substitute(&self, word: &OsStr, round: u32) -> OsString {
         // A word that is not UTF-8 may be the name of a file.
         let Some(text) = word.to_str() else { return word.to_owned() };
         let values = self.values(round);
@@ -68,7 +68,7 @@ impl Access {
 }
 
 /// Warnings about words in braces that are almost placeholders.
-pub fn misspelt(words: &[OsString]) -> Vec<String> {
+pub fn misspelling_warnings(words: &[OsString]) -> Vec<String> {
     let mut warnings = Vec::new();
     for word in words.iter().filter_map(|word| word.to_str()) {
         for part in word.split('{').skip(1) {
@@ -87,8 +87,8 @@ pub fn misspelt(words: &[OsString]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn access() -> Access {
-        Access {
+    fn values() -> PlaceholderValues {
+        PlaceholderValues {
             address: "127.0.0.1".to_owned(),
             port: 4455,
             share: "demo".to_owned(),
@@ -107,13 +107,13 @@ mod tests {
             ("{adress}", "{adress}"),
             ("put ä{round}", "put ä7"),
         ] {
-            assert_eq!(access().fill(OsStr::new(word), 7), OsString::from(filled), "{word}");
+            assert_eq!(values().substitute(OsStr::new(word), 7), OsString::from(filled), "{word}");
         }
     }
 
     #[test]
     fn the_environment_has_every_value() {
-        let environment: Vec<(String, String)> = access().environment(3).collect();
+        let environment: Vec<(String, String)> = values().environment(3).collect();
         assert_eq!(environment.len(), NAMES.len());
         assert!(environment.contains(&("HOLDFAST_PORT".to_owned(), "4455".to_owned())));
         assert!(environment.contains(&("HOLDFAST_ROUND".to_owned(), "3".to_owned())));
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn almost_placeholders_are_reported() {
         let words = ["//{adress}/x".into(), "{print $1}".into(), "{port}".into()];
-        let told = misspelt(&words);
-        assert_eq!(told, ["{adress} stays as it is; did you mean {address}?"]);
+        let warnings = misspelling_warnings(&words);
+        assert_eq!(warnings, ["{adress} stays as it is; did you mean {address}?"]);
     }
 }

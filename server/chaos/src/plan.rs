@@ -1,5 +1,5 @@
 //! Plans: TOML files that say which fault comes when, or how often. Words that the simulator's scenarios have, too,
-//! mean the same: `at`, `crash`, `freeze`, `node`, `lasts`.
+//! mean the same: `at`, `crash`, `freeze`, `target`, `lasts`.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -13,117 +13,139 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::fault::Fault;
-use super::moment::Messages;
-use super::random::Random;
-use super::schedule::draw_moment;
+use super::random::SeededRandom;
+use super::schedule::draw_trigger_point;
 use super::spelling;
-use super::strike::{Begin, Strike, Target};
+use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
+use crate::trigger_point::MessageCounts;
 
 /// A plan with every kind of setting.
 pub const EXAMPLE: &str = include_str!("example.toml");
 
-const SETTINGS: [&str; 5] = ["rounds", "seed", "nodes", "limit", "faults"];
+const SETTING_KEYS: [&str; 5] = ["rounds", "seed", "nodes", "limit", "faults"];
 /// Settings of an entry in `faults`, beside the fault.
-const OCCASIONS: [&str; 3] = ["on", "at", "every"];
-const FAULT_FORM: &str = "write each fault like { on = \"write:2\", crash = {} }";
-const TIME_FORM: &str = "write a time such as \"1.5s\" or \"200ms\"";
+const TRIGGER_KEYS: [&str; 3] = ["on", "at", "every"];
+const FAULT_SYNTAX_HINT: &str = "write each fault like { on = \"write:2\", crash = {} }";
+const TIME_SYNTAX_HINT: &str = "write a time such as \"1.5s\" or \"200ms\"";
 
 /// What a file says. Missing settings come from the command line, or are usual ones.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Plan {
+pub struct ChaosPlan {
     pub rounds: Option<u32>,
     pub seed: Option<u64>,
     pub nodes: Option<u8>,
-    pub limit: Option<Duration>,
-    faults: Vec<Planned>,
+    pub timeout: Option<Duration>,
+    faults: Vec<PlannedFault>,
 }
 
 /// A fault that comes in every round, or in every so many rounds.
 #[derive(Clone, Copy, PartialEq, Debug)]
-struct Planned {
+struct PlannedFault {
     every: u32,
     /// None if the seed determines the request.
-    begin: Option<Begin>,
-    strike: Strike,
+    trigger: Option<FaultTrigger>,
+    template: ScheduledFault,
 }
 
-impl Plan {
+impl ChaosPlan {
     /// Reads a plan.
     ///
     /// # Errors
     /// The first mistake, with its line and what to write instead.
-    pub fn read(file: &Path) -> Result<Plan, String> {
+    pub fn read(file: &Path) -> Result<ChaosPlan, String> {
         let name = file.display().to_string();
         let text = holdfast_input::read_text_file(file, SizeLimit::PLAN)
             .map_err(|error| format!("{name}: {error}"))?;
-        Plan::parse(&name, &text)
+        ChaosPlan::parse(&name, &text)
     }
 
-    fn parse(name: &str, text: &str) -> Result<Plan, String> {
-        let source = Source { name, text };
+    fn parse(name: &str, text: &str) -> Result<ChaosPlan, String> {
+        let source = PlanSource { name, text };
         let table = DeTable::parse(text).map_err(|error| {
             let span = error.span().unwrap_or_default();
-            source.wrong(
+            source.error_at(
                 &span,
                 holdfast_input::explain_syntax_error(text, span.start, error.message()),
             )
         })?;
-        let mut plan = Plan::default();
+        let mut plan = ChaosPlan::default();
         for (key, value) in table.get_ref().iter() {
             match &**key.get_ref() {
-                "rounds" => plan.rounds = Some(source.number(value, 1..=1_000_000)?),
-                "seed" => plan.seed = Some(source.number(value, 0..=i64::MAX as u64)?),
-                "nodes" => plan.nodes = Some(source.number(value, 1..=NODES_MAX as u64)?),
-                "limit" => plan.limit = Some(source.time(value)?),
-                "faults" => plan.faults = source.faults(value)?,
-                other => return Err(source.unknown(&key.span(), "setting", other, &SETTINGS)),
+                "rounds" => plan.rounds = Some(source.parse_number(value, 1..=1_000_000)?),
+                "seed" => plan.seed = Some(source.parse_number(value, 0..=i64::MAX as u64)?),
+                "nodes" => plan.nodes = Some(source.parse_number(value, 1..=NODES_MAX as u64)?),
+                "limit" => plan.timeout = Some(source.parse_time(value)?),
+                "faults" => plan.faults = source.parse_faults(value)?,
+                other => {
+                    return Err(source.unknown_key_error(
+                        &key.span(),
+                        "setting",
+                        other,
+                        &SETTING_KEYS,
+                    ));
+                }
             }
         }
         if plan.faults.is_empty() {
-            return Err(format!("{name}: no faults; {FAULT_FORM} in a list: faults = [ ... ]"));
+            return Err(format!(
+                "{name}: no faults; {FAULT_SYNTAX_HINT} in a list: faults = [ ... ]"
+            ));
         }
         Ok(plan)
     }
 
     /// The faults of all rounds.
-    pub fn all_strikes(&self) -> impl Iterator<Item = &Strike> {
-        self.faults.iter().map(|planned| &planned.strike)
+    pub fn all_faults(&self) -> impl Iterator<Item = &ScheduledFault> {
+        self.faults.iter().map(|planned| &planned.template)
     }
 
     /// The faults of a round, which counts from 1. `messages` are those of a round without faults.
-    pub fn strikes(&self, round: u32, seed: u64, messages: &Messages) -> Vec<Strike> {
+    pub fn faults_for_round(
+        &self,
+        round: u32,
+        seed: u64,
+        messages: &MessageCounts,
+    ) -> Vec<ScheduledFault> {
         let planned = self.faults.iter().enumerate();
         let due = planned.filter(|(_, planned)| round.is_multiple_of(planned.every));
         let strikes = due.filter_map(|(index, planned)| {
-            let mut random = Random::of(&[seed, u64::from(round), 2, index as u64]);
-            let drawn =
-                || draw_moment(planned.strike.fault, messages, &mut random).map(Begin::With);
-            let begin = planned.begin.or_else(drawn)?;
-            Some(Strike { begin, ..planned.strike })
+            let mut random = SeededRandom::from_seeds(&[seed, u64::from(round), 2, index as u64]);
+            let drawn = || {
+                draw_trigger_point(planned.template.fault, messages, &mut random)
+                    .map(FaultTrigger::OnMessage)
+            };
+            let trigger = planned.trigger.or_else(drawn)?;
+            Some(ScheduledFault { trigger, ..planned.template })
         });
         strikes.collect()
     }
 }
 
 /// The text of a plan, for messages about it.
-struct Source<'t> {
+struct PlanSource<'t> {
     name: &'t str,
     text: &'t str,
 }
 
-impl Source<'_> {
-    fn wrong(&self, at: &Range<usize>, what: impl Display) -> String {
-        let before = self.text.as_bytes().iter().take(at.start);
+impl PlanSource<'_> {
+    fn error_at(&self, span: &Range<usize>, message: impl Display) -> String {
+        let before = self.text.as_bytes().iter().take(span.start);
         let line = 1 + before.filter(|byte| **byte == b'\n').count();
-        format!("{}:{line}: {what}", self.name)
+        format!("{}:{line}: {message}", self.name)
     }
 
-    fn unknown(&self, at: &Range<usize>, kind: &str, word: &str, known: &[&str]) -> String {
-        let remedy = spelling::remedy(word, known);
-        self.wrong(at, format!("there is no {kind} \"{word}\"; {remedy}"))
+    fn unknown_key_error(
+        &self,
+        span: &Range<usize>,
+        kind: &str,
+        word: &str,
+        known: &[&str],
+    ) -> String {
+        let remedy = spelling::suggestion(word, known);
+        self.error_at(span, format!("there is no {kind} \"{word}\"; {remedy}"))
     }
 
-    fn number<T: TryFrom<u64>>(
+    fn parse_number<T: TryFrom<u64>>(
         &self,
         value: &Spanned<DeValue<'_>>,
         range: std::ops::RangeInclusive<u64>,
@@ -132,92 +154,101 @@ impl Source<'_> {
             DeValue::Integer(number) => u64::from_str_radix(number.as_str(), number.radix()).ok(),
             _ => None,
         };
-        let fitting = number.filter(|number| range.contains(number));
-        fitting.and_then(|number| T::try_from(number).ok()).ok_or_else(|| {
-            let least = range.start();
-            let most = range.end();
-            self.wrong(&value.span(), format!("write a number from {least} to {most}"))
+        let in_range = number.filter(|number| range.contains(number));
+        in_range.and_then(|number| T::try_from(number).ok()).ok_or_else(|| {
+            let min = range.start();
+            let max = range.end();
+            self.error_at(&value.span(), format!("write a number from {min} to {max}"))
         })
     }
 
-    fn time(&self, value: &Spanned<DeValue<'_>>) -> Result<Duration, String> {
-        let time = value.get_ref().as_str().and_then(time);
-        time.ok_or_else(|| self.wrong(&value.span(), TIME_FORM))
+    fn parse_time(&self, value: &Spanned<DeValue<'_>>) -> Result<Duration, String> {
+        let time = value.get_ref().as_str().and_then(parse_duration);
+        time.ok_or_else(|| self.error_at(&value.span(), TIME_SYNTAX_HINT))
     }
 
-    fn faults(&self, value: &Spanned<DeValue<'_>>) -> Result<Vec<Planned>, String> {
+    fn parse_faults(&self, value: &Spanned<DeValue<'_>>) -> Result<Vec<PlannedFault>, String> {
         let DeValue::Array(entries) = value.get_ref() else {
-            return Err(self.wrong(&value.span(), FAULT_FORM));
+            return Err(self.error_at(&value.span(), FAULT_SYNTAX_HINT));
         };
-        entries.iter().map(|entry| self.planned(entry)).collect()
+        entries.iter().map(|entry| self.parse_entry(entry)).collect()
     }
 
-    fn planned(&self, entry: &Spanned<DeValue<'_>>) -> Result<Planned, String> {
+    fn parse_entry(&self, entry: &Spanned<DeValue<'_>>) -> Result<PlannedFault, String> {
         let DeValue::Table(table) = entry.get_ref() else {
-            return Err(self.wrong(&entry.span(), FAULT_FORM));
+            return Err(self.error_at(&entry.span(), FAULT_SYNTAX_HINT));
         };
         let mut every = 1;
-        let mut begin = None;
-        let mut strike = None;
+        let mut trigger = None;
+        let mut scheduled = None;
         for (key, value) in table.iter() {
             match &**key.get_ref() {
-                "every" => every = self.number(value, 1..=1_000_000)?,
-                "at" => begin = Some(Begin::After(self.time(value)?)),
+                "every" => every = self.parse_number(value, 1..=1_000_000)?,
+                "at" => trigger = Some(FaultTrigger::After(self.parse_time(value)?)),
                 "on" => {
                     let text = value.get_ref().as_str().unwrap_or_default();
-                    let moment = text.parse().map_err(|error| self.wrong(&value.span(), error))?;
-                    begin = Some(Begin::With(moment));
+                    let moment =
+                        text.parse().map_err(|error| self.error_at(&value.span(), error))?;
+                    trigger = Some(FaultTrigger::OnMessage(moment));
                 }
                 name => {
-                    let fault = Fault::from_name(name)
-                        .map_err(|_| self.unknown(&key.span(), "fault", name, &fault_words()))?;
-                    if strike.replace(self.strike(fault, value)?).is_some() {
-                        return Err(
-                            self.wrong(&key.span(), format!("one fault only; {FAULT_FORM}"))
-                        );
+                    let fault = Fault::from_name(name).map_err(|_| {
+                        self.unknown_key_error(&key.span(), "fault", name, &entry_keys())
+                    })?;
+                    if scheduled.replace(self.parse_fault_settings(fault, value)?).is_some() {
+                        return Err(self.error_at(
+                            &key.span(),
+                            format!("one fault only; {FAULT_SYNTAX_HINT}"),
+                        ));
                     }
                 }
             }
         }
-        let strike = strike.ok_or_else(|| self.wrong(&entry.span(), FAULT_FORM))?;
-        Ok(Planned { every, begin, strike })
+        let scheduled = scheduled.ok_or_else(|| self.error_at(&entry.span(), FAULT_SYNTAX_HINT))?;
+        Ok(PlannedFault { every, trigger, template: scheduled })
     }
 
     /// Reads the settings of a fault.
-    fn strike(&self, fault: Fault, value: &Spanned<DeValue<'_>>) -> Result<Strike, String> {
+    fn parse_fault_settings(
+        &self,
+        fault: Fault,
+        value: &Spanned<DeValue<'_>>,
+    ) -> Result<ScheduledFault, String> {
         let DeValue::Table(table) = value.get_ref() else {
-            return Err(self.wrong(&value.span(), FAULT_FORM));
+            return Err(self.error_at(&value.span(), FAULT_SYNTAX_HINT));
         };
-        let mut strike = Strike::new(fault, Begin::After(Duration::ZERO));
+        let mut scheduled = ScheduledFault::new(fault, FaultTrigger::After(Duration::ZERO));
         for (key, value) in table.iter() {
             match &**key.get_ref() {
-                "node" if fault.has_target() => strike.node = self.target(value)?,
-                "lasts" if fault.lasts().is_some() => strike.lasts = self.time(value)?,
+                "node" if fault.has_target() => scheduled.target = self.parse_target(value)?,
+                "lasts" if fault.default_duration().is_some() => {
+                    scheduled.duration = self.parse_time(value)?
+                }
                 other => {
                     let mut known = Vec::new();
                     known.extend(fault.has_target().then_some("node"));
-                    known.extend(fault.lasts().map(|_| "lasts"));
+                    known.extend(fault.default_duration().map(|_| "lasts"));
                     if known.is_empty() {
-                        let what =
-                            format!("write {} = {{}}: it has no settings", other_name(fault));
-                        return Err(self.wrong(&key.span(), what));
+                        let message =
+                            format!("write {} = {{}}: it has no settings", plan_key(fault));
+                        return Err(self.error_at(&key.span(), message));
                     }
-                    let kind = format!("setting of {}", other_name(fault));
-                    return Err(self.unknown(&key.span(), &kind, other, &known));
+                    let kind = format!("setting of {}", plan_key(fault));
+                    return Err(self.unknown_key_error(&key.span(), &kind, other, &known));
                 }
             }
         }
-        Ok(strike)
+        Ok(scheduled)
     }
 
-    fn target(&self, value: &Spanned<DeValue<'_>>) -> Result<Target, String> {
+    fn parse_target(&self, value: &Spanned<DeValue<'_>>) -> Result<FaultTarget, String> {
         match value.get_ref() {
-            DeValue::String(word) if word == "leader" => Ok(Target::Leader),
-            DeValue::String(word) if word == "serving" => Ok(Target::Serving),
+            DeValue::String(word) if word == "leader" => Ok(FaultTarget::Leader),
+            DeValue::String(word) if word == "serving" => Ok(FaultTarget::Serving),
             DeValue::Integer(_) => {
-                Ok(Target::Node(NodeId(self.number(value, 1..=NODES_MAX as u64)?)))
+                Ok(FaultTarget::Node(NodeId(self.parse_number(value, 1..=NODES_MAX as u64)?)))
             }
-            _ => Err(self.wrong(
+            _ => Err(self.error_at(
                 &value.span(),
                 "write the number of a node, \"leader\", or \"serving\" for the one that serves the command",
             )),
@@ -226,17 +257,17 @@ impl Source<'_> {
 }
 
 /// Name of a fault in plans.
-fn other_name(fault: Fault) -> String {
+fn plan_key(fault: Fault) -> String {
     fault.name().replace('-', "_")
 }
 
 /// Every word that an entry in `faults` can have.
-fn fault_words() -> Vec<&'static str> {
-    OCCASIONS.into_iter().chain(Fault::ALL.map(Fault::name)).collect()
+fn entry_keys() -> Vec<&'static str> {
+    TRIGGER_KEYS.into_iter().chain(Fault::ALL.map(Fault::name)).collect()
 }
 
 /// Parses a time as the simulator's scenarios have it: `1.5s`, `200ms`, `2 min`.
-fn time(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.trim();
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let unit = match unit.trim() {
@@ -253,33 +284,33 @@ mod tests {
     use holdfast_proto::Opcode;
 
     use super::*;
-    use crate::moment::Message;
+    use crate::trigger_point::MessageKind;
 
-    fn mistake(text: &str) -> String {
-        Plan::parse("p.toml", text).unwrap_err()
+    fn parse_error(text: &str) -> String {
+        ChaosPlan::parse("p.toml", text).unwrap_err()
     }
 
     #[test]
     fn the_example_is_a_plan() {
-        let plan = Plan::parse("example", EXAMPLE).unwrap();
-        let messages = Messages::from([
-            (Message::Request(Opcode::CREATE), 2),
-            (Message::Request(Opcode::WRITE), 3),
+        let plan = ChaosPlan::parse("example", EXAMPLE).unwrap();
+        let messages = MessageCounts::from([
+            (MessageKind::Request(Opcode::CREATE), 2),
+            (MessageKind::Request(Opcode::WRITE), 3),
         ]);
         let strikes = |round| {
-            let strikes = plan.strikes(round, 7, &messages);
+            let strikes = plan.faults_for_round(round, 7, &messages);
             strikes.into_iter().map(|strike| strike.fault).collect::<Vec<_>>()
         };
         assert_eq!(strikes(1), [Fault::Crash]);
         assert_eq!(strikes(12), [Fault::Crash, Fault::ResponseLost, Fault::Freeze]);
-        let frozen = plan.strikes(4, 7, &messages)[1];
-        assert_eq!((frozen.node, frozen.lasts), (Target::Leader, Duration::from_secs(4)));
-        assert_eq!(plan.strikes(3, 7, &messages), plan.strikes(3, 7, &messages));
+        let frozen = plan.faults_for_round(4, 7, &messages)[1];
+        assert_eq!((frozen.target, frozen.duration), (FaultTarget::Leader, Duration::from_secs(4)));
+        assert_eq!(plan.faults_for_round(3, 7, &messages), plan.faults_for_round(3, 7, &messages));
     }
 
     #[test]
     fn wrong_words_are_named_with_their_line_and_the_nearest_right_one() {
-        for (text, told) in [
+        for (text, expected) in [
             ("round = 3", "p.toml:1: there is no setting \"round\"; did you mean \"rounds\"?"),
             (
                 "\nfaults = [{ crahs = {} }]",
@@ -301,15 +332,23 @@ mod tests {
             ("rounds = 3", "no faults"),
             ("rounds = ", "p.toml:1: "),
         ] {
-            let found = mistake(text);
-            assert!(found.contains(told), "{text}: {found}");
+            let found = parse_error(text);
+            assert!(found.contains(expected), "{text}: {found}");
         }
     }
 
     #[test]
     fn times_have_units() {
-        assert_eq!(time("1.5s"), Some(Duration::from_millis(1500)));
-        assert_eq!(time("200 ms"), Some(Duration::from_millis(200)));
-        assert_eq!((time("5"), time("-1s"), time("1h"), time("1.2.3s")), (None, None, None, None));
+        assert_eq!(parse_duration("1.5s"), Some(Duration::from_millis(1500)));
+        assert_eq!(parse_duration("200 ms"), Some(Duration::from_millis(200)));
+        assert_eq!(
+            (
+                parse_duration("5"),
+                parse_duration("-1s"),
+                parse_duration("1h"),
+                parse_duration("1.2.3s")
+            ),
+            (None, None, None, None)
+        );
     }
 }

@@ -12,18 +12,18 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_host::fence::{Process, Signal};
+use holdfast_host::fence::{ProcessHandle, Signal};
 use rustix::process::{Pid, kill_process_group};
 use tokio::time::{sleep, timeout};
 
 /// The environment variable whose value identifies one run of a command.
 const TAG_VARIABLE: &str = "HOLDFAST_CHAOS_RUN";
 /// How long processes may take to end after a signal.
-const SIGNAL_WAIT: Duration = Duration::from_millis(500);
+const SIGNAL_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Number of commands that this process has started.
-static RUNS: AtomicU64 = AtomicU64::new(0);
+static RUN_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// A process. The start time distinguishes it from a later one with the same id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -75,17 +75,17 @@ pub struct ProcessTree {
     /// The entry in the environment of the command: name, `=` and value.
     tag: String,
     /// The processes that were found last. They stay members when their parents end.
-    known: BTreeSet<ProcessIdentity>,
+    known_members: BTreeSet<ProcessIdentity>,
     /// The last search met a process in the middle of `execve`, whose environment reads as empty.
     is_search_incomplete: bool,
-    is_over: bool,
+    is_terminated: bool,
 }
 
 impl ProcessTree {
     /// Starts a command in a process group of its own. Ctrl-C then reaches this program alone, which
     /// ends the command and the cluster.
     pub fn spawn(command: &mut Command) -> io::Result<ProcessTree> {
-        let run = format!("{}-{}", std::process::id(), RUNS.fetch_add(1, Ordering::Relaxed));
+        let run = format!("{}-{}", std::process::id(), RUN_COUNT.fetch_add(1, Ordering::Relaxed));
         let root = command.env(TAG_VARIABLE, &run).process_group(0).spawn()?;
         let root_start = ProcessStat::read(root.id()).map_or(0, |stat| stat.identity.start);
         let tag = format!("{TAG_VARIABLE}={run}");
@@ -93,9 +93,9 @@ impl ProcessTree {
             root,
             root_start,
             tag,
-            known: BTreeSet::new(),
+            known_members: BTreeSet::new(),
             is_search_incomplete: false,
-            is_over: false,
+            is_terminated: false,
         })
     }
 
@@ -109,16 +109,16 @@ impl ProcessTree {
         self.is_search_incomplete = false;
         let is_member = |stat: &mut ProcessStat| {
             stat.group == self.root.id()
-                || self.known.contains(&stat.identity)
+                || self.known_members.contains(&stat.identity)
                 || self.has_tag(stat.identity.pid)
         };
         let mut unvisited: Vec<ProcessStat> = candidates.extract_if(.., is_member).collect();
-        self.known.clear();
+        self.known_members.clear();
         while let Some(member) = unvisited.pop() {
-            self.known.insert(member.identity);
+            self.known_members.insert(member.identity);
             unvisited.extend(candidates.extract_if(.., |stat| stat.parent == member.identity.pid));
         }
-        &self.known
+        &self.known_members
     }
 
     /// False also for processes of other users, whose environment cannot be read.
@@ -130,13 +130,13 @@ impl ProcessTree {
     }
 
     /// Sends a signal to every process of the command, once. Returns false if none can be left.
-    fn send(&mut self, signal: Signal) -> bool {
+    fn signal_all(&mut self, signal: Signal) -> bool {
         // Found before any of them ends, so that children can still be traced to their parents.
         let members = self.members().clone();
         let is_in_group = |pid| ProcessStat::read(pid).is_some_and(|it| it.group == self.root.id());
         for ProcessIdentity { pid, start } in members.iter().filter(|it| !is_in_group(it.pid)) {
-            let sent = Process::open(*pid, *start)
-                .and_then(|process| process.map_or(Ok(()), |process| process.send(signal)));
+            let sent = ProcessHandle::open(*pid, *start)
+                .and_then(|process| process.map_or(Ok(()), |process| process.send_signal(signal)));
             if let Err(error) = sent {
                 tracing::warn!(pid, %error, "cannot end a process that the command has started");
             }
@@ -149,32 +149,32 @@ impl ProcessTree {
     }
 
     /// Ends all processes by SIGTERM, and those that remain by SIGKILL. `root` is the process that was started.
-    pub async fn end(&mut self, root: &Process) {
-        self.send(Signal::TERM);
+    pub async fn terminate(&mut self, root: &ProcessHandle) {
+        self.signal_all(Signal::TERM);
         let terminated = async {
             while !self.members().is_empty() || self.is_search_incomplete {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(SIGNAL_WAIT, terminated).await.is_err() {
+        if timeout(SIGNAL_TIMEOUT, terminated).await.is_err() {
             // Repeated, because a process may fork between the search and the signal.
             let killed = async {
-                while self.send(Signal::KILL) {
+                while self.signal_all(Signal::KILL) {
                     sleep(POLL_INTERVAL).await;
                 }
             };
             // A process that hangs in the kernel is not waited for any longer.
-            let _ = timeout(SIGNAL_WAIT, killed).await;
+            let _ = timeout(SIGNAL_TIMEOUT, killed).await;
         }
-        let _ = timeout(SIGNAL_WAIT, root.exited()).await;
-        self.is_over = true;
+        let _ = timeout(SIGNAL_TIMEOUT, root.exited()).await;
+        self.is_terminated = true;
     }
 }
 
 impl Drop for ProcessTree {
     fn drop(&mut self) {
-        if !self.is_over {
-            self.send(Signal::KILL);
+        if !self.is_terminated {
+            self.signal_all(Signal::KILL);
             let _ = self.root.wait();
         }
     }

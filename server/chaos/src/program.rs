@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use holdfast_host::fence::Process;
+use holdfast_host::fence::ProcessHandle;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::timeout;
@@ -16,44 +16,44 @@ use tokio::time::timeout;
 use super::process_tree::ProcessTree;
 
 /// Bytes at the end of the output that are kept.
-const OUTPUT_MAX: usize = 16 << 10;
+const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// How long the output is read after the command has ended.
-const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(10);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// How a command ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
+pub enum ProgramExit {
     Exited(ExitStatus),
     /// The command did not end within its time limit.
     TimedOut(Duration),
 }
 
-impl End {
+impl ProgramExit {
     pub fn is_success(self) -> bool {
-        matches!(self, End::Exited(status) if status.success())
+        matches!(self, ProgramExit::Exited(status) if status.success())
     }
 
     /// What happened, for people.
     pub fn describe(self) -> String {
         match self {
-            End::Exited(status) => match (status.code(), status.signal()) {
+            ProgramExit::Exited(status) => match (status.code(), status.signal()) {
                 (Some(code), _) => format!("exit status {code}"),
                 (None, Some(signal)) => format!("ended by signal {signal}"),
                 (None, None) => "ended in an unknown way".to_owned(),
             },
-            End::TimedOut(limit) => format!("did not end within {} s", limit.as_secs_f64()),
+            ProgramExit::TimedOut(limit) => format!("did not end within {} s", limit.as_secs_f64()),
         }
     }
 }
 
 /// The result of one run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
-    pub end: End,
+pub struct ProgramResult {
+    pub exit: ProgramExit,
     /// The end of what the command printed on both channels.
     pub output: String,
     /// Processes that the command left running, which were ended.
-    pub left_behind: usize,
+    pub leaked_processes: usize,
 }
 
 /// True if the shell's search path, or the path itself, leads to a program.
@@ -63,19 +63,19 @@ pub fn exists(program: &OsString) -> bool {
         return is_program(Path::new(program));
     }
     let search = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&search).any(|folder| is_program(&folder.join(program)))
+    std::env::split_paths(&search).any(|directory| is_program(&directory.join(program)))
 }
 
 /// Runs a command with these additional environment variables, for at most `limit`.
 ///
 /// If this future is dropped, the processes of the command are killed.
 pub async fn run(
-    words: &[OsString],
+    command_line: &[OsString],
     environment: impl Iterator<Item = (String, String)>,
     limit: Duration,
-) -> io::Result<Outcome> {
+) -> io::Result<ProgramResult> {
     let (reader, writer) = io::pipe()?;
-    let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let (program, arguments) = command_line.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -86,34 +86,38 @@ pub async fn run(
     let mut tree = ProcessTree::spawn(&mut command)?;
     // Closes this program's ends of the pipe.
     drop(command);
-    let process = Process::of_child(tree.root.id())?;
+    let process = ProcessHandle::of_child(tree.root.id())?;
     let mut reader = Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let mut output = Vec::new();
     let is_in_time = tokio::select! {
-        () = keep_end(&mut reader, &mut output) => unreachable!("reads without end"),
+        () = read_tail(&mut reader, &mut output) => unreachable!("reads without end"),
         ended = timeout(limit, process.exited()) => ended.is_ok(),
     };
-    let left_behind = tree.members().len();
-    tree.end(&process).await;
+    let leaked_processes = tree.members().len();
+    tree.terminate(&process).await;
     // What was printed last is still in the pipe.
-    let _ = timeout(LAST_OUTPUT_WAIT, keep_end(&mut reader, &mut output)).await;
-    let end = match tree.root.try_wait()? {
-        Some(status) if is_in_time => End::Exited(status),
-        _ => End::TimedOut(limit),
+    let _ = timeout(OUTPUT_DRAIN_TIMEOUT, read_tail(&mut reader, &mut output)).await;
+    let exit = match tree.root.try_wait()? {
+        Some(status) if is_in_time => ProgramExit::Exited(status),
+        _ => ProgramExit::TimedOut(limit),
     };
-    let left_behind = if is_in_time { left_behind } else { 0 };
-    Ok(Outcome { end, output: String::from_utf8_lossy(&output).into_owned(), left_behind })
+    let leaked_processes = if is_in_time { leaked_processes } else { 0 };
+    Ok(ProgramResult {
+        exit,
+        output: String::from_utf8_lossy(&output).into_owned(),
+        leaked_processes,
+    })
 }
 
 /// Reads as long as the future is polled, and keeps the end of what was read.
-async fn keep_end(reader: &mut Receiver, output: &mut Vec<u8>) {
-    let mut part = [0; 4096];
+async fn read_tail(reader: &mut Receiver, output: &mut Vec<u8>) {
+    let mut buffer = [0; 4096];
     loop {
-        match reader.read(&mut part).await {
+        match reader.read(&mut buffer).await {
             Ok(read) if read > 0 => {
-                output.extend_from_slice(&part[..read]);
-                if output.len() > 2 * OUTPUT_MAX {
-                    output.drain(..output.len() - OUTPUT_MAX);
+                output.extend_from_slice(&buffer[..read]);
+                if output.len() > 2 * OUTPUT_BYTES_MAX {
+                    output.drain(..output.len() - OUTPUT_BYTES_MAX);
                 }
             }
             // Every process has closed the pipe.
@@ -126,10 +130,10 @@ async fn keep_end(reader: &mut Receiver, output: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    async fn shell(script: &str, limit: Duration) -> Outcome {
-        let words = ["sh", "-c", script].map(OsString::from);
+    async fn shell(script: &str, limit: Duration) -> ProgramResult {
+        let command_line = ["sh", "-c", script].map(OsString::from);
         let environment = [("HOLDFAST_PORT".to_owned(), "4455".to_owned())];
-        run(&words, environment.into_iter(), limit).await.unwrap()
+        run(&command_line, environment.into_iter(), limit).await.unwrap()
     }
 
     #[tokio::test]
@@ -137,20 +141,20 @@ mod tests {
         let outcome =
             shell("echo $HOLDFAST_PORT; echo x >&2; exit 3", Duration::from_secs(20)).await;
         assert_eq!(outcome.output, "4455\nx\n");
-        assert_eq!(outcome.end.describe(), "exit status 3");
+        assert_eq!(outcome.exit.describe(), "exit status 3");
         let outcome = shell("head -c 100000 /dev/zero; echo end", Duration::from_secs(20)).await;
-        assert!(outcome.end.is_success() && outcome.output.ends_with("\0end\n"));
-        assert!(outcome.output.len() <= 2 * OUTPUT_MAX + 4096);
+        assert!(outcome.exit.is_success() && outcome.output.ends_with("\0end\n"));
+        assert!(outcome.output.len() <= 2 * OUTPUT_BYTES_MAX + 4096);
     }
 
     #[tokio::test]
     async fn a_command_without_end_is_ended() {
         let outcome = shell("sleep 60", Duration::from_millis(100)).await;
-        assert_eq!(outcome.end, End::TimedOut(Duration::from_millis(100)));
+        assert_eq!(outcome.exit, ProgramExit::TimedOut(Duration::from_millis(100)));
     }
 
     /// Asserts that the process whose id the command has printed does not run any more.
-    fn assert_ended(outcome: &Outcome) {
+    fn assert_ended(outcome: &ProgramResult) {
         let pid: u32 = outcome.output.trim().parse().unwrap();
         let command_line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
         assert!(!command_line.is_ok_and(|line| line.contains("sleep")), "{pid} still runs");
@@ -159,7 +163,7 @@ mod tests {
     #[tokio::test]
     async fn children_that_are_left_behind_are_ended() {
         let outcome = shell("sleep 61 & echo $!", Duration::from_secs(20)).await;
-        assert_eq!((outcome.end.is_success(), outcome.left_behind), (true, 1));
+        assert_eq!((outcome.exit.is_success(), outcome.leaked_processes), (true, 1));
         assert_ended(&outcome);
     }
 
@@ -174,7 +178,7 @@ mod tests {
             // The substitution ends when the daemon has closed its output, after it has left the session.
             let script = format!("echo $(setsid sh -c '{daemon}' &)");
             let outcome = shell(&script, Duration::from_secs(20)).await;
-            assert!(outcome.end.is_success(), "{daemon}: {outcome:?}");
+            assert!(outcome.exit.is_success(), "{daemon}: {outcome:?}");
             assert_ended(&outcome);
         }
     }

@@ -1,12 +1,12 @@
 //! Random numbers from a seed. Equal seeds give equal faults.
 
 /// SplitMix64.
-pub struct Random(u64);
+pub struct SeededRandom(u64);
 
-impl Random {
+impl SeededRandom {
     /// Creates a generator from a list of numbers. Different lists give independent generators.
-    pub fn of(parts: &[u64]) -> Random {
-        let mut mixed = Random(0x6368_616F_7300_0001);
+    pub fn from_seeds(parts: &[u64]) -> SeededRandom {
+        let mut mixed = SeededRandom(0x6368_616F_7300_0001);
         for part in parts {
             mixed.0 ^= part.wrapping_mul(0xD6E8_FEB8_6659_FD93);
             mixed.0 = mixed.next_u64();

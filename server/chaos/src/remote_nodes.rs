@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_admin::pb::fault_target::Answer;
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
@@ -17,40 +17,45 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::fault::Fault;
-use super::nodes::{Error, Nodes};
-use super::timeline::{Event, Timeline};
-use crate::local_cluster::readiness::{self, Settled};
+use super::timeline::{RoundTimeline, TimelineEvent};
+use crate::local_cluster::readiness::{self, ShareLogin};
+use crate::node_control::{Error, NodeControl};
 
 /// Time limit for a fault to begin, and for a node to end.
-const END_LIMIT: Duration = Duration::from_secs(10);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a node to accept a connection. A frozen one never does.
-const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for the first connection to a node.
-const REACH_LIMIT: Duration = Duration::from_secs(5);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time from the answer of a node to the moment at which it stands still.
-const FREEZE_TIME: Duration = Duration::from_millis(200);
+const FREEZE_DELAY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The nodes of a running cluster that serve clients.
 pub struct RemoteNodes {
     /// Data directory of the node that passes requests on.
-    folder: NodeFolder,
+    data_directory: DataDirectory,
     addresses: BTreeMap<NodeId, SocketAddr>,
-    timeline: Arc<Timeline>,
+    timeline: Arc<RoundTimeline>,
     /// Why a fault could not be carried out.
-    trouble: Mutex<Option<String>>,
+    injection_error: Mutex<Option<String>>,
 }
 
 impl RemoteNodes {
     pub fn new(
-        folder: NodeFolder,
+        data_directory: DataDirectory,
         addresses: BTreeMap<NodeId, SocketAddr>,
-        timeline: Arc<Timeline>,
+        timeline: Arc<RoundTimeline>,
     ) -> RemoteNodes {
-        RemoteNodes { folder, addresses, timeline, trouble: Mutex::default() }
+        RemoteNodes { data_directory, addresses, timeline, injection_error: Mutex::default() }
     }
 
-    async fn try_strike(&self, node: NodeId, fault: Fault, lasts: Duration) -> Result<(), String> {
+    async fn try_inject(
+        &self,
+        node: NodeId,
+        fault: Fault,
+        duration: Duration,
+    ) -> Result<(), String> {
         let kind = match fault {
             Fault::Crash => pb::NodeFault::Crash,
             Fault::Freeze => pb::NodeFault::Freeze,
@@ -58,41 +63,42 @@ impl RemoteNodes {
         };
         let address = self.addresses.get(&node).ok_or("no such node serves clients")?;
         // The kernel closes this connection when the process ends.
-        let connection = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await;
-        let folders = self.folders();
-        let admin = timeout(END_LIMIT, readiness::first_with_quorum(&folders)).await;
+        let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let directories = self.data_directories();
+        let admin =
+            timeout(FAULT_TIMEOUT, readiness::connect_to_node_with_leader(&directories)).await;
         let mut admin = admin.map_err(|_| "the node that passes requests on does not answer")?;
-        let lasts_millis = lasts.as_millis().try_into().unwrap_or(u64::MAX);
+        let lasts_millis = duration.as_millis().try_into().unwrap_or(u64::MAX);
         let request = pb::BeginFaultRequest { node: node.0, fault: kind.into(), lasts_millis };
-        match admin.begin_fault(request).await {
+        match admin.inject_fault(request).await {
             // A node may end before its answer has left.
-            Ok(()) | Err(AdminError::Unknown(_)) => {}
+            Ok(()) | Err(AdminError::OutcomeUnknown(_)) => {}
             Err(error) => return Err(error.to_string()),
         }
         if fault == Fault::Freeze {
-            sleep(FREEZE_TIME).await;
+            sleep(FREEZE_DELAY).await;
         } else if let Ok(Ok(mut connection)) = connection {
             // Nothing arrives but the end.
-            let _ = timeout(END_LIMIT, connection.read(&mut [0])).await;
-            self.timeline.note(Event::NodeEnded { node });
+            let _ = timeout(FAULT_TIMEOUT, connection.read(&mut [0])).await;
+            self.timeline.record(TimelineEvent::NodeEnded { node });
         }
         Ok(())
     }
 
     async fn targets(&self) -> Result<Vec<pb::FaultTarget>, AdminError> {
-        Ok(AdminClient::connect(&self.folder).await?.fault_targets().await?.nodes)
+        Ok(AdminClient::connect(&self.data_directory).await?.fault_targets().await?.nodes)
     }
 
     /// Refuses nodes to which this host cannot connect as a client does.
-    pub async fn must_be_reachable(&self) -> Result<(), String> {
+    pub async fn ensure_reachable(&self) -> Result<(), String> {
         for (node, address) in &self.addresses {
-            let why = match timeout(REACH_LIMIT, TcpStream::connect(address)).await {
+            let reason = match timeout(FIRST_CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no answer".to_owned(),
             };
             return Err(format!(
-                "this host cannot connect to node {} at {address}: {why}. Run the command on a host that can",
+                "this host cannot connect to node {} at {address}: {reason}. Run the command on a host that can",
                 node.0
             ));
         }
@@ -100,17 +106,17 @@ impl RemoteNodes {
     }
 
     /// True if every node answers, and clients can connect to it.
-    async fn serve(&self) -> bool {
+    async fn are_all_serving(&self) -> bool {
         // The node that passes requests on may have been struck.
         let Ok(targets) = self.targets().await else { return false };
-        let answers = |node: &NodeId| {
+        let is_responsive = |node: &NodeId| {
             targets.iter().any(|target| target.node == node.0 && target.answer() != Answer::Silent)
         };
-        if !self.addresses.keys().all(answers) {
+        if !self.addresses.keys().all(is_responsive) {
             return false;
         }
         for address in self.addresses.values() {
-            if !matches!(timeout(CONNECT_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+            if !matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
                 return false;
             }
         }
@@ -119,38 +125,38 @@ impl RemoteNodes {
 }
 
 #[async_trait]
-impl Nodes for RemoteNodes {
+impl NodeControl for RemoteNodes {
     fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
         self.addresses.clone()
     }
 
-    fn folders(&self) -> BTreeMap<NodeId, NodeFolder> {
+    fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory> {
         // The number matters only where several nodes can be asked.
-        BTreeMap::from([(NodeId(0), self.folder.clone())])
+        BTreeMap::from([(NodeId(0), self.data_directory.clone())])
     }
 
-    async fn strike(&self, node: NodeId, fault: Fault, lasts: Duration) {
-        if let Err(why) = self.try_strike(node, fault, lasts).await {
-            *self.trouble.lock() = Some(format!("{fault} of node {}: {why}", node.0));
+    async fn inject(&self, node: NodeId, fault: Fault, duration: Duration) {
+        if let Err(reason) = self.try_inject(node, fault, duration).await {
+            *self.injection_error.lock() = Some(format!("{fault} of node {}: {reason}", node.0));
         }
     }
 
     /// Does nothing: frozen nodes go on by themselves when their time is over.
     fn thaw(&self) {}
 
-    async fn all_serve(&self, _access: &Settled) -> Result<(), Error> {
+    async fn wait_until_all_serve(&self, _login: &ShareLogin) -> Result<(), Error> {
         loop {
-            if let Some(why) = self.trouble.lock().take() {
-                return Err(why.into());
+            if let Some(reason) = self.injection_error.lock().take() {
+                return Err(reason.into());
             }
-            if self.serve().await {
+            if self.are_all_serving().await {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn all_applied(&self, index: u64) {
+    async fn wait_until_applied(&self, index: u64) {
         let has_applied = |target: &pb::FaultTarget| {
             target.applied >= index || !self.addresses.contains_key(&NodeId(target.node))
         };
@@ -159,15 +165,15 @@ impl Nodes for RemoteNodes {
         }
     }
 
-    async fn fencings(&self) -> Vec<(Duration, Event)> {
+    async fn fencings(&self) -> Vec<(Duration, TimelineEvent)> {
         let mut events = Vec::new();
         for target in self.targets().await.unwrap_or_default() {
             let by = NodeId(target.node);
             for fenced in target.fenced {
                 let node = NodeId(fenced.node);
                 let at = Duration::from_micros;
-                events.push((at(fenced.asked_micros), Event::Missed { node, by }));
-                events.push((at(fenced.proven_micros), Event::Fenced { node, by }));
+                events.push((at(fenced.asked_micros), TimelineEvent::FenceStarted { node, by }));
+                events.push((at(fenced.proven_micros), TimelineEvent::Fenced { node, by }));
             }
         }
         events

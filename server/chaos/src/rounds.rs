@@ -8,121 +8,128 @@ use std::time::Duration;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 
-use super::files::Files;
-use super::moment::Messages;
-use super::placeholders::Access;
-use super::program::{self, Outcome};
-use super::proxy::Proxy;
-use super::strike::Strike;
+use super::placeholders::PlaceholderValues;
+use super::program::{self, ProgramResult};
+use super::proxy::FaultProxy;
 use super::test_cluster::TestCluster;
-use super::timeline::{Entry, Timeline};
+use super::timeline::{RoundTimeline, TimelineEntry};
+use crate::scheduled_fault::ScheduledFault;
+use crate::tree_snapshot::TreeSnapshot;
+use crate::trigger_point::MessageCounts;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Rounds without faults. Two, to find out what is the same each time.
-const REHEARSALS: usize = 2;
+const BASELINE_RUNS: usize = 2;
 /// Number of the rounds without faults. Others count from 1.
-const REHEARSAL: u32 = 0;
+const BASELINE_ROUND: u32 = 0;
 
 /// How a round is judged.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum RoundVerdict {
     Survived,
     /// The command failed, which is right in this fault.
-    Reported,
+    ExpectedFailure,
     /// Why the command did not survive.
     Failed(String),
 }
 
-impl Verdict {
+impl RoundVerdict {
     pub fn is_failure(&self) -> bool {
-        matches!(self, Verdict::Failed(_))
+        matches!(self, RoundVerdict::Failed(_))
     }
 }
 
 /// A round with faults.
 #[derive(Clone, Debug)]
-pub struct Round {
+pub struct RoundResult {
     pub number: u32,
-    pub strikes: Vec<Strike>,
+    pub faults: Vec<ScheduledFault>,
     /// Faults that did not begin, because the command did not get that far.
-    pub missed: Vec<Strike>,
-    pub outcome: Outcome,
-    pub verdict: Verdict,
-    pub took: Duration,
-    pub events: Vec<Entry>,
+    pub untriggered: Vec<ScheduledFault>,
+    pub outcome: ProgramResult,
+    pub verdict: RoundVerdict,
+    pub duration: Duration,
+    pub events: Vec<TimelineEntry>,
     /// What the server saw of a command that did not survive.
-    pub server_saw: Vec<String>,
+    pub observations: Vec<String>,
 }
 
 /// What is the same in every round without faults.
-pub struct Rehearsed {
-    pub messages: Messages,
+pub struct BaselineRun {
+    pub messages: MessageCounts,
     /// None if the files differ from round to round, so that they show nothing.
-    files: Option<Files>,
-    pub took: Duration,
+    files: Option<TreeSnapshot>,
+    pub duration: Duration,
 }
 
 /// Everything that rounds need.
-pub struct Stage {
-    pub own: Arc<dyn TestCluster>,
-    pub timeline: Arc<Timeline>,
-    pub proxy: Proxy,
-    pub access: Access,
-    pub words: Vec<OsString>,
+pub struct RoundRunner {
+    pub test_cluster: Arc<dyn TestCluster>,
+    pub timeline: Arc<RoundTimeline>,
+    pub proxy: FaultProxy,
+    pub placeholders: PlaceholderValues,
+    pub command_line: Vec<OsString>,
     /// Time limit for the command in each round.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
 /// A run of the command, before it is judged.
-struct Run {
-    outcome: Outcome,
-    messages: Messages,
-    missed: Vec<Strike>,
-    files: io::Result<Files>,
-    took: Duration,
-    events: Vec<Entry>,
-    server_saw: Vec<String>,
+struct ProgramRun {
+    outcome: ProgramResult,
+    messages: MessageCounts,
+    untriggered: Vec<ScheduledFault>,
+    files: io::Result<TreeSnapshot>,
+    duration: Duration,
+    events: Vec<TimelineEntry>,
+    observations: Vec<String>,
 }
 
-impl Stage {
-    async fn run(&self, number: u32, strikes: Vec<Strike>) -> Result<Run, Error> {
-        self.own.cluster().heal().await?;
-        let folder = self.own.share().empty().await?;
-        let words: Vec<OsString> =
-            self.words.iter().map(|word| self.access.fill(word, number)).collect();
-        let begun = HostClock.wall();
+impl RoundRunner {
+    async fn run_program(
+        &self,
+        number: u32,
+        faults: Vec<ScheduledFault>,
+    ) -> Result<ProgramRun, Error> {
+        self.test_cluster.injector().heal().await?;
+        let directory = self.test_cluster.share().reset().await?;
+        let command_line: Vec<OsString> = self
+            .command_line
+            .iter()
+            .map(|word| self.placeholders.substitute(word, number))
+            .collect();
+        let started_at = HostClock.wall();
         self.timeline.restart();
-        self.proxy.begin_round(strikes);
-        let environment = self.access.environment(number);
-        let outcome = program::run(&words, environment, self.limit)
+        self.proxy.begin_round(faults);
+        let environment = self.placeholders.environment(number);
+        let outcome = program::run(&command_line, environment, self.timeout)
             .await
-            .map_err(|error| format!("{}: {error}", words[0].display()))?;
-        let took = self.timeline.elapsed();
+            .map_err(|error| format!("{}: {error}", command_line[0].display()))?;
+        let duration = self.timeline.elapsed();
         let mut events = self.timeline.entries();
-        for (at, event) in self.own.cluster().fencings_since(begun).await {
-            events.push(Entry { at: at - begun, event });
+        for (at, event) in self.test_cluster.injector().fencings_since(started_at).await {
+            events.push(TimelineEntry { at: at - started_at, event });
         }
         events.sort_by_key(|entry| entry.at);
-        let (messages, missed) = self.proxy.end_round();
-        let server_saw = self.proxy.server_saw();
-        let files = Files::below(&folder);
-        Ok(Run { outcome, messages, missed, files, took, events, server_saw })
+        let (messages, untriggered) = self.proxy.end_round();
+        let observations = self.proxy.take_observations();
+        let files = TreeSnapshot::read(&directory);
+        Ok(ProgramRun { outcome, messages, untriggered, files, duration, events, observations })
     }
 
     /// Runs the command without faults.
     ///
     /// # Errors
     /// The command fails, or does not use the cluster.
-    pub async fn rehearse(&self) -> Result<Rehearsed, Error> {
-        let mut rehearsed: Option<Rehearsed> = None;
-        for _ in 0..REHEARSALS {
-            let run = self.run(REHEARSAL, Vec::new()).await?;
-            if !run.outcome.end.is_success() {
+    pub async fn run_baseline(&self) -> Result<BaselineRun, Error> {
+        let mut baseline: Option<BaselineRun> = None;
+        for _ in 0..BASELINE_RUNS {
+            let run = self.run_program(BASELINE_ROUND, Vec::new()).await?;
+            if !run.outcome.exit.is_success() {
                 return Err(format!(
                     "the command fails without any fault: {}\n{}",
-                    run.outcome.end.describe(),
-                    indented(&run.outcome.output)
+                    run.outcome.exit.describe(),
+                    indented_tail(&run.outcome.output)
                 )
                 .into());
             }
@@ -135,52 +142,65 @@ impl Stage {
                 );
             }
             let files = run.files.ok();
-            rehearsed = Some(match rehearsed {
-                None => Rehearsed { messages: run.messages, files, took: run.took },
-                Some(before) => Rehearsed {
-                    messages: common(&before.messages, &run.messages),
+            baseline = Some(match baseline {
+                None => BaselineRun { messages: run.messages, files, duration: run.duration },
+                Some(before) => BaselineRun {
+                    messages: common_counts(&before.messages, &run.messages),
                     files: before.files.filter(|before| files.as_ref() == Some(before)),
-                    took: run.took,
+                    duration: run.duration,
                 },
             });
         }
-        rehearsed.ok_or_else(|| "no rehearsal".into())
+        baseline.ok_or_else(|| "no rehearsal".into())
     }
 
     /// Runs the command with these faults.
-    pub async fn play(
+    pub async fn run_round(
         &self,
         number: u32,
-        strikes: Vec<Strike>,
-        rehearsed: &Rehearsed,
-    ) -> Result<Round, Error> {
-        let Run { outcome, missed, files, took, events, server_saw, .. } =
-            self.run(number, strikes.clone()).await?;
-        let difference = rehearsed.files.as_ref().and_then(|expected| match &files {
-            Ok(found) => found.difference(expected),
+        faults: Vec<ScheduledFault>,
+        baseline: &BaselineRun,
+    ) -> Result<RoundResult, Error> {
+        let ProgramRun { outcome, untriggered, files, duration, events, observations, .. } =
+            self.run_program(number, faults.clone()).await?;
+        let difference = baseline.files.as_ref().and_then(|expected| match &files {
+            Ok(found) => found.first_difference(expected),
             Err(error) => Some(format!("the files cannot be read: {error}")),
         });
-        let verdict = judge(&outcome, &strikes, difference);
-        let server_saw = if verdict.is_failure() { server_saw } else { Vec::new() };
-        Ok(Round { number, strikes, missed, outcome, verdict, took, events, server_saw })
+        let verdict = judge_round(&outcome, &faults, difference);
+        let observations = if verdict.is_failure() { observations } else { Vec::new() };
+        Ok(RoundResult {
+            number,
+            faults,
+            untriggered,
+            outcome,
+            verdict,
+            duration,
+            events,
+            observations,
+        })
     }
 }
 
-/// Judges a round. `difference` is how the files differ from those of a round without faults.
-fn judge(outcome: &Outcome, strikes: &[Strike], difference: Option<String>) -> Verdict {
-    let may_fail = strikes.iter().any(|strike| strike.fault.may_fail());
-    match (outcome.end, difference) {
-        (end, None) if end.is_success() => Verdict::Survived,
+/// Judges a round. `first_difference` is how the files differ from those of a round without faults.
+fn judge_round(
+    outcome: &ProgramResult,
+    faults: &[ScheduledFault],
+    difference: Option<String>,
+) -> RoundVerdict {
+    let permits_failure = faults.iter().any(|scheduled| scheduled.fault.permits_failure());
+    match (outcome.exit, difference) {
+        (end, None) if end.is_success() => RoundVerdict::Survived,
         (end, Some(difference)) if end.is_success() => {
-            Verdict::Failed(format!("reports success, but {difference}"))
+            RoundVerdict::Failed(format!("reports success, but {difference}"))
         }
-        (program::End::Exited(_), _) if may_fail => Verdict::Reported,
-        (end, _) => Verdict::Failed(end.describe()),
+        (program::ProgramExit::Exited(_), _) if permits_failure => RoundVerdict::ExpectedFailure,
+        (end, _) => RoundVerdict::Failed(end.describe()),
     }
 }
 
 /// The messages that both rounds have.
-fn common(one: &Messages, other: &Messages) -> Messages {
+fn common_counts(one: &MessageCounts, other: &MessageCounts) -> MessageCounts {
     let both = one.iter().filter_map(|(message, count)| {
         let count = *count.min(other.get(message)?);
         Some((*message, count))
@@ -189,7 +209,7 @@ fn common(one: &Messages, other: &Messages) -> Messages {
 }
 
 /// The last lines of a text, indented.
-pub fn indented(text: &str) -> String {
+pub fn indented_tail(text: &str) -> String {
     const LINES: usize = 12;
     let lines: Vec<&str> = text.lines().collect();
     let last = &lines[lines.len().saturating_sub(LINES)..];
@@ -203,25 +223,28 @@ mod tests {
 
     use super::*;
     use crate::fault::Fault;
-    use crate::strike::Begin;
+    use crate::scheduled_fault::FaultTrigger;
 
-    fn judged(status: i32, fault: Fault, difference: Option<&str>) -> Verdict {
-        let end = program::End::Exited(ExitStatus::from_raw(status << 8));
-        let outcome = Outcome { end, output: String::new(), left_behind: 0 };
-        let strike = Strike::new(fault, Begin::After(Duration::ZERO));
-        judge(&outcome, &[strike], difference.map(str::to_owned))
+    fn verdict_for(status: i32, fault: Fault, difference: Option<&str>) -> RoundVerdict {
+        let exit = program::ProgramExit::Exited(ExitStatus::from_raw(status << 8));
+        let outcome = ProgramResult { exit, output: String::new(), leaked_processes: 0 };
+        let scheduled = ScheduledFault::new(fault, FaultTrigger::After(Duration::ZERO));
+        judge_round(&outcome, &[scheduled], difference.map(str::to_owned))
     }
 
     #[test]
     fn success_counts_only_if_the_files_are_right() {
-        assert_eq!(judged(0, Fault::Crash, None), Verdict::Survived);
-        assert!(judged(0, Fault::Crash, Some("\"x\" is missing")).is_failure());
-        assert!(judged(1, Fault::Crash, None).is_failure());
+        assert_eq!(verdict_for(0, Fault::Crash, None), RoundVerdict::Survived);
+        assert!(verdict_for(0, Fault::Crash, Some("\"x\" is missing")).is_failure());
+        assert!(verdict_for(1, Fault::Crash, None).is_failure());
     }
 
     #[test]
     fn a_full_disk_may_be_reported_but_not_ignored() {
-        assert_eq!(judged(1, Fault::DiskFull, Some("\"x\" is missing")), Verdict::Reported);
-        assert!(judged(0, Fault::DiskFull, Some("\"x\" is missing")).is_failure());
+        assert_eq!(
+            verdict_for(1, Fault::DiskFull, Some("\"x\" is missing")),
+            RoundVerdict::ExpectedFailure
+        );
+        assert!(verdict_for(0, Fault::DiskFull, Some("\"x\" is missing")).is_failure());
     }
 }

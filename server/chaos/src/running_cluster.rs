@@ -11,41 +11,41 @@ use async_trait::async_trait;
 use holdfast_admin::pb::fault_target::Answer;
 use holdfast_admin::pb::node::Standing;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cluster::ports::Random as _;
-use holdfast_host::folder::NodeFolder;
+use holdfast_cluster::ports::RandomSource as _;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::cluster::Cluster;
 use super::fault::Fault;
-use super::nodes::{Error, Nodes};
 use super::remote_nodes::{RemoteNodes, client_address};
-use super::strike::Target;
-use super::test_cluster::{Impossible, TestCluster};
-use super::test_share::{Place, TestShare};
-use super::timeline::Timeline;
-use crate::local_cluster::readiness::{self, Settled};
+use super::test_cluster::{ImpossibleFault, TestCluster};
+use super::test_share::{ShareLocation, TestShare};
+use super::timeline::RoundTimeline;
+use crate::fault_injector::FaultInjector;
+use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
+use crate::node_control::{Error, NodeControl};
+use crate::scheduled_fault::FaultTarget;
 
 #[cfg(test)]
 mod tests;
 
 /// Time limit for removing what a run has made. Nodes that were struck last must be back by then.
-const REMOVE_LIMIT: Duration = Duration::from_secs(120);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How a node is made to allow faults.
-const SETTING: &str = "If this cluster is for tests, add these lines to the configuration file of each such node, and restart it:\n  \
+const ALLOW_FAULTS_HINT: &str = "If this cluster is for tests, add these lines to the configuration file of each such node, and restart it:\n  \
     [testing]\n  allow_faults = true\n";
 
 /// A running cluster, and what a run has made there.
 pub struct RunningCluster {
     nodes: Arc<RemoteNodes>,
-    cluster: Arc<Cluster>,
+    cluster: Arc<FaultInjector>,
     share: TestShare,
     /// Folder with everything that the command has stored.
-    folder: PathBuf,
-    title: String,
+    directory: PathBuf,
+    format_title: String,
 }
 
 impl RunningCluster {
@@ -53,14 +53,19 @@ impl RunningCluster {
     ///
     /// # Errors
     /// A node does not allow faults, or does not answer.
-    pub async fn find(node: NodeFolder, timeline: &Arc<Timeline>) -> Result<RunningCluster, Error> {
-        let mut client = AdminClient::connect(&node).await?;
+    pub async fn find(
+        data_directory: DataDirectory,
+        timeline: &Arc<RoundTimeline>,
+    ) -> Result<RunningCluster, Error> {
+        let mut client = AdminClient::connect(&data_directory).await?;
         let status = client.status().await?;
         let targets = client.fault_targets().await?;
-        must_allow_faults(&status, &targets.nodes)?;
-        let mut addresses = serving(&status);
+        ensure_faults_allowed(&status, &targets.nodes)?;
+        let mut addresses = serving_nodes(&status);
         // A node may have joined or ended between the two answers.
-        addresses.retain(|node, _| targets.nodes.iter().any(|target| target.node == node.0));
+        addresses.retain(|data_directory, _| {
+            targets.nodes.iter().any(|target| target.node == data_directory.0)
+        });
         if addresses.is_empty() {
             return Err("no node of the cluster serves clients".into());
         }
@@ -73,44 +78,51 @@ impl RunningCluster {
             )
         })?;
         let root = PathBuf::from(&volume.path);
-        let name = free_name(&mut client, &root).await?;
-        let folder = format!("holdfast-{name}");
-        let title = title(&status, &addresses, &name, &root.join(&folder));
-        let access = Settled {
+        let name = unused_name(&mut client, &root).await?;
+        let directory = format!("holdfast-{name}");
+        let title = format_title(&status, &addresses, &name, &root.join(&directory));
+        let login = ShareLogin {
             share: name.clone(),
             user: name,
-            password: Some(readiness::make_up_password(&HostRandom)),
+            password: Some(readiness::generate_password(&HostRandom)),
         };
-        let nodes = RemoteNodes::new(node.clone(), addresses, Arc::clone(timeline));
+        let nodes = RemoteNodes::new(data_directory.clone(), addresses, Arc::clone(timeline));
         let nodes = Arc::new(nodes);
-        let cluster = Arc::new(Cluster::shared(Arc::clone(&nodes) as Arc<dyn Nodes>, access));
+        let cluster =
+            Arc::new(FaultInjector::shared(Arc::clone(&nodes) as Arc<dyn NodeControl>, login));
         let timed = status.timed_volumes.contains(&volume.volume);
-        let place = Place {
+        let location = ShareLocation {
             volume: volume.volume,
             root: root.clone(),
-            folder: folder.clone(),
-            like: node.path().to_owned(),
+            directory: directory.clone(),
+            owner_template: data_directory.path().to_owned(),
         };
-        let share = TestShare::new(Arc::clone(&cluster), place, timed);
-        Ok(RunningCluster { nodes, cluster, share, folder: root.join(folder), title })
+        let share = TestShare::new(Arc::clone(&cluster), location, timed);
+        Ok(RunningCluster {
+            nodes,
+            cluster,
+            share,
+            directory: root.join(directory),
+            format_title: title,
+        })
     }
 
     /// Refuses nodes to which this host cannot connect.
-    pub async fn must_be_reachable(&self) -> Result<(), String> {
-        self.nodes.must_be_reachable().await
+    pub async fn ensure_reachable(&self) -> Result<(), String> {
+        self.nodes.ensure_reachable().await
     }
 
     /// Removes everything, and waits until the nodes serve as before.
     async fn restore(&self) -> Result<(), Error> {
         self.cluster.undo_faults().await;
-        self.remove_made().await?;
+        self.remove_test_resources().await?;
         self.cluster.heal().await
     }
 
     /// Removes share, folder and user.
-    async fn remove_made(&self) -> Result<(), Error> {
+    async fn remove_test_resources(&self) -> Result<(), Error> {
         self.share.remove().await?;
-        let user = &self.cluster.access.user;
+        let user = &self.cluster.login.user;
         loop {
             let mut client = self.cluster.admin().await;
             match client.users().await {
@@ -124,11 +136,11 @@ impl RunningCluster {
     }
 
     /// How to remove by hand what is left.
-    fn remains(&self) -> String {
-        let name = &self.cluster.access.share;
+    fn manual_cleanup_steps(&self) -> String {
+        let name = &self.cluster.login.share;
         let mut steps = format!(
             "remove by hand what is left:\n  holdfast share remove {name}\n  holdfast user remove {name}\n  rm -r {}\n",
-            self.folder.display()
+            self.directory.display()
         );
         for node in self.cluster.drained() {
             steps += &format!("  holdfast node resume {}\n", node.0);
@@ -140,10 +152,10 @@ impl RunningCluster {
 #[async_trait]
 impl TestCluster for RunningCluster {
     fn title(&self) -> String {
-        self.title.clone()
+        self.format_title.clone()
     }
 
-    fn cluster(&self) -> &Arc<Cluster> {
+    fn injector(&self) -> &Arc<FaultInjector> {
         &self.cluster
     }
 
@@ -151,54 +163,57 @@ impl TestCluster for RunningCluster {
         &self.share
     }
 
-    fn impossible(&self) -> Option<Impossible> {
+    fn impossible_fault(&self) -> Option<ImpossibleFault> {
         let is_single = self.cluster.nodes.addresses().len() == 1;
         is_single.then_some((Fault::Drain, "only one node serves clients"))
     }
 
-    fn must_have(&self, target: Target) -> Result<(), String> {
+    fn ensure_target_exists(&self, target: FaultTarget) -> Result<(), String> {
         match target {
-            Target::Node(node) if !self.cluster.nodes.addresses().contains_key(&node) => {
+            FaultTarget::Node(node) if !self.cluster.nodes.addresses().contains_key(&node) => {
                 Err(format!("the plan strikes node {}, which does not serve clients now", node.0))
             }
             _ => Ok(()),
         }
     }
 
-    async fn ready(&self) -> Result<(), Error> {
-        let Settled { user, password, .. } = &self.cluster.access;
+    async fn prepare(&self) -> Result<(), Error> {
+        let ShareLogin { user, password, .. } = &self.cluster.login;
         let password = password.as_deref().unwrap_or_default();
         Ok(self.cluster.admin().await.put_user(pb::Put::Add, user, password, None).await?)
     }
 
-    async fn end(&self, stop_signals: &mut StopSignals) -> Result<(), Error> {
+    async fn clean_up(&self, stop_signals: &mut StopSignals) -> Result<(), Error> {
         let removed = tokio::select! {
             biased;
             () = stop_signals.received() => Err("not everything could be removed in time".into()),
-            removed = timeout(REMOVE_LIMIT, self.restore()) => {
+            removed = timeout(CLEANUP_TIMEOUT, self.restore()) => {
                 removed.unwrap_or_else(|_| Err("the cluster does not answer in time".into()))
             }
         };
-        removed.map_err(|why| format!("{why}; {}", self.remains()).into())
+        removed.map_err(|reason| format!("{reason}; {}", self.manual_cleanup_steps()).into())
     }
 }
 
 /// The nodes that serve clients, with their addresses.
-fn serving(status: &pb::StatusReply) -> BTreeMap<NodeId, SocketAddr> {
+fn serving_nodes(status: &pb::StatusReply) -> BTreeMap<NodeId, SocketAddr> {
     let serves = |node: &&pb::Node| node.standing() == Standing::Live && !node.withdrawn;
     let nodes = status.nodes.iter().filter(serves);
     nodes.filter_map(|node| Some((NodeId(node.id), client_address(node)?))).collect()
 }
 
 /// Refuses a cluster if one of its nodes does not allow faults. Names each such node, and the setting that it lacks.
-fn must_allow_faults(status: &pb::StatusReply, targets: &[pb::FaultTarget]) -> Result<(), String> {
+fn ensure_faults_allowed(
+    status: &pb::StatusReply,
+    targets: &[pb::FaultTarget],
+) -> Result<(), String> {
     let mut reasons = String::new();
     let mut remedy = "";
     for target in targets {
-        let why = match target.answer() {
+        let reason = match target.answer() {
             Answer::Allowed => continue,
             Answer::Forbidden => {
-                remedy = SETTING;
+                remedy = ALLOW_FAULTS_HINT;
                 "its configuration does not allow faults"
             }
             Answer::TooOld => "its program is too old for this: update it",
@@ -206,7 +221,7 @@ fn must_allow_faults(status: &pb::StatusReply, targets: &[pb::FaultTarget]) -> R
         };
         let node = status.nodes.iter().find(|node| node.id == target.node);
         let name = node.map(|node| format!(" ({})", node.name)).unwrap_or_default();
-        reasons += &format!("  node {}{name}: {why}\n", target.node);
+        reasons += &format!("  node {}{name}: {reason}\n", target.node);
     }
     if reasons.is_empty() {
         return Ok(());
@@ -218,7 +233,7 @@ fn must_allow_faults(status: &pb::StatusReply, targets: &[pb::FaultTarget]) -> R
 }
 
 /// A name that no share, user or folder has.
-async fn free_name(client: &mut AdminClient, volume: &Path) -> Result<String, Error> {
+async fn unused_name(client: &mut AdminClient, volume: &Path) -> Result<String, Error> {
     let shares = client.shares().await?;
     let users = client.users().await?;
     loop {
@@ -233,17 +248,17 @@ async fn free_name(client: &mut AdminClient, volume: &Path) -> Result<String, Er
 }
 
 /// What the run uses, for people.
-fn title(
+fn format_title(
     status: &pb::StatusReply,
     addresses: &BTreeMap<NodeId, SocketAddr>,
     name: &str,
-    folder: &Path,
+    directory: &Path,
 ) -> String {
     let numbers = |nodes: Vec<u64>| {
         let numbers: Vec<String> = nodes.iter().map(u64::to_string).collect();
         format!("node{} {}", if numbers.len() == 1 { "" } else { "s" }, numbers.join(", "))
     };
-    let struck = numbers(addresses.keys().map(|node| node.0).collect());
+    let targets = numbers(addresses.keys().map(|node| node.0).collect());
     let others = status
         .nodes
         .iter()
@@ -254,10 +269,10 @@ fn title(
         false => format!("\n{} left alone: no clients are served there", numbers(others)),
     };
     format!(
-        "faults will strike {struck} of cluster {}{spared}\n\
+        "faults will strike {targets} of cluster {}{spared}\n\
          the share and the user {name}, and the folder {}, are removed in the end\n\
          running the command without faults ...",
         status.cluster_name,
-        folder.display()
+        directory.display()
     )
 }

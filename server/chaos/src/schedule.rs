@@ -3,74 +3,83 @@
 use std::str::FromStr;
 
 use super::fault::Fault;
-use super::moment::{Message, Messages, Moment};
-use super::random::Random;
-use super::strike::{Begin, Strike};
+use super::random::SeededRandom;
+use crate::scheduled_fault::{FaultTrigger, ScheduledFault};
+use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
 
 /// A fault that the command line selects, such as `crash` or `crash@write:2`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Choice {
+pub struct FaultChoice {
     pub fault: Fault,
     /// None if the seed determines it.
-    pub moment: Option<Moment>,
+    pub point: Option<TriggerPoint>,
 }
 
-impl FromStr for Choice {
+impl FromStr for FaultChoice {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Choice, String> {
-        let (name, moment) = match text.split_once('@') {
-            Some((name, moment)) => (name, Some(moment.parse()?)),
+    fn from_str(text: &str) -> Result<FaultChoice, String> {
+        let (name, point) = match text.split_once('@') {
+            Some((name, point)) => (name, Some(point.parse()?)),
             None => (text, None),
         };
-        Ok(Choice { fault: Fault::from_name(name.trim())?, moment })
+        Ok(FaultChoice { fault: Fault::from_name(name.trim())?, point })
     }
 }
 
 /// The moments at which a fault can begin, if the rounds have these messages.
-fn moments(fault: Fault, messages: &Messages) -> Vec<(Message, u32)> {
-    let suitable = messages.iter().filter(|(message, _)| fault.begins_with(**message));
+fn candidate_messages(fault: Fault, messages: &MessageCounts) -> Vec<(MessageKind, u32)> {
+    let suitable = messages.iter().filter(|(message, _)| fault.can_trigger_on(**message));
     suitable.map(|(message, count)| (*message, *count)).collect()
 }
 
 /// Draws a moment for a fault. Each kind of message is equally likely, however many there are. None if the fault
 /// cannot begin with any of them.
-pub fn draw_moment(fault: Fault, messages: &Messages, random: &mut Random) -> Option<Moment> {
-    let moments = moments(fault, messages);
-    let (message, count) = *moments.get(random.below(moments.len()))?;
-    Some(Moment { message, number: 1 + random.below(count as usize) as u32 })
+pub fn draw_trigger_point(
+    fault: Fault,
+    messages: &MessageCounts,
+    random: &mut SeededRandom,
+) -> Option<TriggerPoint> {
+    let candidates = candidate_messages(fault, messages);
+    let (message, count) = *candidates.get(random.below(candidates.len()))?;
+    Some(TriggerPoint { message, number: 1 + random.below(count as usize) as u32 })
 }
 
 /// One fault for each round. All selected faults have their turn before one comes again.
-pub struct Schedule {
+pub struct FaultSchedule {
     seed: u64,
-    choices: Vec<Choice>,
-    messages: Messages,
+    choices: Vec<FaultChoice>,
+    messages: MessageCounts,
 }
 
-impl Schedule {
+impl FaultSchedule {
     /// Creates the schedule. Also returns the faults that cannot happen to the command.
-    pub fn new(seed: u64, choices: &[Choice], messages: Messages) -> (Schedule, Vec<Fault>) {
-        let fits = |choice: &&Choice| {
-            choice.moment.is_some() || !moments(choice.fault, &messages).is_empty()
+    pub fn new(
+        seed: u64,
+        choices: &[FaultChoice],
+        messages: MessageCounts,
+    ) -> (FaultSchedule, Vec<Fault>) {
+        let is_applicable = |choice: &&FaultChoice| {
+            choice.point.is_some() || !candidate_messages(choice.fault, &messages).is_empty()
         };
-        let (fitting, others): (Vec<&Choice>, Vec<&Choice>) = choices.iter().partition(fits);
-        let choices = fitting.into_iter().copied().collect();
-        let unfit = others.into_iter().map(|choice| choice.fault).collect();
-        (Schedule { seed, choices, messages }, unfit)
+        let (applicable, others): (Vec<&FaultChoice>, Vec<&FaultChoice>) =
+            choices.iter().partition(is_applicable);
+        let choices = applicable.into_iter().copied().collect();
+        let inapplicable = others.into_iter().map(|choice| choice.fault).collect();
+        (FaultSchedule { seed, choices, messages }, inapplicable)
     }
 
     /// The fault of a round, which counts from 1.
-    pub fn strike(&self, round: u32) -> Option<Strike> {
+    pub fn fault_for_round(&self, round: u32) -> Option<ScheduledFault> {
         let index = round.saturating_sub(1) as usize;
         let turn = index / self.choices.len().max(1);
         let mut order = self.choices.clone();
-        Random::of(&[self.seed, turn as u64]).shuffle(&mut order);
+        SeededRandom::from_seeds(&[self.seed, turn as u64]).shuffle(&mut order);
         let choice = order.get(index % order.len().max(1))?;
-        let mut random = Random::of(&[self.seed, u64::from(round), 1]);
-        let drawn = || draw_moment(choice.fault, &self.messages, &mut random);
-        let moment = choice.moment.or_else(drawn)?;
-        Some(Strike::new(choice.fault, Begin::With(moment)))
+        let mut random = SeededRandom::from_seeds(&[self.seed, u64::from(round), 1]);
+        let drawn = || draw_trigger_point(choice.fault, &self.messages, &mut random);
+        let point = choice.point.or_else(drawn)?;
+        Some(ScheduledFault::new(choice.fault, FaultTrigger::OnMessage(point)))
     }
 }
 
@@ -80,22 +89,22 @@ mod tests {
 
     use super::*;
 
-    fn messages() -> Messages {
+    fn messages() -> MessageCounts {
         let requests = [(Opcode::NEGOTIATE, 1), (Opcode::CREATE, 2), (Opcode::WRITE, 9)];
-        let requests = requests.map(|(command, count)| (Message::Request(command), count));
-        requests.into_iter().chain([(Message::Break, 1)]).collect()
+        let requests = requests.map(|(command, count)| (MessageKind::Request(command), count));
+        requests.into_iter().chain([(MessageKind::Break, 1)]).collect()
     }
 
-    fn all() -> Vec<Choice> {
-        Fault::ALL.map(|fault| Choice { fault, moment: None }).to_vec()
+    fn all() -> Vec<FaultChoice> {
+        Fault::ALL.map(|fault| FaultChoice { fault, point: None }).to_vec()
     }
 
     #[test]
     fn equal_seeds_give_equal_faults_and_each_fault_has_its_turn() {
         let strikes = |seed| {
-            let (schedule, unfit) = Schedule::new(seed, &all(), messages());
-            assert!(unfit.is_empty());
-            (1..=32).map(|round| schedule.strike(round).unwrap()).collect::<Vec<_>>()
+            let (schedule, inapplicable) = FaultSchedule::new(seed, &all(), messages());
+            assert!(inapplicable.is_empty());
+            (1..=32).map(|round| schedule.fault_for_round(round).unwrap()).collect::<Vec<_>>()
         };
         assert_eq!(strikes(7), strikes(7));
         assert_ne!(strikes(7), strikes(8));
@@ -108,24 +117,26 @@ mod tests {
 
     #[test]
     fn faults_begin_with_requests_that_the_command_makes() {
-        let (schedule, _) = Schedule::new(1, &all(), messages());
+        let (schedule, _) = FaultSchedule::new(1, &all(), messages());
         for round in 1..200 {
-            let strike = schedule.strike(round).unwrap();
-            let Begin::With(moment) = strike.begin else { panic!("{strike}") };
-            assert!(strike.fault.begins_with(moment.message), "{strike}");
-            assert!((1..=messages()[&moment.message]).contains(&moment.number), "{strike}");
+            let strike = schedule.fault_for_round(round).unwrap();
+            let FaultTrigger::OnMessage(point) = strike.trigger else { panic!("{strike}") };
+            assert!(strike.fault.can_trigger_on(point.message), "{strike}");
+            assert!((1..=messages()[&point.message]).contains(&point.number), "{strike}");
         }
-        let reads = Messages::from([(Message::Request(Opcode::READ), 1)]);
-        let (_, unfit) = Schedule::new(1, &all(), reads);
-        assert_eq!(unfit, [Fault::DiskFull, Fault::BreakLate, Fault::BreakTwice]);
+        let reads = MessageCounts::from([(MessageKind::Request(Opcode::READ), 1)]);
+        let (_, inapplicable) = FaultSchedule::new(1, &all(), reads);
+        assert_eq!(inapplicable, [Fault::DiskFull, Fault::BreakLate, Fault::BreakTwice]);
     }
 
     #[test]
     fn a_strike_is_read_as_it_is_written() {
         let text = "response-lost@create:1";
-        let choice: Choice = text.parse().unwrap();
-        let (schedule, _) = Schedule::new(3, &[choice], Messages::new());
-        assert_eq!(schedule.strike(5).unwrap().to_string(), text);
-        assert!("crash@".parse::<Choice>().is_err() && "crahs".parse::<Choice>().is_err());
+        let choice: FaultChoice = text.parse().unwrap();
+        let (schedule, _) = FaultSchedule::new(3, &[choice], MessageCounts::new());
+        assert_eq!(schedule.fault_for_round(5).unwrap().to_string(), text);
+        assert!(
+            "crash@".parse::<FaultChoice>().is_err() && "crahs".parse::<FaultChoice>().is_err()
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_cluster::ports::Random as _;
+use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::FenceSettings;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
@@ -12,56 +12,56 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::child_nodes::ChildNodes;
-use super::cluster::Cluster;
-use super::nodes::Error;
 use super::test_cluster::TestCluster;
-use super::test_share::{Place, TestShare};
-use super::timeline::{Event, Timeline};
-use crate::local_cluster::layout::{Access, ClientPorts, Layout};
-use crate::local_cluster::readiness::{self, Settled};
+use super::test_share::{ShareLocation, TestShare};
+use super::timeline::{RoundTimeline, TimelineEvent};
+use crate::fault_injector::FaultInjector;
+use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
+use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::local_cluster::supervisor::{self, Supervisor};
-use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_WAIT, ports};
+use crate::local_cluster::supervisor::{self, ClusterSupervisor};
+use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT, ports};
+use crate::node_control::Error;
 
 const SHARE: &str = "demo";
 const USER: &str = "demo";
 /// Range of the ports on which nodes listen. A random one is taken, because several runs may begin at the same time.
 const FIRST_PORT: u16 = 5_000;
-const PORTS: u16 = 15_000;
+const PORT_COUNT: u16 = 15_000;
 /// Number of ports that are tried.
-const TRIES: usize = 100;
+const ATTEMPTS_MAX: usize = 100;
 
 /// A cluster that serves nobody but the command.
 pub struct ScratchCluster {
-    layout: Arc<Layout>,
-    cluster: Arc<Cluster>,
+    layout: Arc<ClusterLayout>,
+    cluster: Arc<FaultInjector>,
     share: TestShare,
-    supervisor: Mutex<Option<Supervisor>>,
-    events: Mutex<Option<mpsc::UnboundedReceiver<supervisor::Event>>>,
+    supervisor: Mutex<Option<ClusterSupervisor>>,
+    events: Mutex<Option<mpsc::UnboundedReceiver<supervisor::SupervisorEvent>>>,
     stop: watch::Sender<bool>,
-    timeline: Arc<Timeline>,
+    timeline: Arc<RoundTimeline>,
 }
 
 impl ScratchCluster {
-    /// Starts the nodes in a scratch folder. [`TestCluster::end`] must be called in any case.
-    pub async fn start(nodes: u8, timeline: &Arc<Timeline>) -> Result<ScratchCluster, Error> {
+    /// Starts the nodes in a scratch folder. [`TestCluster::clean_up`] must be called in any case.
+    pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> Result<ScratchCluster, Error> {
         let layout = Arc::new(open_layout(nodes).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
-        let supervisor = Supervisor::start(&layout, true, &events_tx, &stopped);
-        let access = Settled {
+        let supervisor = ClusterSupervisor::start(&layout, true, &events_tx, &stopped);
+        let login = ShareLogin {
             share: SHARE.to_owned(),
             user: USER.to_owned(),
-            password: Some(readiness::make_up_password(&HostRandom)),
+            password: Some(readiness::generate_password(&HostRandom)),
         };
         let nodes = ChildNodes::new(Arc::clone(&layout), Arc::clone(&supervisor.processes));
-        let cluster = Arc::new(Cluster::whole(Arc::new(nodes), access));
+        let cluster = Arc::new(FaultInjector::dedicated(Arc::new(nodes), login));
         let root = layout.volume();
-        let folder = String::new();
-        let place = Place { volume: 1, like: root.clone(), root, folder };
+        let directory = String::new();
+        let location = ShareLocation { volume: 1, owner_template: root.clone(), root, directory };
         Ok(ScratchCluster {
             layout,
-            share: TestShare::new(Arc::clone(&cluster), place, false),
+            share: TestShare::new(Arc::clone(&cluster), location, false),
             cluster,
             supervisor: Mutex::new(Some(supervisor)),
             events: Mutex::new(Some(events)),
@@ -78,7 +78,7 @@ impl TestCluster for ScratchCluster {
         format!("starting {nodes} nodes, and running the command without faults ...")
     }
 
-    fn cluster(&self) -> &Arc<Cluster> {
+    fn injector(&self) -> &Arc<FaultInjector> {
         &self.cluster
     }
 
@@ -86,80 +86,82 @@ impl TestCluster for ScratchCluster {
         &self.share
     }
 
-    async fn ready(&self) -> Result<(), Error> {
+    async fn prepare(&self) -> Result<(), Error> {
         let Some(mut events) = self.events.lock().take() else { return Ok(()) };
         let layout = &self.layout;
-        let access = &self.cluster.access;
-        let wanted = Access {
-            share: access.share.clone(),
-            user: Some(access.user.clone()),
-            password: access.password.clone(),
+        let login = &self.cluster.login;
+        let requested = RequestedLogin {
+            share: login.share.clone(),
+            user: Some(login.user.clone()),
+            password: login.password.clone(),
         };
         let ready = async {
-            readiness::set_up(layout, &wanted).await?;
-            readiness::every_node_serves(layout, access).await;
+            readiness::set_up(layout, &requested).await?;
+            readiness::wait_until_all_serve(layout, login).await;
             Ok::<(), Error>(())
         };
         let failing = async {
             let mut failed = 0;
             while failed < FAILED_STARTS_MAX {
                 match events.recv().await {
-                    Some(event) => failed += u32::from(event.is_refusal()),
+                    Some(event) => failed += u32::from(event.is_start_failure()),
                     None => return,
                 }
             }
         };
         tokio::select! {
             ready = ready => ready?,
-            () = failing => return Err(failed_start(layout).into()),
+            () = failing => return Err(start_failure_message(layout).into()),
         }
-        tokio::spawn(note_ends(events, Arc::clone(&self.timeline)));
+        tokio::spawn(record_exits(events, Arc::clone(&self.timeline)));
         Ok(())
     }
 
     /// Ends all nodes. The scratch folder is removed when the cluster is dropped.
-    async fn end(&self, _stop_signals: &mut StopSignals) -> Result<(), Error> {
+    async fn clean_up(&self, _stop_signals: &mut StopSignals) -> Result<(), Error> {
         let supervisor = self.supervisor.lock().take();
         self.cluster.nodes.thaw();
         if let Some(supervisor) = supervisor {
             // Sending fails if every node has ended already.
             let _ = self.stop.send(true);
-            supervisor.ended(SHUTDOWN_WAIT).await;
+            supervisor.wait_for_exit(SHUTDOWN_TIMEOUT).await;
         }
         Ok(())
     }
 }
 
-async fn open_layout(nodes: u8) -> Result<Layout, Error> {
-    let mut last = None;
-    for _ in 0..TRIES {
-        let port = FIRST_PORT + (HostRandom.next_u64() % u64::from(PORTS)) as u16;
-        if ports::must_be_free(nodes, port).is_err() {
+async fn open_layout(nodes: u8) -> Result<ClusterLayout, Error> {
+    let mut last_error = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let port = FIRST_PORT + (HostRandom.next_u64() % u64::from(PORT_COUNT)) as u16;
+        if ports::ensure_free(nodes, port).is_err() {
             continue;
         }
         let client_ports = ClientPorts { smb: port, witness: None, endpoint_mapper: false };
         // Another cluster may take the port at the same time.
-        match Layout::open(None, Some(nodes), client_ports, false, FenceSettings::default()).await {
+        match ClusterLayout::open(None, Some(nodes), client_ports, false, FenceSettings::default())
+            .await
+        {
             Ok(layout) => return Ok(layout),
-            Err(error) => last = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    Err(last.unwrap_or_else(|| "no port is free for the nodes".into()))
+    Err(last_error.unwrap_or_else(|| "no port is free for the nodes".into()))
 }
 
-fn failed_start(layout: &Layout) -> String {
-    let log = fs::read_to_string(layout.log(NodeId(1))).unwrap_or_default();
+fn start_failure_message(layout: &ClusterLayout) -> String {
+    let log = fs::read_to_string(layout.log_path(NodeId(1))).unwrap_or_default();
     let last = log.lines().last().unwrap_or("its log is empty").to_owned();
     format!("the nodes do not start; the log of node 1 ends with: {last}")
 }
 
-async fn note_ends(
-    mut events: mpsc::UnboundedReceiver<supervisor::Event>,
-    timeline: Arc<Timeline>,
+async fn record_exits(
+    mut events: mpsc::UnboundedReceiver<supervisor::SupervisorEvent>,
+    timeline: Arc<RoundTimeline>,
 ) {
     while let Some(event) = events.recv().await {
-        if let supervisor::Event::Ended { node, .. } = event {
-            timeline.note(Event::NodeEnded { node });
+        if let supervisor::SupervisorEvent::Exited { node, .. } = event {
+            timeline.record(TimelineEvent::NodeEnded { node });
         }
     }
 }

@@ -4,15 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 /// For how long clients of a share can be waited for, in seconds.
-const CLIENT_WAIT_SECONDS: RangeInclusive<u64> = 1..=300;
+const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// Parses a time in seconds: `60`, `90s`, `5m`, `1h` or `1m30s`.
-pub fn seconds(text: &str) -> Result<u64, String> {
-    let parsed = text.parse::<u64>().ok().or_else(|| with_units(text));
+pub fn parse_seconds(text: &str) -> Result<u64, String> {
+    let parsed = text.parse::<u64>().ok().or_else(|| parse_seconds_with_units(text));
     parsed.ok_or_else(|| "write seconds, such as 60, or a time such as 90s, 5m or 1h".to_owned())
 }
 
-fn with_units(text: &str) -> Option<u64> {
+fn parse_seconds_with_units(text: &str) -> Option<u64> {
     let mut total = 0u64;
     let mut rest = text;
     loop {
@@ -34,18 +34,18 @@ fn with_units(text: &str) -> Option<u64> {
 }
 
 /// Parses the time for which a persistent handle waits for its client. Returns seconds.
-pub fn client_wait(text: &str) -> Result<u64, String> {
-    let shortest = CLIENT_WAIT_SECONDS.start();
-    let longest = CLIENT_WAIT_SECONDS.end();
-    let wait = seconds(text)?;
-    match CLIENT_WAIT_SECONDS.contains(&wait) {
-        true => Ok(wait),
+pub fn parse_ca_timeout(text: &str) -> Result<u64, String> {
+    let shortest = CA_TIMEOUT_SECONDS.start();
+    let longest = CA_TIMEOUT_SECONDS.end();
+    let timeout = parse_seconds(text)?;
+    match CA_TIMEOUT_SECONDS.contains(&timeout) {
+        true => Ok(timeout),
         false => Err(format!("write a time from {shortest} to {longest} seconds")),
     }
 }
 
 /// Parses the number of a node: `2` or `node2`.
-pub fn node(text: &str) -> Result<u64, String> {
+pub fn parse_node_id(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix("node").unwrap_or(text);
     number.parse().map_err(|_| {
         "write the number of a node, such as 2; `holdfast status` lists the nodes".to_owned()
@@ -53,14 +53,19 @@ pub fn node(text: &str) -> Result<u64, String> {
 }
 
 /// Parses the number of a node that is to get a certificate.
-pub fn new_node(text: &str) -> Result<u64, String> {
-    node(text).ok().filter(|number| (1..=u64::from(u16::MAX)).contains(number)).ok_or_else(|| {
-        format!("write a number from 1 to {}: node.id in the node's configuration file", u16::MAX)
-    })
+pub fn parse_new_node_id(text: &str) -> Result<u64, String> {
+    parse_node_id(text).ok().filter(|number| (1..=u64::from(u16::MAX)).contains(number)).ok_or_else(
+        || {
+            format!(
+                "write a number from 1 to {}: node.id in the node's configuration file",
+                u16::MAX
+            )
+        },
+    )
 }
 
 /// Parses the address at which other nodes reach a node.
-pub fn node_address(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_node_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
         "write an IP address with its port, such as 192.0.2.4:14451: cluster.listen in the \
          configuration file of the node"
@@ -69,7 +74,7 @@ pub fn node_address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Parses a floating address.
-pub fn floating_address(text: &str) -> Result<String, String> {
+pub fn parse_floating_address(text: &str) -> Result<String, String> {
     match (text.parse::<IpAddr>(), text.split_once('/')) {
         (Ok(_), _) => Ok(text.to_owned()),
         (Err(_), Some((address, _))) if address.parse::<IpAddr>().is_ok() => {
@@ -80,7 +85,7 @@ pub fn floating_address(text: &str) -> Result<String, String> {
 }
 
 /// Parses the number of a session.
-pub fn session(text: &str) -> Result<u64, String> {
+pub fn parse_session_id(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| {
         "write the number of a session; `holdfast session list` shows them with their users"
             .to_owned()
@@ -88,7 +93,7 @@ pub fn session(text: &str) -> Result<u64, String> {
 }
 
 /// Parses the number of a volume.
-pub fn volume(text: &str) -> Result<u64, String> {
+pub fn parse_volume_id(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| {
         "write the number of the volume, such as 1: its id in the configuration file of the node"
             .to_owned()
@@ -96,7 +101,7 @@ pub fn volume(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a value that is on or off.
-pub fn yes_or_no(text: &str) -> Result<bool, String> {
+pub fn parse_yes_or_no(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Ok(true),
         "false" | "no" | "off" => Ok(false),
@@ -105,7 +110,7 @@ pub fn yes_or_no(text: &str) -> Result<bool, String> {
 }
 
 /// Parses the number of days until a certificate expires.
-pub fn days(text: &str) -> Result<u32, String> {
+pub fn parse_days(text: &str) -> Result<u32, String> {
     let parsed = text.strip_suffix('d').unwrap_or(text).parse::<u32>().ok();
     parsed
         .filter(|days| (1..=36_500).contains(days))
@@ -113,7 +118,7 @@ pub fn days(text: &str) -> Result<u32, String> {
 }
 
 /// Parses the number of hours for which a token is valid.
-pub fn hours(text: &str) -> Result<u32, String> {
+pub fn parse_hours(text: &str) -> Result<u32, String> {
     let parsed = text.strip_suffix('h').unwrap_or(text).parse::<u32>().ok();
     parsed
         .filter(|hours| (1..=720).contains(hours))
@@ -135,23 +140,27 @@ mod tests {
             ("1h", 3600),
             ("1m30s", 90),
         ] {
-            assert_eq!(seconds(text), Ok(expected), "{text}");
+            assert_eq!(parse_seconds(text), Ok(expected), "{text}");
         }
         for wrong in
             ["", "m", "1x", "-1", "1.5m", "1m30", "99999999999999999999", "9999999999999999999h"]
         {
-            assert!(seconds(wrong).is_err(), "{wrong}");
+            assert!(parse_seconds(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(client_wait("3m"), Ok(180));
-        assert!(client_wait("6m").is_err() && client_wait("0").is_err());
+        assert_eq!(parse_ca_timeout("3m"), Ok(180));
+        assert!(parse_ca_timeout("6m").is_err() && parse_ca_timeout("0").is_err());
     }
 
     #[test]
     fn nodes_may_be_named_and_switches_answered() {
-        assert_eq!((node("2"), node("node2")), (Ok(2), Ok(2)));
-        assert!(node("nod").is_err() && new_node("0").is_err() && new_node("70000").is_err());
-        assert_eq!((yes_or_no("Yes"), yes_or_no("off")), (Ok(true), Ok(false)));
-        assert_eq!((days("30d"), hours("24")), (Ok(30), Ok(24)));
-        assert!(days("0").is_err() && hours("721").is_err());
+        assert_eq!((parse_node_id("2"), parse_node_id("node2")), (Ok(2), Ok(2)));
+        assert!(
+            parse_node_id("nod").is_err()
+                && parse_new_node_id("0").is_err()
+                && parse_new_node_id("70000").is_err()
+        );
+        assert_eq!((parse_yes_or_no("Yes"), parse_yes_or_no("off")), (Ok(true), Ok(false)));
+        assert_eq!((parse_days("30d"), parse_hours("24")), (Ok(30), Ok(24)));
+        assert!(parse_days("0").is_err() && parse_hours("721").is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use holdfast_host::audit::write_json_text;
+use holdfast_host::audit::write_json_string;
 
 /// A JSON value.
 pub enum Json {
@@ -50,7 +50,7 @@ impl fmt::Display for Json {
             Json::False => f.write_str("false"),
             Json::Number(number) => write!(f, "{number}"),
             Json::Decimal(number) => write!(f, "{number:.3}"),
-            Json::Text(text) => write_json_text(f, text),
+            Json::Text(text) => write_json_string(f, text),
             Json::List(values) => {
                 f.write_str("[")?;
                 for (index, value) in values.iter().enumerate() {
@@ -62,7 +62,7 @@ impl fmt::Display for Json {
                 f.write_str("{")?;
                 for (index, (name, value)) in fields.iter().enumerate() {
                     f.write_str(if index > 0 { ", " } else { "" })?;
-                    write_json_text(f, name)?;
+                    write_json_string(f, name)?;
                     write!(f, ": {value}")?;
                 }
                 f.write_str("}")

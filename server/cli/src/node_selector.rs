@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use holdfast_admin::AdminClient;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::VolumeId;
 
 use super::CommandResult;
 
 /// Environment variable with the configuration file of the node to ask, if no argument names it.
-const VARIABLE: &str = "HOLDFAST_CONFIG";
+const CONFIG_VARIABLE: &str = "HOLDFAST_CONFIG";
 /// The configuration file to use if neither an argument nor the environment names one.
-const USUAL_FILE: &str = "/etc/holdfast/holdfast.toml";
+const DEFAULT_CONFIG_FILE: &str = "/etc/holdfast/holdfast.toml";
 
 /// The configuration file of a node on this host.
 #[derive(Args)]
-pub struct ConfigFile {
+pub struct ConfigFileArgument {
     /// Configuration file of a node on this host [default: $HOLDFAST_CONFIG, or /etc/holdfast/holdfast.toml]
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
-impl ConfigFile {
+impl ConfigFileArgument {
     /// Returns the path from the argument, the environment or the usual place.
     ///
     /// # Errors
@@ -33,7 +33,10 @@ impl ConfigFile {
     pub fn path(&self) -> Result<PathBuf, String> {
         match &self.config {
             Some(file) => Ok(file.clone()),
-            None => file_of_this_host(std::env::var_os(VARIABLE), Path::new(USUAL_FILE)),
+            None => default_config_path(
+                std::env::var_os(CONFIG_VARIABLE),
+                Path::new(DEFAULT_CONFIG_FILE),
+            ),
         }
     }
 
@@ -50,17 +53,17 @@ pub struct NodeSelector {
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     node_dir: Option<PathBuf>,
     #[command(flatten)]
-    file: ConfigFile,
+    file: ConfigFileArgument,
 }
 
 impl NodeSelector {
     /// Connects to the node.
     pub async fn connect(&self) -> Result<AdminClient, Box<dyn std::error::Error + Send + Sync>> {
-        let folder = match &self.node_dir {
-            Some(folder) => NodeFolder::at(folder),
-            None => NodeFolder::at(self.file.load()?.folder),
+        let data_directory = match &self.node_dir {
+            Some(data_directory) => DataDirectory::at(data_directory),
+            None => DataDirectory::at(self.file.load()?.data_directory),
         };
-        Ok(AdminClient::connect(&folder).await?)
+        Ok(AdminClient::connect(&data_directory).await?)
     }
 
     /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a data
@@ -78,7 +81,7 @@ impl NodeSelector {
 /// A running node that the command line must name. Without it, the command uses no running cluster: a usual place must not
 /// lead there by accident.
 #[derive(Args)]
-pub struct RunningNode {
+pub struct ExplicitNodeSelector {
     /// Use the running cluster of this node instead of a new one. Data directory of a node on this host
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     node_dir: Option<PathBuf>,
@@ -87,34 +90,39 @@ pub struct RunningNode {
     config: Option<Option<PathBuf>>,
 }
 
-impl RunningNode {
+impl ExplicitNodeSelector {
     /// Data directory of the node, if one is named.
-    pub fn folder(&self) -> Result<Option<NodeFolder>, Box<dyn std::error::Error + Send + Sync>> {
+    pub fn data_directory(
+        &self,
+    ) -> Result<Option<DataDirectory>, Box<dyn std::error::Error + Send + Sync>> {
         Ok(match (&self.node_dir, &self.config) {
-            (Some(folder), _) => Some(NodeFolder::at(folder)),
+            (Some(path), _) => Some(DataDirectory::at(path)),
             (None, Some(file)) => {
-                let file = ConfigFile { config: file.clone() };
-                Some(NodeFolder::at(file.load()?.folder))
+                let file = ConfigFileArgument { config: file.clone() };
+                Some(DataDirectory::at(file.load()?.data_directory))
             }
             (None, None) => None,
         })
     }
 }
 
-fn file_of_this_host(named: Option<OsString>, usual: &Path) -> Result<PathBuf, String> {
-    match named {
-        Some(named) => Ok(named.into()),
-        None if usual.exists() => Ok(usual.to_owned()),
+fn default_config_path(
+    from_environment: Option<OsString>,
+    default: &Path,
+) -> Result<PathBuf, String> {
+    match from_environment {
+        Some(from_environment) => Ok(from_environment.into()),
+        None if default.exists() => Ok(default.to_owned()),
         None => Err(format!(
-            "which node is meant? Pass --config FILE, or set {VARIABLE}; there is no {}",
-            usual.display()
+            "which node is meant? Pass --config FILE, or set {CONFIG_VARIABLE}; there is no {}",
+            default.display()
         )),
     }
 }
 
 /// Prints the result of a command that has succeeded.
-pub fn done(what: impl std::fmt::Display) -> CommandResult {
-    println!("{what}");
+pub fn print_success(message: impl std::fmt::Display) -> CommandResult {
+    println!("{message}");
     Ok(())
 }
 
@@ -124,11 +132,14 @@ mod tests {
 
     #[test]
     fn the_node_of_this_host_is_found_without_arguments() {
-        let there = Path::new("/");
+        let existing = Path::new("/");
         let missing = Path::new("/nowhere/holdfast.toml");
-        assert_eq!(file_of_this_host(Some("/a.toml".into()), there), Ok("/a.toml".into()));
-        assert_eq!(file_of_this_host(None, there), Ok("/".into()));
-        let told = file_of_this_host(None, missing).unwrap_err();
-        assert!(told.contains("--config") && told.contains("/nowhere/holdfast.toml"), "{told}");
+        assert_eq!(default_config_path(Some("/a.toml".into()), existing), Ok("/a.toml".into()));
+        assert_eq!(default_config_path(None, existing), Ok("/".into()));
+        let message = default_config_path(None, missing).unwrap_err();
+        assert!(
+            message.contains("--config") && message.contains("/nowhere/holdfast.toml"),
+            "{message}"
+        );
     }
 }

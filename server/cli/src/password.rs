@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 use holdfast_input::SizeLimit;
 
 /// Maximum length in characters. Longer input is a mistake: a file was piped in.
-const PASSWORD_MAX: usize = 256;
+const PASSWORD_LENGTH_MAX: usize = 256;
 
 /// Asks for a new password twice. Without a terminal, this reads one line from standard input.
 pub fn read_new(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
@@ -25,17 +25,17 @@ pub fn read(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Syn
         let line = holdfast_input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
         line.map_err(|error| format!("standard input: {error}"))?.as_str().to_owned()
     };
-    check(&password)?;
+    validate(&password)?;
     Ok(password)
 }
 
 /// Refuses a password that cannot be used, and gives the reason.
-pub fn check(password: &str) -> Result<(), String> {
+pub fn validate(password: &str) -> Result<(), String> {
     if password.is_empty() {
         return Err("the password is empty; pass it on standard input, or type one".to_owned());
     }
-    if password.chars().count() > PASSWORD_MAX {
-        return Err(format!("a password has at most {PASSWORD_MAX} characters"));
+    if password.chars().count() > PASSWORD_LENGTH_MAX {
+        return Err(format!("a password has at most {PASSWORD_LENGTH_MAX} characters"));
     }
     if password.chars().any(char::is_control) {
         return Err("a password holds no control characters".to_owned());

@@ -3,21 +3,21 @@
 use std::fmt;
 
 /// Port of SMB.
-const PORT: u16 = 445;
+const SMB_PORT: u16 = 445;
 
 /// A server, as the user has named it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Server {
+pub struct ServerAddress {
     /// Name or IP address.
     pub host: String,
     pub port: u16,
 }
 
-impl fmt::Display for Server {
+impl fmt::Display for ServerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.host.contains(':'), self.port) {
             (true, port) => write!(f, "[{}]:{port}", self.host),
-            (false, PORT) => f.write_str(&self.host),
+            (false, SMB_PORT) => f.write_str(&self.host),
             (false, port) => write!(f, "{}:{port}", self.host),
         }
     }
@@ -26,7 +26,7 @@ impl fmt::Display for Server {
 /// A share, and the servers that offer it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareAddress {
-    pub servers: Vec<Server>,
+    pub servers: Vec<ServerAddress>,
     pub share: String,
 }
 
@@ -48,30 +48,30 @@ impl ShareAddress {
         if share.contains('/') {
             return Err("name the share alone, without a folder in it".to_owned());
         }
-        let servers = servers.split(',').map(server).collect::<Result<_, _>>()?;
+        let servers = servers.split(',').map(parse_server).collect::<Result<_, _>>()?;
         Ok(ShareAddress { servers, share: share.to_owned() })
     }
 
     /// Combines what was given several times. All must name one share.
-    pub fn join(targets: Vec<ShareAddress>) -> Result<ShareAddress, String> {
+    pub fn merge(targets: Vec<ShareAddress>) -> Result<ShareAddress, String> {
         let mut targets = targets.into_iter();
-        let mut joined = targets.next().ok_or("name a server and a share")?;
+        let mut merged = targets.next().ok_or("name a server and a share")?;
         for other in targets {
-            if !other.share.eq_ignore_ascii_case(&joined.share) {
+            if !other.share.eq_ignore_ascii_case(&merged.share) {
                 return Err(format!(
                     "all servers must offer one share, and \"{}\" is not \"{}\"; measure one share \
                      after the other",
-                    other.share, joined.share
+                    other.share, merged.share
                 ));
             }
-            joined.servers.extend(other.servers);
+            merged.servers.extend(other.servers);
         }
-        Ok(joined)
+        Ok(merged)
     }
 }
 
 /// Parses the name of a user. Other programs accept the password behind it.
-pub fn user(text: &str) -> Result<String, String> {
+pub fn parse_user_name(text: &str) -> Result<String, String> {
     match text {
         "" => Err("name a user of the server".to_owned()),
         _ if text.contains('%') => Err("write the name alone: holdfast asks for the password, or \
@@ -81,7 +81,7 @@ pub fn user(text: &str) -> Result<String, String> {
     }
 }
 
-fn server(text: &str) -> Result<Server, String> {
+fn parse_server(text: &str) -> Result<ServerAddress, String> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),
         Some((host, rest)) => (host, rest.strip_prefix(':')),
@@ -89,13 +89,13 @@ fn server(text: &str) -> Result<Server, String> {
     };
     let port = match port {
         Some(port) => port.parse().ok().filter(|port| *port != 0),
-        None => Some(PORT),
+        None => Some(SMB_PORT),
     };
     match port {
-        Some(port) if !host.is_empty() => Ok(Server { host: host.to_owned(), port }),
+        Some(port) if !host.is_empty() => Ok(ServerAddress { host: host.to_owned(), port }),
         _ => Err(format!(
             "\"{text}\" is no server; write its name or address, and a port after a colon if it \
-             is not {PORT}. An IPv6 address needs brackets"
+             is not {SMB_PORT}. An IPv6 address needs brackets"
         )),
     }
 }
@@ -104,20 +104,23 @@ fn server(text: &str) -> Result<Server, String> {
 mod tests {
     use super::*;
 
-    fn shown(text: &str) -> String {
+    fn parse_and_format(text: &str) -> String {
         let ShareAddress { servers, share } = ShareAddress::parse(text).unwrap();
-        let servers: Vec<String> = servers.iter().map(Server::to_string).collect();
+        let servers: Vec<String> = servers.iter().map(ServerAddress::to_string).collect();
         format!("{} {share}", servers.join(" "))
     }
 
     #[test]
     fn servers_and_share_are_read_in_the_usual_forms() {
-        assert_eq!(shown("//files/projects"), "files projects");
-        assert_eq!(shown("//files:4450/projects/"), "files:4450 projects");
-        assert_eq!(shown(r"\\files\projects"), "files projects");
-        assert_eq!(shown("smb://192.0.2.1:445/a b"), "192.0.2.1 a b");
-        assert_eq!(shown("//n1,n2:4450,[2001:db8::1]/x"), "n1 n2:4450 [2001:db8::1]:445 x");
-        assert_eq!(shown("//[2001:db8::1]:4450/x"), "[2001:db8::1]:4450 x");
+        assert_eq!(parse_and_format("//files/projects"), "files projects");
+        assert_eq!(parse_and_format("//files:4450/projects/"), "files:4450 projects");
+        assert_eq!(parse_and_format(r"\\files\projects"), "files projects");
+        assert_eq!(parse_and_format("smb://192.0.2.1:445/a b"), "192.0.2.1 a b");
+        assert_eq!(
+            parse_and_format("//n1,n2:4450,[2001:db8::1]/x"),
+            "n1 n2:4450 [2001:db8::1]:445 x"
+        );
+        assert_eq!(parse_and_format("//[2001:db8::1]:4450/x"), "[2001:db8::1]:4450 x");
         for wrong in
             ["files", "/files/x", "//files", "//files/", "///x", "//a:0/x", "//a:b/x", "//a,/x"]
         {
@@ -131,15 +134,15 @@ mod tests {
     #[test]
     fn several_servers_offer_one_share() {
         let target = |text| ShareAddress::parse(text).unwrap();
-        let joined = ShareAddress::join(vec![target("//a/x"), target("//b,c/X")]).unwrap();
+        let joined = ShareAddress::merge(vec![target("//a/x"), target("//b,c/X")]).unwrap();
         assert_eq!((joined.servers.len(), joined.share.as_str()), (3, "x"));
-        let error = ShareAddress::join(vec![target("//a/x"), target("//b/y")]).unwrap_err();
+        let error = ShareAddress::merge(vec![target("//a/x"), target("//b/y")]).unwrap_err();
         assert!(error.contains("\"y\" is not \"x\""), "{error}");
     }
 
     #[test]
     fn a_user_is_named_without_the_password() {
-        assert_eq!(user("OFFICE\\jane"), Ok("OFFICE\\jane".to_owned()));
-        assert!(user("jane%secret").unwrap_err().contains("asks for the password"));
+        assert_eq!(parse_user_name("OFFICE\\jane"), Ok("OFFICE\\jane".to_owned()));
+        assert!(parse_user_name("jane%secret").unwrap_err().contains("asks for the password"));
     }
 }

@@ -9,16 +9,16 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// Time for running work to end in order.
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Counts requests to stop. Clones share the count.
 #[derive(Clone)]
-pub struct Stop(Arc<watch::Sender<u32>>);
+pub struct StopToken(Arc<watch::Sender<u32>>);
 
-impl Stop {
+impl StopToken {
     /// Counts the signals that end a program. The program then goes on until it has cleaned up.
-    pub fn on_signals() -> io::Result<Stop> {
-        let stop = Stop::new();
+    pub fn on_signals() -> io::Result<StopToken> {
+        let stop = StopToken::new();
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
             let mut signals = signal(kind)?;
             let stop = stop.clone();
@@ -31,9 +31,9 @@ impl Stop {
         Ok(stop)
     }
 
-    /// Only [`Stop::request`] counts.
-    pub fn new() -> Stop {
-        Stop(Arc::new(watch::Sender::new(0)))
+    /// Only [`StopToken::request`] counts.
+    pub fn new() -> StopToken {
+        StopToken(Arc::new(watch::Sender::new(0)))
     }
 
     pub fn request(&self) {
@@ -45,26 +45,26 @@ impl Stop {
     }
 
     pub async fn requested(&self) {
-        self.wait_for(1).await;
+        self.wait_for_count(1).await;
     }
 
     /// Waits until the running work had enough time to end in order.
-    pub async fn overdue(&self) {
-        self.wait_for(1).await;
+    pub async fn grace_period_expired(&self) {
+        self.wait_for_count(1).await;
         tokio::select! {
-            () = sleep(GRACE) => {}
-            () = self.wait_for(2) => {}
+            () = sleep(GRACE_PERIOD) => {}
+            () = self.wait_for_count(2) => {}
         }
     }
 
     /// Waits for one more request than there were.
-    pub async fn again(&self) {
+    pub async fn next_request(&self) {
         let requests = *self.0.borrow();
-        self.wait_for(requests + 1).await;
+        self.wait_for_count(requests + 1).await;
     }
 
-    async fn wait_for(&self, requests: u32) {
+    async fn wait_for_count(&self, requests: u32) {
         // The sender exists as long as `self`, so that this cannot fail.
-        let _ = self.0.subscribe().wait_for(|now| *now >= requests).await;
+        let _ = self.0.subscribe().wait_for(|count| *count >= requests).await;
     }
 }

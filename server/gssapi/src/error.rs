@@ -3,18 +3,18 @@
 use std::ptr::null_mut;
 use std::sync::Arc;
 
-use crate::functions::{Buffer, Functions, KERBEROS, MECHANISM_STATUS};
+use crate::functions::{Functions, GssBuffer, KERBEROS, MECHANISM_STATUS};
 use crate::owned::OwnedBuffer;
 
 /// Reason why the library cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("MIT krb5 is not available: {0}")]
-pub struct LoadError(pub(crate) String);
+pub struct GssLoadError(pub(crate) String);
 
 /// Reason why a call failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct Error {
+pub struct GssError {
     /// Error code of Kerberos; 0 if the reason is another one.
     pub code: u32,
     message: String,
@@ -34,22 +34,23 @@ const UNKNOWN_SERVICE: u32 = 0x96C7_3A23;
 /// KRB5KRB_AP_ERR_TKT_EXPIRED and KRB5KRB_AP_ERR_TKT_NYV.
 const OUTSIDE_LIFETIME: [u32; 2] = [0x96C7_3A20, 0x96C7_3A21];
 
-impl Error {
-    pub(crate) fn without_status(message: &str) -> Error {
-        Error { code: 0, message: message.to_owned(), token: Vec::new() }
+impl GssError {
+    pub(crate) fn without_status(message: &str) -> GssError {
+        GssError { code: 0, message: message.to_owned(), token: Vec::new() }
     }
 
     /// Describes a status. The text of the mechanism is more precise than that of GSSAPI, but may be missing.
-    pub(crate) fn of(functions: &Arc<Functions>, major: u32, minor: u32) -> Error {
+    pub(crate) fn from_status(functions: &Arc<Functions>, major: u32, minor: u32) -> GssError {
         let kerberos = Some(minor).filter(|minor| *minor != 0);
-        let message = kerberos.and_then(|minor| text(functions, minor, MECHANISM_STATUS));
-        let message = message.or_else(|| text(functions, major, crate::functions::GSS_STATUS));
+        let message = kerberos.and_then(|minor| display_status(functions, minor, MECHANISM_STATUS));
+        let message =
+            message.or_else(|| display_status(functions, major, crate::functions::GSS_STATUS));
         let message = message.unwrap_or_else(|| format!("error {major:#x}, {minor:#x}"));
-        Error { code: minor, message, token: Vec::new() }
+        GssError { code: minor, message, token: Vec::new() }
     }
 
-    pub(crate) fn with_token(self, token: Vec<u8>) -> Error {
-        Error { token, ..self }
+    pub(crate) fn with_token(self, token: Vec<u8>) -> GssError {
+        GssError { token, ..self }
     }
 
     /// True if the clocks of client and server differ too much.
@@ -69,7 +70,7 @@ impl Error {
     }
 }
 
-fn text(functions: &Arc<Functions>, status: u32, kind: i32) -> Option<String> {
+fn display_status(functions: &Arc<Functions>, status: u32, kind: i32) -> Option<String> {
     let mut message = OwnedBuffer::new(functions);
     let mut minor = 0;
     let mut more = 0;
@@ -77,11 +78,11 @@ fn text(functions: &Arc<Functions>, status: u32, kind: i32) -> Option<String> {
     let result = unsafe {
         (functions.display_status)(&mut minor, status, kind, &KERBEROS, &mut more, message.slot())
     };
-    let text = String::from_utf8_lossy(&message.to_vec()).into_owned();
-    (!crate::is_error(result) && !text.is_empty()).then_some(text)
+    let display_status = String::from_utf8_lossy(&message.to_vec()).into_owned();
+    (!crate::is_error(result) && !display_status.is_empty()).then_some(display_status)
 }
 
-impl Buffer {
+impl GssBuffer {
     /// An empty buffer, which the library fills.
-    pub(crate) const EMPTY: Buffer = Buffer { length: 0, value: null_mut() };
+    pub(crate) const EMPTY: GssBuffer = GssBuffer { length: 0, value: null_mut() };
 }

@@ -5,18 +5,18 @@ use std::fmt;
 
 use libloading::Library;
 
-use crate::LoadError;
-use crate::inspection::{Authenticator, Data, Ticket};
+use crate::GssLoadError;
+use crate::inspection::{Krb5Authenticator, Krb5Data, Krb5Ticket};
 
 /// File name of the library on every Linux distribution.
-const FILE: &str = "libgssapi_krb5.so.2";
+const LIBRARY_FILE: &str = "libgssapi_krb5.so.2";
 
 /// GSS_S_COMPLETE.
 pub(crate) const COMPLETE: u32 = 0;
 /// GSS_S_CONTINUE_NEEDED.
 pub(crate) const CONTINUE_NEEDED: u32 = 1;
 /// Bits of a status that mean an error: calling errors and routine errors.
-pub(crate) const ERRORS: u32 = 0xFFFF_0000;
+pub(crate) const ERROR_MASK: u32 = 0xFFFF_0000;
 /// GSS_C_INDEFINITE.
 pub(crate) const INDEFINITE: u32 = u32::MAX;
 /// GSS_C_ACCEPT.
@@ -27,24 +27,24 @@ pub(crate) const GSS_STATUS: c_int = 1;
 pub(crate) const MECHANISM_STATUS: c_int = 2;
 
 /// A handle of the library.
-pub(crate) type Handle = *mut c_void;
+pub(crate) type RawHandle = *mut c_void;
 
 /// gss_buffer_desc.
 #[repr(C)]
-pub(crate) struct Buffer {
+pub(crate) struct GssBuffer {
     pub(crate) length: usize,
     pub(crate) value: *mut c_void,
 }
 
-impl Buffer {
+impl GssBuffer {
     /// A buffer that the library may change, as long as `bytes` lives.
-    pub(crate) fn of_mut(bytes: &mut [u8]) -> Buffer {
-        Buffer { length: bytes.len(), value: bytes.as_mut_ptr().cast() }
+    pub(crate) fn of_mut(bytes: &mut [u8]) -> GssBuffer {
+        GssBuffer { length: bytes.len(), value: bytes.as_mut_ptr().cast() }
     }
 
     /// A buffer that the library only reads, and only as long as `bytes` lives.
-    pub(crate) fn of(bytes: &[u8]) -> Buffer {
-        Buffer { length: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
+    pub(crate) fn of(bytes: &[u8]) -> GssBuffer {
+        GssBuffer { length: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
     }
 }
 
@@ -52,32 +52,32 @@ impl Buffer {
 #[repr(C)]
 pub(crate) struct MessagePart {
     kind: u32,
-    pub(crate) buffer: Buffer,
+    pub(crate) buffer: GssBuffer,
 }
 
 impl MessagePart {
     /// Encrypted and signed. The library changes the bytes.
     pub(crate) fn sealed(bytes: &mut [u8]) -> MessagePart {
         // GSS_IOV_BUFFER_TYPE_DATA.
-        MessagePart { kind: 1, buffer: Buffer::of_mut(bytes) }
+        MessagePart { kind: 1, buffer: GssBuffer::of_mut(bytes) }
     }
 
     /// Signed only.
     pub(crate) fn signed(bytes: &mut [u8]) -> MessagePart {
         // GSS_IOV_BUFFER_TYPE_SIGN_ONLY.
-        MessagePart { kind: 11, buffer: Buffer::of_mut(bytes) }
+        MessagePart { kind: 11, buffer: GssBuffer::of_mut(bytes) }
     }
 
     /// The signature of the peer.
     pub(crate) fn signature(bytes: &mut [u8]) -> MessagePart {
         // GSS_IOV_BUFFER_TYPE_HEADER.
-        MessagePart { kind: 2, buffer: Buffer::of_mut(bytes) }
+        MessagePart { kind: 2, buffer: GssBuffer::of_mut(bytes) }
     }
 
     /// The signature that the library is to allocate.
     pub(crate) fn new_signature() -> MessagePart {
         // GSS_IOV_BUFFER_TYPE_HEADER with GSS_IOV_BUFFER_FLAG_ALLOCATE.
-        MessagePart { kind: 0x0001_0002, buffer: Buffer::EMPTY }
+        MessagePart { kind: 0x0001_0002, buffer: GssBuffer::EMPTY }
     }
 }
 
@@ -85,7 +85,7 @@ impl MessagePart {
 #[repr(C)]
 pub(crate) struct BufferSet {
     pub(crate) count: usize,
-    pub(crate) elements: *mut Buffer,
+    pub(crate) elements: *mut GssBuffer,
 }
 
 /// gss_OID_desc.
@@ -164,10 +164,10 @@ macro_rules! functions {
         }
 
         impl Functions {
-            pub(crate) fn load() -> Result<Functions, LoadError> {
-                let failed = |error: libloading::Error| LoadError(error.to_string());
+            pub(crate) fn load() -> Result<Functions, GssLoadError> {
+                let failed = |error: libloading::Error| GssLoadError(error.to_string());
                 // SAFETY: the initializers of MIT krb5 only prepare its own data.
-                let library = unsafe { Library::new(FILE) }.map_err(failed)?;
+                let library = unsafe { Library::new(LIBRARY_FILE) }.map_err(failed)?;
                 $(
                     // SAFETY: the type is that of the C declaration. The pointer is only used while `_library` lives.
                     let $field = *unsafe { library.get($symbol) }.map_err(failed)?;
@@ -180,61 +180,61 @@ macro_rules! functions {
 
 functions! {
     acquire_cred_from = b"gss_acquire_cred_from\0": fn(
-        *mut u32, Handle, u32, *const OidSet, c_int, *const CredStore, *mut Handle, *mut Handle,
+        *mut u32, RawHandle, u32, *const OidSet, c_int, *const CredStore, *mut RawHandle, *mut RawHandle,
         *mut u32,
     );
     accept_sec_context = b"gss_accept_sec_context\0": fn(
-        *mut u32, *mut Handle, Handle, *const Buffer, *mut c_void, *mut Handle, *mut Handle,
-        *mut Buffer, *mut u32, *mut u32, *mut Handle,
+        *mut u32, *mut RawHandle, RawHandle, *const GssBuffer, *mut c_void, *mut RawHandle, *mut RawHandle,
+        *mut GssBuffer, *mut u32, *mut u32, *mut RawHandle,
     );
     inquire_sec_context_by_oid = b"gss_inquire_sec_context_by_oid\0": fn(
-        *mut u32, Handle, *const Oid, *mut *mut BufferSet,
+        *mut u32, RawHandle, *const Oid, *mut *mut BufferSet,
     );
     get_name_attribute = b"gss_get_name_attribute\0": fn(
-        *mut u32, Handle, *const Buffer, *mut c_int, *mut c_int, *mut Buffer, *mut Buffer,
+        *mut u32, RawHandle, *const GssBuffer, *mut c_int, *mut c_int, *mut GssBuffer, *mut GssBuffer,
         *mut c_int,
     );
-    display_name = b"gss_display_name\0": fn(*mut u32, Handle, *mut Buffer, *mut Handle);
+    display_name = b"gss_display_name\0": fn(*mut u32, RawHandle, *mut GssBuffer, *mut RawHandle);
     display_status = b"gss_display_status\0": fn(
-        *mut u32, u32, c_int, *const Oid, *mut u32, *mut Buffer,
+        *mut u32, u32, c_int, *const Oid, *mut u32, *mut GssBuffer,
     );
-    get_mic = b"gss_get_mic\0": fn(*mut u32, Handle, u32, *const Buffer, *mut Buffer);
+    get_mic = b"gss_get_mic\0": fn(*mut u32, RawHandle, u32, *const GssBuffer, *mut GssBuffer);
     verify_mic = b"gss_verify_mic\0": fn(
-        *mut u32, Handle, *const Buffer, *const Buffer, *mut u32,
+        *mut u32, RawHandle, *const GssBuffer, *const GssBuffer, *mut u32,
     );
     wrap_iov = b"gss_wrap_iov\0": fn(
-        *mut u32, Handle, c_int, u32, *mut c_int, *mut MessagePart, c_int,
+        *mut u32, RawHandle, c_int, u32, *mut c_int, *mut MessagePart, c_int,
     );
     unwrap_iov = b"gss_unwrap_iov\0": fn(
-        *mut u32, Handle, *mut c_int, *mut u32, *mut MessagePart, c_int,
+        *mut u32, RawHandle, *mut c_int, *mut u32, *mut MessagePart, c_int,
     );
     release_iov_buffer = b"gss_release_iov_buffer\0": fn(*mut u32, *mut MessagePart, c_int);
     free_lucid_sec_context = b"gss_krb5_free_lucid_sec_context\0": fn(*mut u32, *mut c_void);
-    delete_sec_context = b"gss_delete_sec_context\0": fn(*mut u32, *mut Handle, *mut Buffer);
-    release_cred = b"gss_release_cred\0": fn(*mut u32, *mut Handle);
-    release_name = b"gss_release_name\0": fn(*mut u32, *mut Handle);
-    release_buffer = b"gss_release_buffer\0": fn(*mut u32, *mut Buffer);
+    delete_sec_context = b"gss_delete_sec_context\0": fn(*mut u32, *mut RawHandle, *mut GssBuffer);
+    release_cred = b"gss_release_cred\0": fn(*mut u32, *mut RawHandle);
+    release_name = b"gss_release_name\0": fn(*mut u32, *mut RawHandle);
+    release_buffer = b"gss_release_buffer\0": fn(*mut u32, *mut GssBuffer);
     release_buffer_set = b"gss_release_buffer_set\0": fn(*mut u32, *mut *mut BufferSet);
     // Functions of libkrb5, which the loader finds because the GSSAPI library depends on it.
-    init_context = b"krb5_init_context\0": fn(*mut Handle);
-    kt_resolve = b"krb5_kt_resolve\0": fn(Handle, *const c_char, *mut Handle);
-    auth_con_init = b"krb5_auth_con_init\0": fn(Handle, *mut Handle);
-    auth_con_setflags = b"krb5_auth_con_setflags\0": fn(Handle, Handle, i32);
+    init_context = b"krb5_init_context\0": fn(*mut RawHandle);
+    kt_resolve = b"krb5_kt_resolve\0": fn(RawHandle, *const c_char, *mut RawHandle);
+    auth_con_init = b"krb5_auth_con_init\0": fn(RawHandle, *mut RawHandle);
+    auth_con_setflags = b"krb5_auth_con_setflags\0": fn(RawHandle, RawHandle, i32);
     rd_req = b"krb5_rd_req\0": fn(
-        Handle, *mut Handle, *const Data, Handle, Handle, *mut i32, *mut *mut Ticket,
+        RawHandle, *mut RawHandle, *const Krb5Data, RawHandle, RawHandle, *mut i32, *mut *mut Krb5Ticket,
     );
     auth_con_getauthenticator = b"krb5_auth_con_getauthenticator\0": fn(
-        Handle, Handle, *mut *mut Authenticator,
+        RawHandle, RawHandle, *mut *mut Krb5Authenticator,
     );
-    free_authenticator = b"krb5_free_authenticator\0": fn(Handle, *mut Authenticator) -> ();
-    free_ticket = b"krb5_free_ticket\0": fn(Handle, *mut Ticket) -> ();
-    auth_con_free = b"krb5_auth_con_free\0": fn(Handle, Handle);
-    kt_close = b"krb5_kt_close\0": fn(Handle, Handle);
-    free_context = b"krb5_free_context\0": fn(Handle) -> ();
+    free_authenticator = b"krb5_free_authenticator\0": fn(RawHandle, *mut Krb5Authenticator) -> ();
+    free_ticket = b"krb5_free_ticket\0": fn(RawHandle, *mut Krb5Ticket) -> ();
+    auth_con_free = b"krb5_auth_con_free\0": fn(RawHandle, RawHandle);
+    kt_close = b"krb5_kt_close\0": fn(RawHandle, RawHandle);
+    free_context = b"krb5_free_context\0": fn(RawHandle) -> ();
 }
 
 impl fmt::Debug for Functions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(FILE)
+        f.write_str(LIBRARY_FILE)
     }
 }

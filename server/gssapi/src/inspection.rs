@@ -7,11 +7,11 @@ use std::{fmt, slice};
 
 use zeroize::Zeroizing;
 
-use crate::Error;
-use crate::functions::{Functions, Handle};
+use crate::GssError;
+use crate::functions::{Functions, RawHandle};
 
 /// The decrypted content of an AP-REQ, which nobody can change without its keys. `Debug` never shows the keys.
-pub struct Inspection {
+pub struct ApRequestInfo {
     /// The client's time in the authenticator, in seconds since 1970.
     pub client_time: u32,
     /// Bytes that are equal in all copies of an authenticator, however they are encoded, and differ between
@@ -21,7 +21,7 @@ pub struct Inspection {
     pub authorization_types: Vec<i32>,
 }
 
-impl fmt::Debug for Inspection {
+impl fmt::Debug for ApRequestInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inspection").field("client_time", &self.client_time).finish_non_exhaustive()
     }
@@ -29,7 +29,7 @@ impl fmt::Debug for Inspection {
 
 /// krb5_data.
 #[repr(C)]
-pub(crate) struct Data {
+pub(crate) struct Krb5Data {
     magic: i32,
     length: u32,
     data: *const c_char,
@@ -50,15 +50,15 @@ struct EncryptedData {
     _magic: i32,
     _enctype: i32,
     _key_version: u32,
-    _ciphertext: Data,
+    _ciphertext: Krb5Data,
 }
 
 /// krb5_transited.
 #[repr(C)]
-struct Transited {
+struct TransitedEncoding {
     _magic: i32,
     _kind: u8,
-    _contents: Data,
+    _contents: Krb5Data,
 }
 
 /// krb5_enc_tkt_part.
@@ -68,7 +68,7 @@ struct DecryptedTicket {
     _flags: i32,
     session_key: *const TypedBytes,
     _client: *const c_void,
-    _transited: Transited,
+    _transited: TransitedEncoding,
     _times: [i32; 4],
     _addresses: *const c_void,
     authorization_data: *const *const TypedBytes,
@@ -76,7 +76,7 @@ struct DecryptedTicket {
 
 /// krb5_ticket.
 #[repr(C)]
-pub(crate) struct Ticket {
+pub(crate) struct Krb5Ticket {
     _magic: i32,
     _server: *const c_void,
     _encrypted: EncryptedData,
@@ -85,7 +85,7 @@ pub(crate) struct Ticket {
 
 /// krb5_authenticator.
 #[repr(C)]
-pub(crate) struct Authenticator {
+pub(crate) struct Krb5Authenticator {
     _magic: i32,
     _client: *const c_void,
     _checksum: *const c_void,
@@ -97,16 +97,16 @@ pub(crate) struct Authenticator {
 }
 
 /// What the library allocates for one request. Each pointer is null until its call has succeeded.
-struct Request<'a> {
+struct ApRequestHandles<'a> {
     functions: &'a Functions,
-    context: Handle,
-    keytab: Handle,
-    auth_context: Handle,
-    ticket: *mut Ticket,
-    authenticator: *mut Authenticator,
+    context: RawHandle,
+    keytab: RawHandle,
+    auth_context: RawHandle,
+    ticket: *mut Krb5Ticket,
+    authenticator: *mut Krb5Authenticator,
 }
 
-impl Drop for Request<'_> {
+impl Drop for ApRequestHandles<'_> {
     fn drop(&mut self) {
         if self.context.is_null() {
             return;
@@ -130,11 +130,11 @@ pub(crate) fn inspect(
     functions: &Functions,
     keytab: &CStr,
     ap_request: &[u8],
-) -> Result<Inspection, Error> {
+) -> Result<ApRequestInfo, GssError> {
     let length = u32::try_from(ap_request.len())
-        .map_err(|_| Error::without_status("the token is too long"))?;
-    let input = Data { magic: 0, length, data: ap_request.as_ptr().cast() };
-    let mut request = Request {
+        .map_err(|_| GssError::without_status("the token is too long"))?;
+    let input = Krb5Data { magic: 0, length, data: ap_request.as_ptr().cast() };
+    let mut request = ApRequestHandles {
         functions,
         context: null_mut(),
         keytab: null_mut(),
@@ -170,7 +170,7 @@ pub(crate) fn inspect(
         let ticket = request.ticket.as_ref().and_then(|ticket| ticket.decrypted.as_ref());
         let (ticket, authenticator) = ticket
             .zip(request.authenticator.as_ref())
-            .ok_or_else(|| Error::without_status("the library has not decrypted the ticket"))?;
+            .ok_or_else(|| GssError::without_status("the library has not decrypted the ticket"))?;
         // Room for both keys, so that growing leaves no copy of them behind.
         let mut identity = Zeroizing::new(Vec::with_capacity(256));
         identity.extend(authenticator.seconds.to_be_bytes());
@@ -180,14 +180,14 @@ pub(crate) fn inspect(
         identity.extend(contents(authenticator.subkey));
         let mut authorization_types = types(ticket.authorization_data);
         authorization_types.extend(types(authenticator.authorization_data));
-        Ok(Inspection { client_time: authenticator.seconds, identity, authorization_types })
+        Ok(ApRequestInfo { client_time: authenticator.seconds, identity, authorization_types })
     }
 }
 
-fn check(code: u32) -> Result<(), Error> {
+fn check(code: u32) -> Result<(), GssError> {
     match code {
         0 => Ok(()),
-        _ => Err(Error::without_status(&format!(
+        _ => Err(GssError::without_status(&format!(
             "the authenticator cannot be read: Kerberos error {}",
             code.cast_signed()
         ))),

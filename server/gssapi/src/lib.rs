@@ -1,6 +1,6 @@
 //! Verifies Kerberos tickets with MIT krb5 (RFC 2743, RFC 4121), as far as a file server needs it.
 //!
-//! The library is loaded at run time, so that programs are built and run without it. An [`Acceptor`] needs only a keytab:
+//! The library is loaded at run time, so that programs are built and run without it. An [`TicketAcceptor`] needs only a keytab:
 //! no krb5.conf, no DNS and no domain controller. All `unsafe` code of Holdfast is in this crate. The module `functions`
 //! has the C declarations, and each type here releases what the library has allocated for it.
 
@@ -20,37 +20,37 @@ use std::time::Duration;
 
 use zeroize::Zeroizing;
 
-pub use error::{Error, LoadError};
+pub use error::{GssError, GssLoadError};
 use functions::{
-    Buffer, COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERRORS, Functions, INDEFINITE,
-    KERBEROS, LUCID_CONTEXT, LucidContext, MessagePart, OidSet, SESSION_KEY,
+    COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERROR_MASK, Functions, GssBuffer,
+    INDEFINITE, KERBEROS, LUCID_CONTEXT, LucidContext, MessagePart, OidSet, SESSION_KEY,
 };
-pub use inspection::Inspection;
-use owned::{Context, Credentials, Name, OwnedBuffer, OwnedBufferSet, call};
+pub use inspection::ApRequestInfo;
+use owned::{OwnedBuffer, OwnedBufferSet, OwnedContext, OwnedCredentials, OwnedName, call};
 
 /// First byte of a KRB_AP_REQ (RFC 4120 5.5.1).
 const AP_REQ: u8 = 0x6E;
 
 /// The system's GSSAPI library.
 #[derive(Clone, Debug)]
-pub struct Library(Arc<Functions>);
+pub struct GssLibrary(Arc<Functions>);
 
-impl Library {
+impl GssLibrary {
     /// Loads the library. Fails if MIT krb5 1.13 or newer is not installed.
-    pub fn load() -> Result<Library, LoadError> {
-        Functions::load().map(|functions| Library(Arc::new(functions)))
+    pub fn load() -> Result<GssLibrary, GssLoadError> {
+        Functions::load().map(|functions| GssLibrary(Arc::new(functions)))
     }
 }
 
 /// Verifies tickets with the keys of one keytab. Every key is accepted, whatever service name clients use for it.
 #[derive(Debug)]
-pub struct Acceptor {
-    credentials: Credentials,
+pub struct TicketAcceptor {
+    credentials: OwnedCredentials,
     keytab: CString,
 }
 
 /// A ticket that was verified. `Debug` never shows the key.
-pub struct Accepted {
+pub struct EstablishedContext {
     /// The client's principal, such as `jane@EXAMPLE.ORG`.
     pub client: String,
     /// The key that client and server share now.
@@ -58,39 +58,39 @@ pub struct Accepted {
     /// The authorization data of a Windows domain ([MS-PAC]), whose signature was verified. None from other realms.
     pub pac: Option<Vec<u8>>,
     /// When the ticket expires, since 1970. This may have been some minutes ago, because clocks differ.
-    pub ends: Duration,
+    pub expires_at: Duration,
     /// The token that proves the server's identity to the client.
     pub reply: Vec<u8>,
-    context: Context,
+    context: OwnedContext,
 }
 
 /// The result of a token.
 #[derive(Debug)]
-pub enum Step {
+pub enum AcceptStep {
     /// The ticket is valid.
-    Accepted(Box<Accepted>),
+    Complete(Box<EstablishedContext>),
     /// The client has to send another token. Remote procedure calls need three (GSS_C_DCE_STYLE).
-    Unfinished(Unfinished),
+    ContinueNeeded(PendingContext),
 }
 
 /// An exchange that needs another token of the client.
-pub struct Unfinished {
+pub struct PendingContext {
     /// The token for the client.
     pub reply: Vec<u8>,
-    context: Context,
+    context: OwnedContext,
 }
 
-impl fmt::Debug for Unfinished {
+impl fmt::Debug for PendingContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Unfinished")
     }
 }
 
-impl Acceptor {
+impl TicketAcceptor {
     /// Opens a keytab. Its keys are read again for each ticket.
-    pub fn new(library: &Library, keytab: &Path) -> Result<Acceptor, Error> {
+    pub fn new(library: &GssLibrary, keytab: &Path) -> Result<TicketAcceptor, GssError> {
         let path = CString::new(keytab.as_os_str().as_bytes())
-            .map_err(|_| Error::without_status("the path of the keytab contains a null"))?;
+            .map_err(|_| GssError::without_status("the path of the keytab contains a null"))?;
         // The library's replay cache protects one host only. The caller keeps one, with the help of `inspect`.
         let elements = [
             CredStoreElement { key: c"keytab".as_ptr(), value: path.as_ptr() },
@@ -117,28 +117,32 @@ impl Acceptor {
                 )
             }
         })?;
-        Ok(Acceptor { credentials: Credentials::new(functions, handle), keytab: path })
+        Ok(TicketAcceptor { credentials: OwnedCredentials::new(functions, handle), keytab: path })
     }
 
     /// Verifies the first token of a client.
-    pub fn begin(&self, token: &[u8]) -> Result<Step, Error> {
-        self.step(Context::new(self.credentials.functions()), token)
+    pub fn accept(&self, token: &[u8]) -> Result<AcceptStep, GssError> {
+        self.step(OwnedContext::new(self.credentials.functions()), token)
     }
 
-    /// Returns the content of the AP-REQ in a token that [`Acceptor::begin`] has accepted.
-    pub fn inspect(&self, ap_request: &[u8]) -> Result<Inspection, Error> {
+    /// Returns the content of the AP-REQ in a token that [`TicketAcceptor::begin`] has accepted.
+    pub fn inspect(&self, ap_request: &[u8]) -> Result<ApRequestInfo, GssError> {
         inspection::inspect(self.credentials.functions(), &self.keytab, ap_request)
     }
 
     /// Verifies the next token of a client.
-    pub fn proceed(&self, unfinished: Unfinished, token: &[u8]) -> Result<Step, Error> {
-        self.step(unfinished.context, token)
+    pub fn continue_accept(
+        &self,
+        pending: PendingContext,
+        token: &[u8],
+    ) -> Result<AcceptStep, GssError> {
+        self.step(pending.context, token)
     }
 
-    fn step(&self, mut context: Context, token: &[u8]) -> Result<Step, Error> {
+    fn step(&self, mut context: OwnedContext, token: &[u8]) -> Result<AcceptStep, GssError> {
         let functions = self.credentials.functions();
-        let input = Buffer::of(token);
-        let mut client = Name::new(functions);
+        let input = GssBuffer::of(token);
+        let mut client = OwnedName::new(functions);
         let mut reply = OwnedBuffer::new(functions);
         let status = call(functions, |minor| {
             // SAFETY: all pointers are valid for the call. The library only reads `input`, and allocates what it returns.
@@ -162,28 +166,29 @@ impl Acceptor {
         if status & CONTINUE_NEEDED != 0 {
             // Only tokens of this style have no header. For others, the library has an error to report.
             return match token.first() {
-                Some(&AP_REQ) => {
-                    Ok(Step::Unfinished(Unfinished { reply: reply.to_vec(), context }))
-                }
-                _ => Err(Error::without_status("the client wants to exchange further tokens")),
+                Some(&AP_REQ) => Ok(AcceptStep::ContinueNeeded(PendingContext {
+                    reply: reply.to_vec(),
+                    context,
+                })),
+                _ => Err(GssError::without_status("the client wants to exchange further tokens")),
             };
         }
-        Ok(Step::Accepted(Box::new(Accepted {
+        Ok(AcceptStep::Complete(Box::new(EstablishedContext {
             client: client.display()?,
             session_key: session_key(functions, &context)?,
             pac: client.attribute(c"urn:mspac:"),
-            ends: end_time(functions, &context)?,
+            expires_at: end_time(functions, &context)?,
             reply: reply.to_vec(),
             context,
         })))
     }
 }
 
-impl Accepted {
+impl EstablishedContext {
     /// Signs a message for the client (GSS_GetMIC).
-    pub fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, Error> {
+    pub fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, GssError> {
         let functions = self.context.functions().clone();
-        let message = Buffer::of(message);
+        let message = GssBuffer::of(message);
         let mut signature = OwnedBuffer::new(&functions);
         call(&functions, |minor| {
             // SAFETY: the context is established, and the buffers are valid for the call.
@@ -195,14 +200,14 @@ impl Accepted {
     }
 
     /// Encrypts a part of a message, and returns a signature of the whole plain text ([MS-KILE] 3.4.5.4).
-    pub fn seal(&mut self, message: &mut [u8], part: Range<usize>) -> Result<Vec<u8>, Error> {
+    pub fn seal(&mut self, message: &mut [u8], part: Range<usize>) -> Result<Vec<u8>, GssError> {
         let functions = self.context.functions().clone();
         let (before, rest) = message.split_at_mut(part.start);
-        let (sealed, behind) = rest.split_at_mut(part.len());
+        let (sealed, after) = rest.split_at_mut(part.len());
         let mut parts = [
             MessagePart::signed(before),
             MessagePart::sealed(sealed),
-            MessagePart::signed(behind),
+            MessagePart::signed(after),
             MessagePart::new_signature(),
         ];
         call(&functions, |minor| {
@@ -231,16 +236,16 @@ impl Accepted {
         message: &mut [u8],
         part: Range<usize>,
         signature: &[u8],
-    ) -> Result<(), Error> {
+    ) -> Result<(), GssError> {
         let functions = self.context.functions().clone();
         let mut signature = signature.to_vec();
         let (before, rest) = message.split_at_mut(part.start);
-        let (sealed, behind) = rest.split_at_mut(part.len());
+        let (sealed, after) = rest.split_at_mut(part.len());
         let mut parts = [
             MessagePart::signature(&mut signature),
             MessagePart::signed(before),
             MessagePart::sealed(sealed),
-            MessagePart::signed(behind),
+            MessagePart::signed(after),
         ];
         let mut encrypted = 0;
         let status = call(&functions, |minor| {
@@ -258,15 +263,15 @@ impl Accepted {
         })?;
         match status {
             COMPLETE if encrypted != 0 => Ok(()),
-            _ => Err(Error::without_status("the message is not encrypted, or out of sequence")),
+            _ => Err(GssError::without_status("the message is not encrypted, or out of sequence")),
         }
     }
 
     /// Verifies the client's signature of a message (GSS_VerifyMIC).
-    pub fn verify(&mut self, message: &[u8], signature: &[u8]) -> Result<(), Error> {
+    pub fn verify(&mut self, message: &[u8], signature: &[u8]) -> Result<(), GssError> {
         let functions = self.context.functions().clone();
-        let message = Buffer::of(message);
-        let signature = Buffer::of(signature);
+        let message = GssBuffer::of(message);
+        let signature = GssBuffer::of(signature);
         let status = call(&functions, |minor| {
             // SAFETY: the context is established, and the buffers are valid for the call.
             unsafe {
@@ -281,18 +286,21 @@ impl Accepted {
         })?;
         match status {
             COMPLETE => Ok(()),
-            _ => Err(Error::without_status("the signature is out of sequence")),
+            _ => Err(GssError::without_status("the signature is out of sequence")),
         }
     }
 }
 
-impl fmt::Debug for Accepted {
+impl fmt::Debug for EstablishedContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Accepted").field("client", &self.client).finish_non_exhaustive()
     }
 }
 
-fn session_key(functions: &Arc<Functions>, context: &Context) -> Result<Zeroizing<Vec<u8>>, Error> {
+fn session_key(
+    functions: &Arc<Functions>,
+    context: &OwnedContext,
+) -> Result<Zeroizing<Vec<u8>>, GssError> {
     let mut set = OwnedBufferSet::new(functions);
     call(functions, |minor| {
         // SAFETY: the context is established, the OID is static, and the library allocates the set.
@@ -306,12 +314,12 @@ fn session_key(functions: &Arc<Functions>, context: &Context) -> Result<Zeroizin
         }
     })?;
     let key = set.first().filter(|key| !key.is_empty());
-    let key = key.ok_or_else(|| Error::without_status("the ticket has no session key"))?;
+    let key = key.ok_or_else(|| GssError::without_status("the ticket has no session key"))?;
     Ok(Zeroizing::new(key))
 }
 
 /// When the ticket of a context expires. The lifetime that other functions return includes the tolerated clock skew.
-fn end_time(functions: &Arc<Functions>, context: &Context) -> Result<Duration, Error> {
+fn end_time(functions: &Arc<Functions>, context: &OwnedContext) -> Result<Duration, GssError> {
     let mut set = OwnedBufferSet::new(functions);
     call(functions, |minor| {
         // SAFETY: the context is established, the OID is static, and the library allocates the set.
@@ -327,7 +335,7 @@ fn end_time(functions: &Arc<Functions>, context: &Context) -> Result<Duration, E
     let pointer = set.first().and_then(|bytes| bytes.try_into().ok()).map(usize::from_ne_bytes);
     let lucid = pointer.unwrap_or_default() as *mut LucidContext;
     if lucid.is_null() {
-        return Err(Error::without_status("the end of the ticket is unknown"));
+        return Err(GssError::without_status("the end of the ticket is unknown"));
     }
     // SAFETY: the only buffer of the set has the address of a structure that the caller must free.
     let end_time = unsafe {
@@ -340,5 +348,5 @@ fn end_time(functions: &Arc<Functions>, context: &Context) -> Result<Duration, E
 
 /// True if a status has an error. Other bits only supply information.
 fn is_error(status: u32) -> bool {
-    status & ERRORS != 0
+    status & ERROR_MASK != 0
 }

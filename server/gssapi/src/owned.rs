@@ -6,17 +6,17 @@ use std::ptr::null_mut;
 use std::slice;
 use std::sync::Arc;
 
-use crate::functions::{Buffer, BufferSet, Functions, Handle};
-use crate::{Error, is_error};
+use crate::functions::{BufferSet, Functions, GssBuffer, RawHandle};
+use crate::{GssError, is_error};
 
 /// Calls a function with room for its second status, and describes a failure. Returns the first status.
 pub(crate) fn call(
     functions: &Arc<Functions>,
     function: impl FnOnce(*mut u32) -> u32,
-) -> Result<u32, Error> {
+) -> Result<u32, GssError> {
     let mut minor = 0;
     let major = function(&mut minor);
-    if is_error(major) { Err(Error::of(functions, major, minor)) } else { Ok(major) }
+    if is_error(major) { Err(GssError::from_status(functions, major, minor)) } else { Ok(major) }
 }
 
 /// Declares the owner of a handle, and the function that releases it.
@@ -25,7 +25,7 @@ macro_rules! owner {
         $(#[$doc])*
         pub(crate) struct $name {
             functions: Arc<Functions>,
-            handle: Handle,
+            handle: RawHandle,
         }
 
         // SAFETY: MIT krb5 ties no handle to a thread.
@@ -52,29 +52,29 @@ let $handle = &mut self.handle;
 
 owner!(
     /// Keys of a service.
-    Credentials,
+    OwnedCredentials,
     |functions, handle, minor| (functions.release_cred)(minor, handle)
 );
 owner!(
     /// A security context.
-    Context,
+    OwnedContext,
     |functions, handle, minor| (functions.delete_sec_context)(minor, handle, null_mut())
 );
 owner!(
     /// A principal.
-    Name,
+    OwnedName,
     |functions, handle, minor| (functions.release_name)(minor, handle)
 );
 
 // SAFETY: MIT krb5 locks credentials while it uses them, so that several threads may accept tickets with them.
-unsafe impl Sync for Credentials {}
+unsafe impl Sync for OwnedCredentials {}
 
-impl Credentials {
-    pub(crate) fn new(functions: &Arc<Functions>, handle: Handle) -> Credentials {
-        Credentials { functions: Arc::clone(functions), handle }
+impl OwnedCredentials {
+    pub(crate) fn new(functions: &Arc<Functions>, handle: RawHandle) -> OwnedCredentials {
+        OwnedCredentials { functions: Arc::clone(functions), handle }
     }
 
-    pub(crate) fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> RawHandle {
         self.handle
     }
 
@@ -83,12 +83,12 @@ impl Credentials {
     }
 }
 
-impl Context {
-    pub(crate) fn new(functions: &Arc<Functions>) -> Context {
-        Context { functions: Arc::clone(functions), handle: null_mut() }
+impl OwnedContext {
+    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedContext {
+        OwnedContext { functions: Arc::clone(functions), handle: null_mut() }
     }
 
-    pub(crate) fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> RawHandle {
         self.handle
     }
 
@@ -97,35 +97,35 @@ impl Context {
     }
 
     /// Where the library stores the handle.
-    pub(crate) fn slot(&mut self) -> *mut Handle {
+    pub(crate) fn slot(&mut self) -> *mut RawHandle {
         &mut self.handle
     }
 }
 
-impl Name {
-    pub(crate) fn new(functions: &Arc<Functions>) -> Name {
-        Name { functions: Arc::clone(functions), handle: null_mut() }
+impl OwnedName {
+    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedName {
+        OwnedName { functions: Arc::clone(functions), handle: null_mut() }
     }
 
     /// Where the library stores the handle.
-    pub(crate) fn slot(&mut self) -> *mut Handle {
+    pub(crate) fn slot(&mut self) -> *mut RawHandle {
         &mut self.handle
     }
 
     /// The name as text.
-    pub(crate) fn display(&self) -> Result<String, Error> {
+    pub(crate) fn display(&self) -> Result<String, GssError> {
         let mut text = OwnedBuffer::new(&self.functions);
         call(&self.functions, |minor| {
             // SAFETY: the name came from the library, which allocates the text.
             unsafe { (self.functions.display_name)(minor, self.handle, text.slot(), null_mut()) }
         })?;
         String::from_utf8(text.to_vec())
-            .map_err(|_| Error::without_status("the client's name is not UTF-8"))
+            .map_err(|_| GssError::without_status("the client's name is not UTF-8"))
     }
 
     /// An attribute of the name, if the library has verified it.
     pub(crate) fn attribute(&self, attribute: &CStr) -> Option<Vec<u8>> {
-        let attribute = Buffer::of(attribute.to_bytes());
+        let attribute = GssBuffer::of(attribute.to_bytes());
         let mut value = OwnedBuffer::new(&self.functions);
         let mut display = OwnedBuffer::new(&self.functions);
         // -1: from the first value on.
@@ -154,16 +154,16 @@ impl Name {
 /// Bytes that the library has allocated.
 pub(crate) struct OwnedBuffer {
     functions: Arc<Functions>,
-    buffer: Buffer,
+    buffer: GssBuffer,
 }
 
 impl OwnedBuffer {
     pub(crate) fn new(functions: &Arc<Functions>) -> OwnedBuffer {
-        OwnedBuffer { functions: Arc::clone(functions), buffer: Buffer::EMPTY }
+        OwnedBuffer { functions: Arc::clone(functions), buffer: GssBuffer::EMPTY }
     }
 
     /// Where the library stores length and address.
-    pub(crate) fn slot(&mut self) -> *mut Buffer {
+    pub(crate) fn slot(&mut self) -> *mut GssBuffer {
         &mut self.buffer
     }
 
@@ -179,7 +179,7 @@ impl Drop for OwnedBuffer {
     }
 }
 
-pub(crate) fn copy(buffer: &Buffer) -> Vec<u8> {
+pub(crate) fn copy(buffer: &GssBuffer) -> Vec<u8> {
     if buffer.value.is_null() || buffer.length == 0 {
         return Vec::new();
     }

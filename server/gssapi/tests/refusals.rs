@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use holdfast_gssapi::{Acceptor, Library};
+use holdfast_gssapi::{GssLibrary, TicketAcceptor};
 
 /// A keytab and an expired ticket for its key.
 const EXPIRED: &str = include_str!("../testdata/expired_ticket.txt");
@@ -25,26 +25,26 @@ fn keytab() -> Vec<u8> {
 
 #[test]
 fn tokens_that_are_no_tickets_are_refused_with_a_reason() {
-    let library = match Library::load() {
+    let library = match GssLibrary::load() {
         Ok(library) => library,
         Err(error) => {
             assert!(error.to_string().contains("libgssapi_krb5.so.2"), "{error}");
             return;
         }
     };
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("keytab");
-    assert!(Acceptor::new(&library, &path).is_err(), "there is no keytab");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("keytab");
+    assert!(TicketAcceptor::new(&library, &path).is_err(), "there is no keytab");
     fs::write(&path, keytab()).unwrap();
-    let acceptor = Acceptor::new(&library, &path).unwrap();
+    let acceptor = TicketAcceptor::new(&library, &path).unwrap();
     // The header of a Kerberos token, and the beginning of an AP-REQ.
     let header = b"\x60\x15\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01\x00\x6e\x06\x30\x04\xa0\x02\x02\x00";
     for length in 0..=header.len() {
-        let error = acceptor.begin(&header[..length]).unwrap_err();
+        let error = acceptor.accept(&header[..length]).unwrap_err();
         assert!(!error.to_string().is_empty());
     }
-    assert!(acceptor.begin(b"NTLMSSP\0\x01\0\0\0").is_err());
-    assert!(acceptor.begin(&[0xFF; 48 << 10]).is_err());
+    assert!(acceptor.accept(b"NTLMSSP\0\x01\0\0\0").is_err());
+    assert!(acceptor.accept(&[0xFF; 48 << 10]).is_err());
 }
 
 /// The bytes that a part of the file has in hexadecimal digits.
@@ -57,14 +57,14 @@ fn bytes(part: &str) -> Vec<u8> {
 /// Every byte of a ticket is changed once, and every length is tried. The library decrypts what is left of it.
 #[test]
 fn damaged_tickets_are_refused_with_a_reason() {
-    let Ok(library) = Library::load() else { return };
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("keytab");
+    let Ok(library) = GssLibrary::load() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("keytab");
     let (keytab, token) = EXPIRED.split_once("----").unwrap();
     fs::write(&path, bytes(keytab)).unwrap();
-    let acceptor = Acceptor::new(&library, &path).unwrap();
+    let acceptor = TicketAcceptor::new(&library, &path).unwrap();
     let token = bytes(token);
-    let why = |token: &[u8]| acceptor.begin(token).unwrap_err().to_string();
+    let why = |token: &[u8]| acceptor.accept(token).unwrap_err().to_string();
     assert_eq!(why(&token), "Ticket expired");
     for at in 0..token.len() {
         let mut changed = token.clone();

@@ -12,7 +12,7 @@ pub struct HostClock;
 impl Clock for HostClock {
     fn boot(&self) -> Duration {
         #[cfg(all(not(madsim), target_arch = "x86_64"))]
-        if guest::leaves_pauses_out() {
+        if guest::clock_stops_during_pauses() {
             return guest::boot();
         }
         read(ClockId::Boottime)
@@ -37,23 +37,24 @@ mod guest {
     use std::sync::OnceLock;
     use std::time::Duration;
 
-    use holdfast_cluster::pauses::{Look, Pauses};
+    use holdfast_cluster::pauses::{CounterReading, PauseDetector};
     use parking_lot::Mutex;
     use rustix::time::ClockId;
     use tick_counter::x86_64_tick_counter as counter;
 
     /// File with the source of the kernel's time.
-    const SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
+    const CLOCKSOURCE_PATH: &str =
+        "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
     /// Readings are made under the lock, so that they are in order.
-    static PAUSES: Mutex<Pauses> = Mutex::new(Pauses::new());
+    static PAUSES: Mutex<PauseDetector> = Mutex::new(PauseDetector::new());
 
     /// True if the hypervisor provides the clock. All other clocks run on the processor's counter
     /// or on the hardware clock, which do not stop during a pause.
-    pub fn leaves_pauses_out() -> bool {
-        static MADE_BY_HYPERVISOR: OnceLock<bool> = OnceLock::new();
-        *MADE_BY_HYPERVISOR.get_or_init(|| {
-            let source = std::fs::read_to_string(SOURCE).unwrap_or_default();
+    pub fn clock_stops_during_pauses() -> bool {
+        static IS_PARAVIRTUAL: OnceLock<bool> = OnceLock::new();
+        *IS_PARAVIRTUAL.get_or_init(|| {
+            let source = std::fs::read_to_string(CLOCKSOURCE_PATH).unwrap_or_default();
             ["kvm-clock", "hyperv", "xen"].iter().any(|name| source.starts_with(name))
         })
     }
@@ -62,7 +63,7 @@ mod guest {
         let mut pauses = PAUSES.lock();
         let before = counter();
         let boot = super::read(ClockId::Boottime);
-        pauses.count(Look { boot, counter: (before, counter()) })
+        pauses.corrected_time(CounterReading { boot, counter: (before, counter()) })
     }
 
     #[cfg(test)]
@@ -72,13 +73,13 @@ mod guest {
         #[tokio::test]
         async fn a_running_machine_is_not_taken_for_paused() {
             let both = || (super::boot(), super::super::read(super::ClockId::Boottime));
-            let begun = both();
+            let start = both();
             for _ in 0..40 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 super::boot();
             }
             let ended = both();
-            assert!((ended.0 - begun.0).abs_diff(ended.1 - begun.1) < Duration::from_millis(500));
+            assert!((ended.0 - start.0).abs_diff(ended.1 - start.1) < Duration::from_millis(500));
         }
     }
 }

@@ -9,9 +9,9 @@ pub mod certificates;
 pub mod clock;
 pub mod cluster_identity;
 pub mod config;
-pub mod fence;
 #[cfg(not(madsim))]
-pub mod folder;
+pub mod data_directory;
+pub mod fence;
 #[cfg(not(madsim))]
 pub mod mounts;
 #[cfg(not(madsim))]

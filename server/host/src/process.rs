@@ -24,7 +24,7 @@ pub fn machine_id() -> Option<String> {
 
 /// When a process started, in the kernel's ticks since boot. Together with the process id, this
 /// identifies a process of this boot.
-pub fn process_start(pid: u32) -> io::Result<u64> {
+pub fn process_start_time(pid: u32) -> io::Result<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The second field is the program's name in parentheses, which may contain anything. The start
     // time is the 22nd field, the 20th after the name.
@@ -36,15 +36,15 @@ pub fn process_start(pid: u32) -> io::Result<u64> {
 
 /// A certain process. Its id may be used again, but its file descriptor always refers to this process.
 #[derive(Debug)]
-pub struct Process {
+pub struct ProcessHandle {
     fd: Arc<OwnedFd>,
     /// Becomes true when the process is gone. Closed if the process cannot be watched any more.
-    gone: watch::Receiver<bool>,
+    has_exited: watch::Receiver<bool>,
 }
 
-impl Process {
+impl ProcessHandle {
     /// Opens the process with this id that started at `start`. `None` if it is gone.
-    pub fn open(pid: u32, start: u64) -> io::Result<Option<Process>> {
+    pub fn open(pid: u32, start: u64) -> io::Result<Option<ProcessHandle>> {
         let fd = match pidfd_open(as_pid(pid)?, PidfdFlags::empty()) {
             Ok(fd) => fd,
             Err(rustix::io::Errno::SRCH) => return Ok(None),
@@ -52,8 +52,8 @@ impl Process {
         };
         // The start time is read after the descriptor was opened. If it matches, the id cannot have
         // been used again before.
-        match process_start(pid) {
-            Ok(found) if found == start => Process::watch(fd).map(Some),
+        match process_start_time(pid) {
+            Ok(found) if found == start => ProcessHandle::watch(fd).map(Some),
             Ok(_) => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -61,26 +61,26 @@ impl Process {
     }
 
     /// Opens a child of this process that was not reaped yet, so that no other process can have its id.
-    pub fn of_child(pid: u32) -> io::Result<Process> {
-        Process::watch(pidfd_open(as_pid(pid)?, PidfdFlags::empty())?)
+    pub fn of_child(pid: u32) -> io::Result<ProcessHandle> {
+        ProcessHandle::watch(pidfd_open(as_pid(pid)?, PidfdFlags::empty())?)
     }
 
     /// Starts a thread that waits for the end of the process.
-    fn watch(fd: OwnedFd) -> io::Result<Process> {
+    fn watch(fd: OwnedFd) -> io::Result<ProcessHandle> {
         let fd = Arc::new(fd);
-        let (gone_tx, gone) = watch::channel(false);
+        let (exit_sender, has_exited) = watch::channel(false);
         let watched = Arc::clone(&fd);
-        let wait = move || match wait_until_gone(&watched) {
-            Ok(()) => drop(gone_tx.send_replace(true)),
+        let wait = move || match wait_for_exit(&watched) {
+            Ok(()) => drop(exit_sender.send_replace(true)),
             Err(error) => tracing::error!(%error, "cannot watch a process any longer"),
         };
         std::thread::Builder::new().name("process-watch".to_owned()).spawn(wait)?;
-        Ok(Process { fd, gone })
+        Ok(ProcessHandle { fd, has_exited })
     }
 
     /// Returns when the last thread of the process has ended.
     pub async fn exited(&self) -> io::Result<()> {
-        let mut gone = self.gone.clone();
+        let mut gone = self.has_exited.clone();
         match gone.wait_for(|gone| *gone).await {
             Ok(_) => Ok(()),
             Err(_) => Err(io::Error::other("cannot watch the process any longer")),
@@ -88,17 +88,17 @@ impl Process {
     }
 
     /// True if the process was found to have ended.
-    pub fn is_gone(&self) -> bool {
-        *self.gone.borrow()
+    pub fn has_exited(&self) -> bool {
+        *self.has_exited.borrow()
     }
 
     /// Sends SIGKILL. Succeeds if the process is gone already.
     pub fn kill(&self) -> io::Result<()> {
-        self.send(Signal::KILL)
+        self.send_signal(Signal::KILL)
     }
 
     /// Sends a signal. Succeeds if the process is gone already.
-    pub fn send(&self, signal: Signal) -> io::Result<()> {
+    pub fn send_signal(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.fd, signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
@@ -107,7 +107,7 @@ impl Process {
 }
 
 /// A pidfd becomes readable when every thread of its process has ended.
-fn wait_until_gone(fd: &OwnedFd) -> io::Result<()> {
+fn wait_for_exit(fd: &OwnedFd) -> io::Result<()> {
     loop {
         match poll(&mut [PollFd::new(fd, PollFlags::IN)], None) {
             Ok(0) | Err(rustix::io::Errno::INTR) => {}

@@ -34,7 +34,7 @@ pub struct ActiveWork {
     items: Mutex<BTreeSet<WorkItem>>,
     /// Sessions that may have an open that their table lacks, because a CREATE got no reply from
     /// the cluster.
-    unanswered: Mutex<BTreeSet<SessionId>>,
+    sessions_with_unknown_opens: Mutex<BTreeSet<SessionId>>,
     /// Results of the latest duties, oldest first. The reconciler may carry a duty out before its request gets its turn.
     duty_results: Mutex<VecDeque<(DutyId, VfsResult<()>)>>,
     released: Notify,
@@ -44,34 +44,34 @@ pub struct ActiveWork {
 #[derive(Debug)]
 #[must_use = "the matter is put down at once"]
 pub struct WorkGuard {
-    in_hand: Arc<ActiveWork>,
+    active_work: Arc<ActiveWork>,
     item: WorkItem,
 }
 
 impl Drop for WorkGuard {
     fn drop(&mut self) {
-        self.in_hand.items.lock().remove(&self.item);
-        self.in_hand.released.notify_waiters();
+        self.active_work.items.lock().remove(&self.item);
+        self.active_work.released.notify_waiters();
     }
 }
 
 impl ActiveWork {
     /// Waits until no other task has the work item, then takes it.
-    pub async fn claim(self: &Arc<Self>, matter: WorkItem) -> WorkGuard {
+    pub async fn claim(self: &Arc<Self>, item: WorkItem) -> WorkGuard {
         loop {
             // Registered before the check, so that a release in between is not missed.
-            let mut put_down = std::pin::pin!(self.released.notified());
-            put_down.as_mut().enable();
-            if self.items.lock().insert(matter) {
-                return WorkGuard { in_hand: Arc::clone(self), item: matter };
+            let mut released = std::pin::pin!(self.released.notified());
+            released.as_mut().enable();
+            if self.items.lock().insert(item) {
+                return WorkGuard { active_work: Arc::clone(self), item };
             }
-            put_down.await;
+            released.await;
         }
     }
 
     /// True if a task is finishing the work item.
-    pub fn contains(&self, matter: WorkItem) -> bool {
-        self.items.lock().contains(&matter)
+    pub fn contains(&self, item: WorkItem) -> bool {
+        self.items.lock().contains(&item)
     }
 
     /// Records what the storage has answered to a duty.
@@ -90,15 +90,18 @@ impl ActiveWork {
     }
 
     /// Records that a CREATE of the session got no reply from the cluster.
-    pub fn note_unanswered(&self, session: SessionId) {
-        self.unanswered.lock().insert(session);
+    pub fn record_unknown_create_outcome(&self, session: SessionId) {
+        self.sessions_with_unknown_opens.lock().insert(session);
     }
 
     /// Removes the sessions for which `keep` returns false, and returns the others.
-    pub fn unanswered(&self, keep: impl Fn(SessionId) -> bool) -> BTreeSet<SessionId> {
-        let mut unanswered = self.unanswered.lock();
-        unanswered.retain(|session| keep(*session));
-        unanswered.clone()
+    pub fn sessions_with_unknown_opens(
+        &self,
+        keep: impl Fn(SessionId) -> bool,
+    ) -> BTreeSet<SessionId> {
+        let mut sessions = self.sessions_with_unknown_opens.lock();
+        sessions.retain(|session| keep(*session));
+        sessions.clone()
     }
 }
 
@@ -108,20 +111,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_work_item_is_claimed_by_one_task_at_a_time() {
-        let in_hand = Arc::<ActiveWork>::default();
-        let matter = WorkItem::Duty(DutyId(1));
-        let first = in_hand.claim(matter).await;
-        assert!(in_hand.contains(matter));
+        let active_work = Arc::<ActiveWork>::default();
+        let item = WorkItem::Duty(DutyId(1));
+        let first = active_work.claim(item).await;
+        assert!(active_work.contains(item));
         let second = tokio::spawn({
-            let in_hand = Arc::clone(&in_hand);
-            async move { in_hand.claim(matter).await }
+            let active_work = Arc::clone(&active_work);
+            async move { active_work.claim(item).await }
         });
         tokio::task::yield_now().await;
         assert!(!second.is_finished());
         drop(first);
         let second = second.await.unwrap();
-        assert!(in_hand.contains(matter));
+        assert!(active_work.contains(item));
         drop(second);
-        assert!(!in_hand.contains(matter));
+        assert!(!active_work.contains(item));
     }
 }

@@ -4,63 +4,65 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::change::{Change, ChangeListener};
-use holdfast_cluster::command::Place;
+use holdfast_cluster::change::{ChangeListener, DirectoryChange};
+use holdfast_cluster::command::FileLocation;
 use holdfast_proto::types::{FileKey, VolumeId};
 use holdfast_vfs::{NameChange, Vfs};
 
-use crate::change_notify::Watches;
+use crate::change_notify::DirectoryWatches;
 use crate::tunnel_cache::TunnelCache;
 
 /// All receivers of directory changes on one node.
 pub struct ChangeListeners {
-    pub watches: Arc<Watches>,
+    pub watches: Arc<DirectoryWatches>,
     pub volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
-    pub tunnel: Arc<TunnelCache>,
+    pub tunnel_cache: Arc<TunnelCache>,
 }
 
 impl ChangeListener for ChangeListeners {
-    fn changed(&self, changes: &[Change]) {
-        self.watches.changed(changes);
+    fn on_changes(&self, changes: &[DirectoryChange]) {
+        self.watches.on_changes(changes);
         for change in changes {
-            if let Change::Unknown { parents, .. } = change {
+            if let DirectoryChange::Unknown { parents, .. } = change {
                 for (id, volume) in &self.volumes {
                     let of_volume = parents.iter().filter(|parent| parent.volume == *id);
-                    volume.names_unknown(Some(&of_volume.copied().collect::<Vec<FileKey>>()));
+                    volume.invalidate_names(Some(&of_volume.copied().collect::<Vec<FileKey>>()));
                 }
             }
-            if let Change::Returned { dir } = change
+            if let DirectoryChange::DelegationReturned { dir } = change
                 && let Some(volume) = self.volumes.get(&dir.volume)
             {
-                volume.names_unknown(Some(&[*dir]));
+                volume.invalidate_names(Some(&[*dir]));
             }
-            for name in names(change).into_iter().flatten() {
-                self.tunnel.record_change(&name);
+            for name in name_changes(change).into_iter().flatten() {
+                self.tunnel_cache.record_change(&name);
                 if let Some(volume) = self.volumes.get(&name.dir.volume) {
-                    volume.name_changed(&name);
+                    volume.notify_name_change(&name);
                 }
             }
         }
     }
 
-    fn missed(&self) {
-        self.watches.missed();
-        self.volumes.values().for_each(|volume| volume.names_unknown(None));
+    fn on_changes_missed(&self) {
+        self.watches.on_changes_missed();
+        self.volumes.values().for_each(|volume| volume.invalidate_names(None));
     }
 }
 
 /// The name that was removed and the name that was added, if any.
-fn names(change: &Change) -> [Option<NameChange>; 2] {
-    let told = |place: &Place, is_there| {
-        Some(NameChange { dir: place.parent, name: place.name().to_owned(), is_there })
+fn name_changes(change: &DirectoryChange) -> [Option<NameChange>; 2] {
+    let name_change = |location: &FileLocation, exists| {
+        Some(NameChange { dir: location.parent, name: location.name().to_owned(), exists })
     };
     match change {
-        Change::Added { place, .. } => [None, told(place, true)],
-        Change::Removed { place, .. } => [told(place, false), None],
-        Change::Renamed { from, to, .. } => [told(from, false), told(to, true)],
-        Change::Modified { .. }
-        | Change::Doomed { .. }
-        | Change::Returned { .. }
-        | Change::Unknown { .. } => [None, None],
+        DirectoryChange::Added { location, .. } => [None, name_change(location, true)],
+        DirectoryChange::Removed { location, .. } => [name_change(location, false), None],
+        DirectoryChange::Renamed { from, to, .. } => {
+            [name_change(from, false), name_change(to, true)]
+        }
+        DirectoryChange::Modified { .. }
+        | DirectoryChange::DeletePending { .. }
+        | DirectoryChange::DelegationReturned { .. }
+        | DirectoryChange::Unknown { .. } => [None, None],
     }
 }

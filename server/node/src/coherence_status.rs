@@ -6,7 +6,7 @@ use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
 /// Begins the troubles of a node that concern the coherence of a volume.
-pub const COHERENCE_TROUBLE: &str = "coherence: ";
+pub const COHERENCE_PROBLEM_PREFIX: &str = "coherence: ";
 
 /// The examinations that administrators wait for, and the failures that they should know of.
 #[derive(Debug, Default)]
@@ -32,10 +32,10 @@ impl CoherenceStatus {
     }
 
     /// A warning for each volume that this node serves although it has failed the test.
-    pub fn troubles(&self) -> Vec<String> {
+    pub fn problems(&self) -> Vec<String> {
         let describe = |(volume, why): (&VolumeId, &String)| {
             format!(
-                "{COHERENCE_TROUBLE}volume {} has failed the test, so clients of different hosts can \
+                "{COHERENCE_PROBLEM_PREFIX}volume {} has failed the test, so clients of different hosts can \
                  read old data and lose updates: {why}",
                 volume.0
             )

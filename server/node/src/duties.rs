@@ -6,47 +6,47 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, DutyId, IntentId, OpenRef, Place};
+use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
-use holdfast_vfs::{DirRef, IntentMark, Named, RenameMode, VfsError};
+use holdfast_vfs::{DirRef, EntryRef, IntentMarker, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
 use crate::active_work::WorkItem;
 use crate::opens::gate::GateError;
 use crate::ports::{SubmitError, Vfs};
-use crate::request::Failure;
+use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
-use crate::{Node, places};
+use crate::{Node, locations};
 
 /// Pause before a step is tried again because the storage did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the response to a CLOSE waits for a deletion that another request or node carries out.
-const DELETION_LIMIT: Duration = Duration::from_secs(30);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often it checks that.
-const DELETION_CHECK: Duration = Duration::from_millis(10);
+const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Carries a duty out and records its end in the log. Returns the storage's result, for a client
 /// that may wait for it. If no client can tell the difference, the end is recorded after the return.
 pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
-    let life = node.cluster.life();
-    let held = node.active_work.claim(WorkItem::Duty(duty.id)).await;
-    if let (true, DutyKind::Delete { file, place, .. }) =
+    let incarnation = node.cluster.incarnation();
+    let work_guard = node.active_work.claim(WorkItem::Duty(duty.id)).await;
+    if let (true, DutyKind::Delete { file, location, .. }) =
         (planted::is(PlantedBug::DeletionByPath), &duty.kind)
     {
-        end(node, duty.id, true).await;
-        tokio::spawn(remove_by_path(Arc::clone(node), file.volume, place.clone()));
+        record_end(node, duty.id, true).await;
+        tokio::spawn(remove_by_path(Arc::clone(node), file.volume, location.clone()));
         return Ok(());
     }
     gap::pass(Gap::DecisionToStorage).await;
     avoid_silly_rename(node, &duty.kind).await;
     let result = loop {
-        let entered = node
-            .gate
-            .enter_for_node(|state| state.duty(duty.id).is_some_and(|record| record.owner == life));
+        let entered = node.gate.enter_for_node(|state| {
+            state.duty(duty.id).is_some_and(|record| record.owner == incarnation)
+        });
         let permit = match entered.await {
             Ok(permit) => permit,
             // Another task of this node came first. Without its result, the client has to find out
@@ -57,12 +57,12 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             // This incarnation has ended, and another node gets the duty.
             Err(_) => return Err(VfsError::Fenced),
         };
-        note_creation(node, &duty.kind).await;
+        record_creation_time(node, &duty.kind).await;
         let result = step(node, duty).await;
         drop(permit);
         match result {
             // The duty stays in the log, and passes to another node when this life ends.
-            Err(VfsError::Unavailable) if node.storage.ends_life() => {
+            Err(VfsError::Unavailable) if node.storage_health.is_restart_required() => {
                 // The outcome is unknown, so a request that waits for it must get no response.
                 for connection in node.connections() {
                     connection.close("a mount of this node is dead");
@@ -74,7 +74,7 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             }
             // The duty stays in the log and passes to another node.
             Err(VfsError::Fenced) => {
-                node.storage_refuses();
+                node.mark_fenced_by_storage();
                 return Err(VfsError::Fenced);
             }
             other => break other,
@@ -83,63 +83,69 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     node.active_work.record_duty_result(duty.id, result.clone());
     gap::pass(Gap::StorageToDecision).await;
     if let Err(error) = &result {
-        let (step, path) = described(&duty.kind);
-        match is_usual(&duty.kind, error) {
+        let (action, path) = describe(&duty.kind);
+        match is_expected_error(&duty.kind, error) {
             true => {
-                debug!(duty = ?duty.id, path, %error, "refused a client's request to {step}")
+                debug!(duty = ?duty.id, path, %error, "refused a client's request to {action}")
             }
-            false => warn!(duty = ?duty.id, path, %error, "the storage has refused to {step}"),
+            false => warn!(duty = ?duty.id, path, %error, "the storage has refused to {action}"),
         }
     }
-    if result.is_ok() && node.cluster.may_end_later(duty.id) {
+    if result.is_ok() && node.cluster.may_respond_before_end_duty(duty.id) {
         sometimes!("deletion_is_answered_before_its_end_is_recorded");
         let node = Arc::clone(node);
         let duty = duty.id;
         tokio::spawn(async move {
-            end(&node, duty, true).await;
-            drop(held);
+            record_end(&node, duty, true).await;
+            drop(work_guard);
         });
     } else {
-        end(node, duty.id, result.is_ok()).await;
+        record_end(node, duty.id, result.is_ok()).await;
     }
     result
 }
 
 /// Waits until a name is removed that other requests or nodes still have to do with: they carry its deletion out. Gives
-/// up after [`DELETION_LIMIT`].
-pub async fn wait_for_deletion(node: &Node, file: FileKey, place: &Place) {
-    let waits = async {
-        while node.cluster.state().is_being_deleted(file, place) {
+/// up after [`DELETION_TIMEOUT`].
+pub async fn wait_for_deletion(node: &Node, file: FileKey, location: &FileLocation) {
+    let deleted = async {
+        while node.cluster.state().is_being_deleted(file, location) {
             sometimes!("close_waits_for_another_step_of_its_file");
-            tokio::time::sleep(DELETION_CHECK).await;
+            tokio::time::sleep(DELETION_POLL_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(DELETION_LIMIT, waits).await.is_err() {
-        warn!(path = place.path, "a file was closed before it could be deleted");
+    if tokio::time::timeout(DELETION_TIMEOUT, deleted).await.is_err() {
+        warn!(path = location.path, "a file was closed before it could be deleted");
     }
 }
 
 /// Records the creation time of a file that loses its name, for the next file that gets the name. A
 /// time that cannot be read does not stop the step.
-async fn note_creation(node: &Node, kind: &DutyKind) {
-    let (file, place) = match kind {
-        DutyKind::Delete { file, place, directory: false } => (file, place),
+async fn record_creation_time(node: &Node, kind: &DutyKind) {
+    let (file, location) = match kind {
+        DutyKind::Delete { file, location, directory: false } => (file, location),
         DutyKind::Rename { file, from, directory: false, link: false, .. } => (file, from),
         DutyKind::Delete { .. } | DutyKind::Rename { .. } => return,
     };
-    let (Some(vfs), Ok(at)) = (node.volume(file.volume), places::of_file(place, *file)) else {
+    let (Some(vfs), Ok(file_ref)) =
+        (node.volume(file.volume), locations::file_ref(location, *file))
+    else {
         return;
     };
-    if !place.is_stream()
-        && let Ok(stat) = vfs.stat(node.issuer(), &at).await
+    if !location.is_stream()
+        && let Ok(stat) = vfs.stat(node.issuer(), &file_ref).await
     {
-        node.tunnel.note_creation(place.parent, place.name(), stat.times.creation);
+        node.tunnel_cache.record_creation_time(
+            location.parent,
+            location.name(),
+            stat.times.creation,
+        );
     }
 }
 
 /// True for refusals that are no fault of the storage and that clients handle. A client copies a
 /// file, for example, that cannot be moved to another file system.
-fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
+fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
     let is_rename = matches!(kind, DutyKind::Rename { .. });
     is_rename
         && matches!(
@@ -149,9 +155,9 @@ fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
 }
 
 /// What a step does, and the path that it concerns, for logs.
-fn described(kind: &DutyKind) -> (&'static str, &str) {
+fn describe(kind: &DutyKind) -> (&'static str, &str) {
     match kind {
-        DutyKind::Delete { place, .. } => ("delete a file or directory", &place.path),
+        DutyKind::Delete { location, .. } => ("delete a file or directory", &location.path),
         DutyKind::Rename { from, link: true, .. } => ("link a file", &from.path),
         DutyKind::Rename { from, .. } => ("rename a file or directory", &from.path),
     }
@@ -160,17 +166,21 @@ fn described(kind: &DutyKind) -> (&'static str, &str) {
 /// Refuses a deletion that the storage would refuse. Deletions are carried out with the last close,
 /// when no client can be told of an error any more. What the storage cannot predict is only logged
 /// then.
-pub async fn check_removable(node: &Node, place: &Place, file: FileKey) -> Result<(), Failure> {
-    let permit = node.gate.enter_to_look().await?;
+pub async fn check_removable(
+    node: &Node,
+    location: &FileLocation,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
+    let permit = node.gate.enter_for_lookup().await?;
     let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
-    let dir = places::parent_dir(place)?;
-    let what = Named { dir: &dir, name: place.name(), key: file };
-    let told = vfs.may_remove(node.issuer(), what).await;
+    let dir = locations::parent_dir(location)?;
+    let target = EntryRef { dir: &dir, name: location.name(), key: file };
+    let removable = vfs.check_removable(node.issuer(), target).await;
     drop(permit);
-    match told {
+    match removable {
         Err(error @ (VfsError::AccessDenied | VfsError::ReadOnly)) => {
             warn!(
-                path = place.path, %error,
+                path = location.path, %error,
                 "the storage does not permit this node to delete a file"
             );
             Err(error.into())
@@ -181,17 +191,19 @@ pub async fn check_removable(node: &Node, place: &Place, file: FileKey) -> Resul
 }
 
 /// Planted bug: removes whatever file has the name now.
-async fn remove_by_path(node: Arc<Node>, volume: VolumeId, place: Place) {
-    let (Some(vfs), Ok(dir)) = (node.volume(volume), places::parent_dir(&place)) else { return };
-    if let Ok(Some(found)) = vfs.lookup(node.issuer(), &dir, place.name()).await {
-        let what = Named { dir: &dir, name: place.name(), key: found.stat.key };
+async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocation) {
+    let (Some(vfs), Ok(dir)) = (node.volume(volume), locations::parent_dir(&location)) else {
+        return;
+    };
+    if let Ok(Some(found)) = vfs.lookup(node.issuer(), &dir, location.name()).await {
+        let target = EntryRef { dir: &dir, name: location.name(), key: found.stat.key };
         // No request waits for the result.
-        let _ = vfs.remove(node.issuer(), what).await;
+        let _ = vfs.remove(node.issuer(), target).await;
     }
 }
 
-async fn end(node: &Node, duty: DutyId, done: bool) {
-    let command = Command::EndDuty { duty, done };
+async fn record_end(node: &Node, duty: DutyId, succeeded: bool) {
+    let command = Command::EndDuty { duty, done: succeeded };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
         warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
     }
@@ -199,36 +211,36 @@ async fn end(node: &Node, duty: DutyId, done: bool) {
 
 /// True if a deletion has to be stable before it is confirmed. On shares that do not promise that, a host that loses
 /// power may bring the file back.
-fn syncs_deletions(node: &Node, duty: &Duty) -> bool {
+fn must_sync_deletion(node: &Node, duty: &Duty) -> bool {
     let state = node.cluster.state();
     state.share(duty.share).is_none_or(|share| share.settings.continuously_available)
 }
 
 pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
     match &duty.kind {
-        DutyKind::Delete { file, place, .. } => {
+        DutyKind::Delete { file, location, .. } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
-            let dir = places::parent_dir(place)?;
-            let what = Named { dir: &dir, name: place.name(), key: *file };
-            match vfs.remove(node.issuer(), what).await {
+            let dir = locations::parent_dir(location)?;
+            let target = EntryRef { dir: &dir, name: location.name(), key: *file };
+            match vfs.remove(node.issuer(), target).await {
                 // What held the name was removed after an earlier attempt.
                 Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
                 removed => removed?,
             };
-            if !syncs_deletions(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
+            if !must_sync_deletion(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
                 return Ok(());
             }
             sync_unless_gone(node, &**vfs, &dir).await
         }
-        DutyKind::Rename { file, from, to, replace, directory, aside, link } => {
+        DutyKind::Rename { file, from, to, replace, directory, hidden_location, link } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
-            let from_dir = places::parent_dir(from)?;
-            let to_dir = places::parent_dir(to)?;
-            let what = Named { dir: &from_dir, name: from.name(), key: *file };
-            let replaced = replace.zip(aside.as_ref());
-            match (*replace, aside) {
-                (Some(replaced), Some(aside)) => {
-                    set_aside(node, &**vfs, replaced, to, aside).await?
+            let from_dir = locations::parent_dir(from)?;
+            let to_dir = locations::parent_dir(to)?;
+            let target = EntryRef { dir: &from_dir, name: from.name(), key: *file };
+            let replaced = replace.zip(hidden_location.as_ref());
+            match (*replace, hidden_location) {
+                (Some(replaced), Some(hidden_location)) => {
+                    link_into_hidden_directory(node, &**vfs, replaced, to, hidden_location).await?
                 }
                 // A directory replaces a file in two steps. The name is free if a node has failed between them.
                 (Some(replaced), None) if !to.is_stream() && !directory => {
@@ -238,15 +250,15 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             }
             let mode = replace.map_or(RenameMode::NeverReplace, RenameMode::Replace);
             let moved = match link {
-                true => vfs.link(node.issuer(), what, &to_dir, to.name(), mode).await,
+                true => vfs.link(node.issuer(), target, &to_dir, to.name(), mode).await,
                 false => {
-                    vfs.rename(node.issuer(), what, &to_dir, to.name(), mode).await.map(|_| ())
+                    vfs.rename(node.issuer(), target, &to_dir, to.name(), mode).await.map(|_| ())
                 }
             };
-            if let (Some((replaced, aside)), Err(error)) = (replaced, &moved)
+            if let (Some((replaced, hidden_location)), Err(error)) = (replaced, &moved)
                 && !matches!(error, VfsError::Unavailable | VfsError::Fenced)
             {
-                take_back(node, &**vfs, replaced, to, aside).await;
+                restore_from_hidden_directory(node, &**vfs, replaced, to, hidden_location).await;
             }
             moved?;
             vfs.sync_dir(node.issuer(), &to_dir).await?;
@@ -271,9 +283,9 @@ async fn check_name_taken(
     node: &Node,
     vfs: &dyn Vfs,
     expected: FileKey,
-    name: &Place,
+    name: &FileLocation,
 ) -> Result<(), VfsError> {
-    match vfs.lookup(node.issuer(), &places::parent_dir(name)?, name.name()).await? {
+    match vfs.lookup(node.issuer(), &locations::parent_dir(name)?, name.name()).await? {
         Some(_) => Ok(()),
         None => Err(VfsError::Replaced { expected, found: None }),
     }
@@ -281,37 +293,40 @@ async fn check_name_taken(
 
 /// Gives an open file that is about to lose its name another one in the hidden folder, where any
 /// node can open it again. If the storage has no hard links, the file is moved there.
-async fn set_aside(
+async fn link_into_hidden_directory(
     node: &Node,
     vfs: &dyn Vfs,
     file: FileKey,
-    from: &Place,
-    aside: &Place,
+    from: &FileLocation,
+    hidden_location: &FileLocation,
 ) -> Result<(), VfsError> {
-    let dir = places::parent_dir(from)?;
-    let hidden = places::parent_dir(aside)?;
-    let what = Named { dir: &dir, name: from.name(), key: file };
+    let dir = locations::parent_dir(from)?;
+    let hidden_dir = locations::parent_dir(hidden_location)?;
+    let target = EntryRef { dir: &dir, name: from.name(), key: file };
     let mode = RenameMode::NeverReplace;
-    let linked = vfs.link(node.issuer(), what, &hidden, aside.name(), mode).await;
-    let kept = match linked {
+    let linked = vfs.link(node.issuer(), target, &hidden_dir, hidden_location.name(), mode).await;
+    let preserved = match linked {
         Err(VfsError::NotSupported | VfsError::AccessDenied | VfsError::Io { .. }) => {
-            let moved = vfs.rename(node.issuer(), what, &hidden, aside.name(), mode).await;
+            let moved =
+                vfs.rename(node.issuer(), target, &hidden_dir, hidden_location.name(), mode).await;
             moved.map(|_| ())
         }
         linked => linked,
     };
-    match kept {
+    match preserved {
         // Files with a quota or subvolume of their own cannot be moved to the hidden folder.
         Err(VfsError::LeavesVolume) => Err(VfsError::Busy),
         Err(error) => Err(error),
-        Ok(()) => vfs.sync_dir(node.issuer(), &hidden).await,
+        Ok(()) => vfs.sync_dir(node.issuer(), &hidden_dir).await,
     }
 }
 
 /// Closes this node's idle descriptors of the open file that a rename replaces, where they would leave it a hidden name.
 /// Its opens open it again when they need it.
 async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
-    let DutyKind::Rename { replace: Some(file), aside: Some(_), .. } = kind else { return };
+    let DutyKind::Rename { replace: Some(file), hidden_location: Some(_), .. } = kind else {
+        return;
+    };
     if !node.volume(file.volume).is_some_and(|vfs| vfs.has_silly_rename()) {
         return;
     }
@@ -328,17 +343,23 @@ async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
     }
 }
 
-/// Undoes [`set_aside`] after a failed rename, so that the file has only its own name again.
-async fn take_back(node: &Node, vfs: &dyn Vfs, file: FileKey, to: &Place, aside: &Place) {
-    let taken_back = async {
-        let dir = places::parent_dir(to)?;
-        let hidden = places::parent_dir(aside)?;
-        let what = Named { dir: &hidden, name: aside.name(), key: file };
-        vfs.rename(node.issuer(), what, &dir, to.name(), RenameMode::NeverReplace).await
+/// Undoes [`link_into_hidden_directory`] after a failed rename, so that the file has only its own name again.
+async fn restore_from_hidden_directory(
+    node: &Node,
+    vfs: &dyn Vfs,
+    file: FileKey,
+    to: &FileLocation,
+    hidden_location: &FileLocation,
+) {
+    let restored = async {
+        let dir = locations::parent_dir(to)?;
+        let hidden_dir = locations::parent_dir(hidden_location)?;
+        let target = EntryRef { dir: &hidden_dir, name: hidden_location.name(), key: file };
+        vfs.rename(node.issuer(), target, &dir, to.name(), RenameMode::NeverReplace).await
     };
-    if let Err(error) = taken_back.await {
+    if let Err(error) = restored.await {
         warn!(
-            path = aside.path, name = to.path, %error,
+            path = hidden_location.path, name = to.path, %error,
             "cannot undo a failed rename: the file that it was to replace stays in a hidden folder"
         );
     }
@@ -347,18 +368,18 @@ async fn take_back(node: &Node, vfs: &dyn Vfs, file: FileKey, to: &Place, aside:
 /// Settles an intent whose node died or whose request gave up. The intent's mark on the file shows
 /// whether the file was created.
 pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
-    let life = node.cluster.life();
-    let _held = node.active_work.claim(WorkItem::Intent(intent)).await;
+    let incarnation = node.cluster.incarnation();
+    let _work_guard = node.active_work.claim(WorkItem::Intent(intent)).await;
     loop {
-        let entered = node
-            .gate
-            .enter_for_node(|state| state.intent(intent).is_some_and(|found| found.owner == life));
+        let entered = node.gate.enter_for_node(|state| {
+            state.intent(intent).is_some_and(|record| record.owner == incarnation)
+        });
         // The intent was settled meanwhile, or belongs to another node now.
         let Ok(permit) = entered.await else { return };
-        let decided = decide_intent(node, intent).await;
+        let resolution = resolution_of_intent(node, intent).await;
         drop(permit);
         gap::pass(Gap::StorageToDecision).await;
-        let command = match decided {
+        let command = match resolution {
             Ok(Some(command)) => command,
             // A replay of the CREATE has settled the intent meanwhile.
             Ok(None) => return,
@@ -371,7 +392,7 @@ pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
         match node.cluster.submit(command).await {
             Ok(outcome) => {
                 info!(?intent, ?outcome, "finished an interrupted CREATE");
-                close_unasked(node, outcome).await;
+                close_unclaimed_grant(node, outcome).await;
                 return;
             }
             Err(SubmitError::Ended) => return,
@@ -385,24 +406,24 @@ pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
 
 /// Closes the open that a settled intent was granted, because its request has failed. An open that
 /// the client can find by sending the CREATE again is kept.
-async fn close_unasked(node: &Arc<Node>, outcome: Outcome) {
+async fn close_unclaimed_grant(node: &Arc<Node>, outcome: Outcome) {
     let Outcome::Granted(grant) = outcome else { return };
     let state = node.cluster.state();
-    let Some(found) = state.open_at(grant.open) else { return };
-    let findable = found.is_findable();
-    let bound = found.bound_to();
+    let Some(record) = state.open_by_ref(grant.open) else { return };
+    let is_replayable = record.is_recoverable_without_response();
+    let bound = record.bound_to();
     drop(state);
-    if !findable {
-        close_unanswered(node, grant.open).await;
+    if !is_replayable {
+        close_undelivered_open(node, grant.open).await;
     } else if let Some((_, session)) = bound {
         // The client may never ask again. The reconciler then finishes the open.
-        node.active_work.note_unanswered(session);
+        node.active_work.record_unknown_create_outcome(session);
     }
 }
 
 /// Releases an open that the log binds to a session of this node although the session does not have
 /// it. The open then waits for its client, as after a lost connection.
-pub async fn release(node: &Node, open: OpenRef) -> Result<(), SubmitError> {
+pub async fn release_unserved_open(node: &Node, open: OpenRef) -> Result<(), SubmitError> {
     node.gate.seal(open);
     node.gate.drain_open(open).await;
     gap::pass(Gap::DrainToRelease).await;
@@ -415,11 +436,11 @@ pub async fn release(node: &Node, open: OpenRef) -> Result<(), SubmitError> {
 /// Closes an open whose client never got a response, so that no trace of it remains. A file that
 /// its CREATE made is deleted if the client requested deletion on close. If the cluster does not
 /// reply, the reconciler finds the open later.
-pub async fn close_unanswered(node: &Arc<Node>, open: OpenRef) {
+pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
     let state = node.cluster.state();
-    let Some(found) = state.open_at(open) else { return };
-    let abandoned = found.generation > 1 || found.action != CreateAction::Created;
-    let session = found.bound_to().map(|(_, session)| session);
+    let Some(record) = state.open_by_ref(open) else { return };
+    let abandoned = record.generation > 1 || record.action != CreateAction::Created;
+    let session = record.bound_to().map(|(_, session)| session);
     drop(state);
     node.gate.seal(open);
     node.gate.drain_open(open).await;
@@ -437,40 +458,43 @@ pub async fn close_unanswered(node: &Arc<Node>, open: OpenRef) {
                 "cannot close an open whose client got no response: trying again later"
             );
             if let Some(session) = session {
-                node.active_work.note_unanswered(session);
+                node.active_work.record_unknown_create_outcome(session);
             }
         }
     }
 }
 
-pub async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>, VfsError> {
+pub async fn resolution_of_intent(
+    node: &Node,
+    intent: IntentId,
+) -> Result<Option<Command>, VfsError> {
     let state = node.cluster.state();
     let Some(record) = state.intent(intent) else { return Ok(None) };
     if record.target.is_some() {
         // An overwrite that was not granted was not answered either: it counts as never requested.
         return Ok(Some(Command::FailCreate { intent, untouched: false }));
     }
-    let vfs = node.volume(record.place.parent.volume).ok_or(VfsError::NotSupported)?;
-    let dir = places::parent_dir(&record.place)?;
-    let mark = IntentMark(u128::from(intent.0));
-    let found = match vfs.find_mark(node.issuer(), &dir, record.place.name()).await {
+    let vfs = node.volume(record.location.parent.volume).ok_or(VfsError::NotSupported)?;
+    let dir = locations::parent_dir(&record.location)?;
+    let marker = IntentMarker(u128::from(intent.0));
+    let found = match vfs.find_marker(node.issuer(), &dir, record.location.name()).await {
         // An intent does not keep clients from deleting a directory that is still empty.
         Err(error) if error.is_gone() => None,
         found => found?,
     };
     // Done while the log still records that this node uses the volume.
-    if let Err(error) = vfs.discard_staged(node.issuer(), mark).await {
+    if let Err(error) = vfs.discard_staged(node.issuer(), marker).await {
         warn!(?intent, %error, "cannot remove a staged file");
     }
     match found {
-        Some(found) if found.mark == mark => {
+        Some(found) if found.marker == marker => {
             sometimes!("file_of_a_lost_create_is_found");
             vfs.sync_dir(node.issuer(), &dir).await?;
             Ok(Some(Command::GrantCreate {
                 intent,
                 file: found.key,
                 action: CreateAction::Created,
-                place: record.place.clone(),
+                location: record.location.clone(),
             }))
         }
         _ => {

@@ -24,16 +24,16 @@ pub enum NodeFault {
 pub struct FencedNode {
     pub node: NodeId,
     /// When the proof was requested.
-    pub asked: Duration,
+    pub requested_at: Duration,
     /// When there was a proof that the node can do nothing any more.
-    pub proven: Duration,
+    pub proven_at: Duration,
 }
 
 /// The process of a node that allows faults.
-pub trait FaultPort: Send + Sync {
+pub trait NodeFaultInjector: Send + Sync {
     /// Lets a fault begin a moment later, so that the request can still be answered.
-    fn begin(&self, fault: NodeFault) -> Result<(), String>;
+    fn inject(&self, fault: NodeFault) -> Result<(), String>;
 
     /// The nodes that this process has fenced, oldest first.
-    fn fenced(&self) -> Vec<FencedNode>;
+    fn fenced_nodes(&self) -> Vec<FencedNode>;
 }

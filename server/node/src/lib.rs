@@ -13,13 +13,13 @@ pub mod duties;
 pub mod faults;
 pub mod framing;
 pub mod limits;
+pub mod locations;
+pub mod lock_holders;
 pub mod logon;
-pub mod lost_nodes;
 pub mod metrics;
 pub mod open_files;
 pub mod opens;
 pub mod peers;
-pub mod places;
 pub mod ports;
 pub mod request;
 pub mod rpc;
@@ -40,35 +40,35 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use holdfast_cluster::command::{ClientPath, NtlmRule};
-use holdfast_host::addresses::{Interface, NodeAddresses};
+use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
 use holdfast_proto::types::{ClientGuid, SessionId, VolumeId};
-use holdfast_vfs::Issuer;
+use holdfast_vfs::IoIssuer;
 use parking_lot::Mutex;
 
 use crate::active_work::ActiveWork;
 use crate::auth::{
-    DomainNames, DomainPasswords, DomainQuestion, HostUsers, Kerberos, NameServiceError, Offer,
-    UnixIds,
+    DomainNameCache, DomainPasswordVerifier, DomainQuery, HostUsers, KerberosVerifier,
+    NameServiceError, OfferedMechanisms, UnixIds,
 };
-use crate::caching::breaks::Breaks;
+use crate::caching::breaks::BreakSender;
 use crate::change_listeners::ChangeListeners;
-use crate::change_notify::Watches;
+use crate::change_notify::DirectoryWatches;
 use crate::coherence_status::CoherenceStatus;
 use crate::connection::{Connection, ConnectionId, NodeLoad};
-use crate::faults::FaultPort;
+use crate::faults::NodeFaultInjector;
+use crate::lock_holders::ClusterLockHolders;
 use crate::logon::LocalReplayCache;
-use crate::lost_nodes::LostNodes;
-use crate::metrics::Metrics;
-use crate::opens::descriptors::Descriptors;
-use crate::opens::gate::Gate;
-use crate::opens::syncs::Syncs;
-use crate::ports::{Clock, Cluster, Random, Vfs};
-use crate::service::{Service, TroubleReport};
+use crate::metrics::NodeMetrics;
+use crate::opens::descriptors::DescriptorPool;
+use crate::opens::gate::IoGate;
+use crate::opens::syncs::SyncTracker;
+use crate::ports::{Clock, Cluster, RandomSource, Vfs};
+use crate::service::{ProblemReporter, ServiceState};
 use crate::session::SessionTable;
 use crate::storage_health::StorageHealth;
 use crate::tunnel_cache::TunnelCache;
-use crate::witness::Witness;
+use crate::witness::WitnessRegistry;
 
 /// The shared services of a node. There is one value for each incarnation.
 pub struct Node {
@@ -76,90 +76,91 @@ pub struct Node {
     /// The volumes, the same on every node of the cluster.
     pub volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
     pub clock: Arc<dyn Clock>,
-    pub random: Arc<dyn Random>,
+    pub random: Arc<dyn RandomSource>,
     /// The sessions of this node.
     pub sessions: SessionTable,
     /// Checks every storage operation and every response.
-    pub gate: Gate,
+    pub gate: IoGate,
     /// File descriptors of the opens. Operations get them after they have passed the gate.
-    pub descriptors: Arc<Descriptors>,
+    pub descriptors: Arc<DescriptorPool>,
     /// Sends break notifications to clients.
-    pub breaks: Breaks,
+    pub break_sender: BreakSender,
     /// Directory watches of this node's clients.
-    pub watches: Arc<Watches>,
+    pub watches: Arc<DirectoryWatches>,
     /// Names that were removed recently, for file name tunneling.
-    pub tunnel: Arc<TunnelCache>,
+    pub tunnel_cache: Arc<TunnelCache>,
     /// Work items that tasks of this node are finishing.
     pub active_work: Arc<ActiveWork>,
     /// Syncs in progress.
-    pub syncs: Arc<Syncs>,
+    pub syncs: Arc<SyncTracker>,
     /// Whether this node serves clients.
-    pub service: Service,
+    pub service: ServiceState,
     /// Progress and results of the tests between hosts.
-    pub coherence: CoherenceStatus,
+    pub coherence_status: CoherenceStatus,
     /// Whether this node reaches its volumes.
-    pub storage: StorageHealth,
+    pub storage_health: StorageHealth,
     /// Counters for monitoring.
-    pub metrics: Metrics,
+    pub metrics: NodeMetrics,
     /// The floating addresses that this node holds.
     pub addresses: NodeAddresses,
     /// What users and administrators did, as far as the settings ask for it.
     pub audit: AuditLog,
     /// Users and groups of the cluster's domain.
-    pub domain_names: DomainNames,
+    pub domain_names: DomainNameCache,
     /// Clients of other nodes that want to be told when their node is lost.
-    pub witness: Witness,
+    pub witness: WitnessRegistry,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
     load: Arc<NodeLoad>,
-    next_connection: AtomicU64,
-    next_volatile: AtomicU64,
-    next_session: AtomicU32,
+    next_connection_id: AtomicU64,
+    next_volatile_id: AtomicU64,
+    next_session_number: AtomicU32,
     host_users: OnceLock<Arc<dyn HostUsers>>,
-    trouble_report: OnceLock<TroubleReport>,
-    faults: OnceLock<Arc<dyn FaultPort>>,
-    kerberos: OnceLock<Arc<dyn Kerberos>>,
+    problem_reporter: OnceLock<ProblemReporter>,
+    faults: OnceLock<Arc<dyn NodeFaultInjector>>,
+    kerberos: OnceLock<Arc<dyn KerberosVerifier>>,
     local_replay_cache: LocalReplayCache,
-    domain_passwords: OnceLock<Arc<dyn DomainPasswords>>,
+    domain_passwords: OnceLock<Arc<dyn DomainPasswordVerifier>>,
 }
 
 impl Node {
-    /// Creates a node over its ports. `descriptors` is the maximum number of file descriptors that
+    /// Creates a node over its ports. `descriptors_max` is the maximum number of file descriptors that
     /// its opens have at the same time.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
         clock: Arc<dyn Clock>,
-        random: Arc<dyn Random>,
-        descriptors: usize,
+        random: Arc<dyn RandomSource>,
+        descriptors_max: usize,
     ) -> Node {
-        let watches = Arc::<Watches>::default();
-        let tunnel = Arc::new(TunnelCache::new(Arc::clone(&clock)));
-        let hearers = ChangeListeners {
+        let watches = Arc::<DirectoryWatches>::default();
+        let tunnel_cache = Arc::new(TunnelCache::new(Arc::clone(&clock)));
+        let listeners = ChangeListeners {
             watches: watches.clone(),
             volumes: volumes.clone(),
-            tunnel: Arc::clone(&tunnel),
+            tunnel_cache: Arc::clone(&tunnel_cache),
         };
-        cluster.changes().listen(Arc::new(hearers));
-        let lost = Arc::new(LostNodes { cluster: cluster.clone(), clock: clock.clone() });
+        cluster.changes().set_listener(Arc::new(listeners));
+        let lock_holders =
+            Arc::new(ClusterLockHolders { cluster: cluster.clone(), clock: clock.clone() });
         for volume in volumes.values() {
-            volume.set_lock_holders(lost.clone());
+            volume.set_lock_holder_source(lock_holders.clone());
         }
         Node {
-            gate: Gate::new(Arc::clone(&cluster), Arc::clone(&clock)),
-            descriptors: Arc::new(Descriptors::new(descriptors)),
-            breaks: Breaks::default(),
+            gate: IoGate::new(Arc::clone(&cluster), Arc::clone(&clock)),
+            descriptors: Arc::new(DescriptorPool::new(descriptors_max)),
+            break_sender: BreakSender::default(),
             watches,
-            tunnel,
+            tunnel_cache,
             active_work: Arc::default(),
             syncs: Arc::default(),
-            service: Service::default(),
-            coherence: CoherenceStatus::default(),
-            storage: StorageHealth::new(volumes.keys().copied()),
-            metrics: Metrics::default(),
+            service: ServiceState::default(),
+            coherence_status: CoherenceStatus::default(),
+            storage_health: StorageHealth::new(volumes.keys().copied()),
+            metrics: NodeMetrics::default(),
             addresses: NodeAddresses::default(),
             audit: AuditLog::default(),
-            domain_names: DomainNames::default(),
-            witness: Witness::default(),
+            domain_names: DomainNameCache::default(),
+            witness: WitnessRegistry::default(),
             cluster,
             volumes,
             clock,
@@ -167,11 +168,11 @@ impl Node {
             sessions: SessionTable::default(),
             connections: Mutex::default(),
             load: Arc::default(),
-            next_connection: AtomicU64::new(1),
-            next_volatile: AtomicU64::new(1),
-            next_session: AtomicU32::new(1),
+            next_connection_id: AtomicU64::new(1),
+            next_volatile_id: AtomicU64::new(1),
+            next_session_number: AtomicU32::new(1),
             host_users: OnceLock::new(),
-            trouble_report: OnceLock::new(),
+            problem_reporter: OnceLock::new(),
             faults: OnceLock::new(),
             kerberos: OnceLock::new(),
             local_replay_cache: LocalReplayCache::default(),
@@ -186,27 +187,27 @@ impl Node {
     }
 
     /// Sets how this node finds out what is wrong with its log and its certificates. May be called once.
-    pub fn set_trouble_report(&self, report: TroubleReport) {
-        assert!(self.trouble_report.set(report).is_ok(), "a node has one report");
+    pub fn set_problem_reporter(&self, report: ProblemReporter) {
+        assert!(self.problem_reporter.set(report).is_ok(), "a node has one report");
     }
 
     /// Allows administrators to let faults happen to this node. May be called once.
-    pub fn allow_faults(&self, process: Arc<dyn FaultPort>) {
-        assert!(self.faults.set(process).is_ok(), "a node has one process");
+    pub fn allow_faults(&self, injector: Arc<dyn NodeFaultInjector>) {
+        assert!(self.faults.set(injector).is_ok(), "a node has one process");
     }
 
     /// The process to which faults may happen. None if the node's configuration allows none.
-    pub fn faults(&self) -> Option<&Arc<dyn FaultPort>> {
+    pub fn faults(&self) -> Option<&Arc<dyn NodeFaultInjector>> {
         self.faults.get()
     }
 
     /// What is wrong with this node, for administrators of all nodes.
-    pub fn troubles(&self) -> Vec<String> {
-        let mut troubles = self.trouble_report.get().map(|report| report()).unwrap_or_default();
-        troubles.extend(self.coherence.troubles());
-        let deaf = self.service.listen_trouble();
-        troubles.extend(deaf.map(|why| format!("clients cannot connect to {why}")));
-        troubles
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = self.problem_reporter.get().map(|report| report()).unwrap_or_default();
+        problems.extend(self.coherence_status.problems());
+        let listen_error = self.service.listen_error();
+        problems.extend(listen_error.map(|why| format!("clients cannot connect to {why}")));
+        problems
     }
 
     /// The Unix ids of a client's user. None if the host has no such user.
@@ -219,28 +220,28 @@ impl Node {
 
     /// Sets the service that verifies Kerberos tickets. May be called once; without it Kerberos is
     /// not offered.
-    pub fn set_kerberos(&self, kerberos: Arc<dyn Kerberos>) {
+    pub fn set_kerberos(&self, kerberos: Arc<dyn KerberosVerifier>) {
         assert!(self.kerberos.set(kerberos).is_ok(), "a node has one Kerberos library");
     }
 
     /// The service that verifies Kerberos tickets, if it can do so now.
-    pub fn kerberos(&self) -> Option<&Arc<dyn Kerberos>> {
+    pub fn kerberos(&self) -> Option<&Arc<dyn KerberosVerifier>> {
         let is_member = self.cluster.state().domain().is_some();
         self.kerberos.get().filter(|kerberos| is_member && kerberos.is_ready())
     }
 
     /// Why this node cannot verify Kerberos tickets, if that is so.
-    pub fn kerberos_trouble(&self) -> Option<String> {
-        self.kerberos.get().and_then(|kerberos| kerberos.trouble())
+    pub fn kerberos_unavailable_reason(&self) -> Option<String> {
+        self.kerberos.get().and_then(|kerberos| kerberos.unavailable_reason())
     }
 
     /// Sets the service that has domain controllers verify passwords. May be called once.
-    pub fn set_domain_passwords(&self, passwords: Arc<dyn DomainPasswords>) {
+    pub fn set_domain_passwords(&self, passwords: Arc<dyn DomainPasswordVerifier>) {
         assert!(self.domain_passwords.set(passwords).is_ok(), "a node asks one service");
     }
 
     /// NetBIOS name of the domain whose controllers can verify passwords for this node.
-    pub async fn domain_of_passwords(&self) -> Result<String, String> {
+    pub async fn password_domain_name(&self) -> Result<String, String> {
         match self.domain_passwords.get() {
             Some(passwords) => passwords.domain().await,
             None => Err("this node can ask no domain controller".to_owned()),
@@ -248,58 +249,61 @@ impl Node {
     }
 
     /// The service that verifies the passwords of domain users, if they may use NTLM.
-    pub fn domain_passwords(&self) -> Option<&Arc<dyn DomainPasswords>> {
+    pub fn domain_passwords(&self) -> Option<&Arc<dyn DomainPasswordVerifier>> {
         let state = self.cluster.state();
-        let allows = state.domain().is_some_and(|domain| domain.ntlm == NtlmRule::AllUsers);
-        self.domain_passwords.get().filter(|_| allows)
+        let allows_ntlm = state.domain().is_some_and(|domain| domain.ntlm == NtlmRule::AllUsers);
+        self.domain_passwords.get().filter(|_| allows_ntlm)
     }
 
     /// Asks a domain controller for users and groups, if the cluster is a member of a domain.
-    pub async fn look_up_in_domain(&self, questions: Vec<DomainQuestion>) {
+    pub async fn look_up_in_domain(&self, queries: Vec<DomainQuery>) {
         if self.cluster.state().domain().is_some() {
-            self.domain_names.look_up(questions, self.clock.boot()).await;
+            self.domain_names.look_up(queries, self.clock.boot()).await;
         }
     }
 
     /// The mechanisms by which clients can log on now.
-    pub fn offer(&self) -> Offer {
+    pub fn offered_mechanisms(&self) -> OfferedMechanisms {
         let ntlm = self.cluster.state().domain().map(|domain| domain.ntlm);
-        Offer { kerberos: self.kerberos().is_some(), ntlm: ntlm != Some(NtlmRule::Nobody) }
+        OfferedMechanisms {
+            kerberos: self.kerberos().is_some(),
+            ntlm: ntlm != Some(NtlmRule::Nobody),
+        }
     }
 
-    /// The tag of this node's storage operations; add the open with [`Issuer::for_open`].
-    pub fn issuer(&self) -> Issuer {
-        let life = self.cluster.life();
-        Issuer::node(life.node, life.incarnation)
+    /// The tag of this node's storage operations; add the open with [`IoIssuer::for_open`].
+    pub fn issuer(&self) -> IoIssuer {
+        let own = self.cluster.incarnation();
+        IoIssuer::node(own.node, own.number)
     }
 
     /// Ends this incarnation because the storage refuses it: a fencer has acted. The log may never
     /// record that, because the fencer may have died of the same fault. This incarnation can keep
     /// no promise now, and its end lets its opens move to other nodes.
-    pub fn storage_refuses(&self) {
+    pub fn mark_fenced_by_storage(&self) {
         tracing::error!("the storage refuses this node: it was fenced and has to restart");
         self.cluster.node_lease().set_fenced();
     }
 
     /// True while clients are to use other nodes: this one is drained, or lacks its storage.
-    pub fn turns_clients_away(&self) -> bool {
-        self.service.is_withdrawn() || self.storage.turns_clients_away()
+    pub fn rejects_clients(&self) -> bool {
+        self.service.is_withdrawn() || self.storage_health.rejects_clients()
     }
 
     /// Returns a FileId.Volatile that this node has never used. 0 and all ones are never used.
-    pub fn next_volatile(&self) -> u64 {
-        self.next_volatile.fetch_add(1, Ordering::Relaxed)
+    pub fn next_volatile_id(&self) -> u64 {
+        self.next_volatile_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns a session id that is unique in the cluster without a log entry: its upper half
     /// belongs to this incarnation.
     pub fn next_session_id(&self) -> SessionId {
-        let counter = self.next_session.fetch_add(1, Ordering::Relaxed);
+        let counter = self.next_session_number.fetch_add(1, Ordering::Relaxed);
         SessionId::new(self.cluster.session_prefix(), counter)
     }
 
     /// Records an event that concerns no share, if the cluster's settings ask for its kind.
-    pub fn note_event(&self, kind: AuditKind, event: impl FnOnce() -> AuditEvent) {
+    pub fn record_audit_event(&self, kind: AuditKind, event: impl FnOnce() -> AuditEvent) {
         let state = self.cluster.state();
         if state.cluster().is_some_and(|cluster| cluster.audit & kind.bit() != 0) {
             self.audit.record(event());
@@ -320,13 +324,13 @@ impl Node {
     ) -> Option<Arc<Connection>> {
         let mut connections = self.connections.lock();
         if connections.len() >= limits::CONNECTIONS_MAX {
-            let is_strangers = |connection: &&Arc<Connection>| {
+            let is_unauthenticated = |connection: &&Arc<Connection>| {
                 !connection.is_closed() && !connection.core(|core| core.is_authenticated())
             };
-            let oldest = connections.values().find(is_strangers)?;
+            let oldest = connections.values().find(is_unauthenticated)?;
             oldest.close("no user has logged on, and a new connection needs its place");
         }
-        let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
+        let id = ConnectionId(self.next_connection_id.fetch_add(1, Ordering::Relaxed));
         let connection = Arc::new(Connection::new(id, peer, path, Arc::clone(&self.load)));
         connections.insert(id, connection.clone());
         Some(connection)
@@ -352,11 +356,13 @@ impl Node {
     }
 
     /// Addresses at which the client may open further connections for its sessions.
-    pub fn further_addresses(&self, connection: &Connection) -> Vec<Interface> {
+    pub fn multichannel_addresses(&self, connection: &Connection) -> Vec<InterfaceAddress> {
         // A connection that does not run over the network has no address.
         let Some(path) = connection.path else { return Vec::new() };
         let state = self.cluster.state();
-        self.addresses.further(path.address, |address| state.addresses().get(address).is_some())
+        self.addresses.multichannel_addresses(path.address, |address| {
+            state.addresses().get(address).is_some()
+        })
     }
 
     /// The open connections of a client, oldest first: its break notifications are sent over them.
@@ -370,6 +376,6 @@ impl Node {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("life", &self.cluster.life()).finish_non_exhaustive()
+        f.debug_struct("Node").field("life", &self.cluster.incarnation()).finish_non_exhaustive()
     }
 }

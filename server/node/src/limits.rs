@@ -97,7 +97,7 @@ pub const CHANNELS_PER_SESSION_MAX: usize = 32;
 pub const SESSIONS_PER_CONNECTION_MAX: usize = 1024;
 
 /// The most authentications of one connection that wait for the client's next token.
-pub const EXCHANGES_PER_CONNECTION_MAX: usize = 16;
+pub const PENDING_AUTHS_PER_CONNECTION_MAX: usize = 16;
 
 /// The most tree connects of one session.
 pub const TREES_PER_SESSION_MAX: usize = 4096;
@@ -138,7 +138,7 @@ pub const LOGON_ROUNDS_MAX: u32 = 8;
 pub const INTERIM_AFTER: Duration = Duration::from_millis(500);
 
 /// How long a request is held while the cluster has no leader.
-pub const NOT_READY_HOLD: Duration = Duration::from_secs(10);
+pub const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay of the response to a failed logon. It grows with each further failure on the same
 /// connection, up to [`LOGON_DELAY_MAX`].
@@ -177,10 +177,10 @@ pub const WITNESS_REGISTRATIONS_PER_CLIENT_MAX: usize = 128;
 pub const LOCKS_PER_REQUEST_MAX: usize = holdfast_cluster::state::limits::LOCK_RANGES;
 
 /// How long a request to another node waits for its reply.
-pub const PEER_ANSWER: Duration = Duration::from_millis(300);
+pub const PEER_REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Pause before a request is sent again to a node that did not reply.
-pub const PEER_ASK_AGAIN: Duration = Duration::from_millis(10);
+pub const PEER_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 const _: () = {
     assert!(FRAME_MAX > MESSAGE_MAX);

@@ -3,7 +3,7 @@
 
 pub use holdfast_cluster::change::ChangeFeed;
 pub use holdfast_cluster::handle::{Cluster, NodeLease, SubmitError};
-pub use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest, PeerSilent};
-pub use holdfast_cluster::ports::{Clock, Random};
+pub use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
+pub use holdfast_cluster::ports::{Clock, RandomSource};
 
 pub use holdfast_vfs::{Vfs, VfsFile};

@@ -3,7 +3,7 @@
 //! during a rolling update, because all of them follow from the replicated state and this file.
 
 use holdfast_cluster::command::{DomainSettings, NtlmRule};
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::msg::negotiate::{GlobalCapabilities, SecurityMode};
 use holdfast_proto::types::{Dialect, Guid};
 
@@ -51,7 +51,7 @@ pub struct ServerIdentity {
 
 impl ServerIdentity {
     /// Reads the identity from the replicated state. `None` before the cluster is founded.
-    pub fn of(state: &State) -> Option<ServerIdentity> {
+    pub fn from_state(state: &ClusterState) -> Option<ServerIdentity> {
         let cluster = state.cluster()?;
         Some(ServerIdentity {
             cluster_id: cluster.cluster_id,
@@ -65,10 +65,10 @@ fn server_names(cluster: &str, domain: Option<&DomainSettings>) -> ServerNames {
     let dns: String = cluster.chars().map(|c| c.to_ascii_lowercase()).collect();
     let label = cluster.split('.').next().unwrap_or_default();
     let netbios: String = label.chars().take(NETBIOS_MAX).map(|c| c.to_ascii_uppercase()).collect();
-    let is_asked = |domain: &&DomainSettings| {
+    let verifies_passwords = |domain: &&DomainSettings| {
         domain.ntlm == NtlmRule::AllUsers && !domain.short_name.is_empty()
     };
-    let domain = domain.filter(is_asked).map(|domain| domain.short_name.clone());
+    let domain = domain.filter(verifies_passwords).map(|domain| domain.short_name.clone());
     let domain = domain.unwrap_or_else(|| netbios.clone());
     ServerNames { netbios, dns, domain }
 }
@@ -80,13 +80,13 @@ mod tests {
     #[test]
     fn each_dialect_gets_only_its_own_capabilities() {
         let all = GlobalCapabilities(u32::MAX);
-        let told = |dialect, offered| capabilities(dialect, offered).0;
-        assert_eq!(told(Dialect::SMB_2_0_2, all), 0);
-        assert_eq!(told(Dialect::SMB_2_WILDCARD, all), 0x06);
-        assert_eq!(told(Dialect::SMB_2_1, all), 0x06);
-        assert_eq!([Dialect::SMB_3_0, Dialect::SMB_3_0_2].map(|d| told(d, all)), [0x7E; 2]);
-        assert_eq!(told(Dialect::SMB_3_1_1, all), 0x3E);
-        assert_eq!(told(Dialect::SMB_3_1_1, GlobalCapabilities::NONE), 0x06);
+        let granted = |dialect, offered| capabilities(dialect, offered).0;
+        assert_eq!(granted(Dialect::SMB_2_0_2, all), 0);
+        assert_eq!(granted(Dialect::SMB_2_WILDCARD, all), 0x06);
+        assert_eq!(granted(Dialect::SMB_2_1, all), 0x06);
+        assert_eq!([Dialect::SMB_3_0, Dialect::SMB_3_0_2].map(|d| granted(d, all)), [0x7E; 2]);
+        assert_eq!(granted(Dialect::SMB_3_1_1, all), 0x3E);
+        assert_eq!(granted(Dialect::SMB_3_1_1, GlobalCapabilities::NONE), 0x06);
     }
 
     #[test]

@@ -14,44 +14,44 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{ClientPath, Command};
 use holdfast_cluster::shared_ticks;
-use holdfast_cluster::signal::Signal;
-use holdfast_cluster::state::{Destination, State};
-use holdfast_host::addresses::{AddressPort, LIFETIME};
+use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::state::{AddressDestination, ClusterState};
+use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
 use tokio::task::{JoinHandle, yield_now};
 use tracing::{info, warn};
 
-use crate::transport::{Listener, bind_before};
+use crate::transport::{SmbListener, bind_in_advance};
 
 /// Interval at which the task compares the interface with the log.
 const SCAN_INTERVAL: Duration = Duration::from_millis(25);
 /// Interval of these comparisons while an address moves. Nobody answers clients there until the next holder has looked,
 /// and a client whose first packet is lost tries again only after a second.
-const MOVE_INTERVAL: Duration = Duration::from_millis(2);
+const SCAN_INTERVAL_WHILE_MOVING: Duration = Duration::from_millis(2);
 /// Interval at which the task checks whether the interface works.
-const LINK_LOOK: Duration = Duration::from_millis(250);
+const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node takes no addresses after its interface failed.
-const RECOVERY: Duration = Duration::from_secs(10);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 /// When an address is announced, counted from its arrival. Some frames get lost. Also, the host of
 /// a holder that was killed answers for the address until its kernel removes it.
 const ANNOUNCE_AT: [Duration; 6] = millis([0, 250, 1_000, 2_000, 4_000, 8_000]);
 /// When clients of earlier holders are made to notice their lost connection, counted from the
 /// address's arrival. Clients answer such segments at most twice a second.
-const TELL_AT: [Duration; 3] = millis([0, 600, 1_500]);
+const TICKLE_AT: [Duration; 3] = millis([0, 600, 1_500]);
 /// Number of segments that are sent before other tasks get a chance to run.
-const TELL_AT_ONCE: usize = 256;
+const TICKLE_BATCH_SIZE: usize = 256;
 /// An address is put on the interface only if the node lease was renewed at most this long ago. The
 /// kernel then removes the address before the log counts on that.
-const FRESH: Duration = Duration::from_millis(600);
+const RENEWAL_AGE_MAX: Duration = Duration::from_millis(600);
 /// How long the sessions of connections through an address may take to end before it goes.
-const CLOSE_WAIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn millis<const N: usize>(times: [u64; N]) -> [Duration; N] {
     let mut all = [Duration::ZERO; N];
-    let mut at = 0;
-    while at < N {
-        all[at] = Duration::from_millis(times[at]);
-        at += 1;
+    let mut index = 0;
+    while index < N {
+        all[index] = Duration::from_millis(times[index]);
+        index += 1;
     }
     all
 }
@@ -59,61 +59,61 @@ const fn millis<const N: usize>(times: [u64; N]) -> [Duration; N] {
 /// Manages the floating addresses of one life of a node.
 pub struct AddressKeeper {
     node: Arc<Node>,
-    port: Arc<dyn AddressPort>,
+    port: Arc<dyn FloatingAddressPort>,
     /// Fixed addresses on which the node listens.
-    listens: Vec<SocketAddr>,
-    stop: Arc<Signal>,
-    held: BTreeMap<IpAddr, Held>,
-    leaving: BTreeMap<IpAddr, Duration>,
+    listen_addresses: Vec<SocketAddr>,
+    stop: Arc<OnceSignal>,
+    held: BTreeMap<IpAddr, HeldAddress>,
+    leaving_since: BTreeMap<IpAddr, Duration>,
     /// Tell the clients of addresses that have moved.
-    telling: Vec<JoinHandle<()>>,
+    tickle_tasks: Vec<JoinHandle<()>>,
     /// Commands being submitted: by the address that they concern, or `None` for those about this
     /// node.
-    saying: BTreeMap<Option<IpAddr>, JoinHandle<()>>,
+    submissions: BTreeMap<Option<IpAddr>, JoinHandle<()>>,
     /// The end of the node lease at the last renewal of addresses.
-    renewed: Duration,
-    looked: Option<Duration>,
+    lease_deadline_at_renewal: Duration,
+    link_checked_at: Option<Duration>,
     /// Until when the interface counts as failed.
     failed_until: Duration,
     /// Addresses that the interface refuses although it works, and until when they are not tried
     /// again.
-    refused: BTreeMap<IpAddr, Duration>,
-    cleaned: bool,
+    refused_until: BTreeMap<IpAddr, Duration>,
+    has_removed_stale: bool,
 }
 
 /// An address on the interface.
-struct Held {
-    since: Duration,
-    announced: usize,
-    told: usize,
+struct HeldAddress {
+    added_at: Duration,
+    announcements_sent: usize,
+    tickle_rounds_sent: usize,
     /// Stops the listener for this address alone, if it needs one.
-    listener: Option<Arc<Signal>>,
+    stop_listener: Option<Arc<OnceSignal>>,
 }
 
 impl AddressKeeper {
-    /// Creates a keeper that puts addresses on the interface behind `port`. `listens` are the fixed
+    /// Creates a keeper that puts addresses on the interface behind `port`. `listen_addresses` are the fixed
     /// addresses on which the node listens.
     pub fn new(
         node: Arc<Node>,
-        port: Arc<dyn AddressPort>,
-        listens: &[SocketAddr],
-        stop: Arc<Signal>,
+        port: Arc<dyn FloatingAddressPort>,
+        listen_addresses: &[SocketAddr],
+        stop: Arc<OnceSignal>,
     ) -> AddressKeeper {
         node.addresses.set_port(Arc::clone(&port));
         AddressKeeper {
             node,
             port,
-            listens: listens.to_vec(),
+            listen_addresses: listen_addresses.to_vec(),
             stop,
             held: BTreeMap::new(),
-            leaving: BTreeMap::new(),
-            telling: Vec::new(),
-            saying: BTreeMap::new(),
-            renewed: Duration::ZERO,
-            looked: None,
+            leaving_since: BTreeMap::new(),
+            tickle_tasks: Vec::new(),
+            submissions: BTreeMap::new(),
+            lease_deadline_at_renewal: Duration::ZERO,
+            link_checked_at: None,
             failed_until: Duration::ZERO,
-            refused: BTreeMap::new(),
-            cleaned: false,
+            refused_until: BTreeMap::new(),
+            has_removed_stale: false,
         }
     }
 
@@ -121,203 +121,225 @@ impl AddressKeeper {
     /// up.
     pub async fn run(mut self) {
         while !(self.stop.is_raised() && self.is_done()) {
-            self.look().await;
-            shared_ticks::sleep(self.pause()).await;
+            self.reconcile().await;
+            shared_ticks::sleep(self.scan_interval()).await;
         }
     }
 
-    fn pause(&self) -> Duration {
+    fn scan_interval(&self) -> Duration {
         let state = self.node.cluster.state();
-        let is_moving = state.addresses().iter().any(|(_, record)| record.leaving.is_some());
-        if is_moving { MOVE_INTERVAL } else { SCAN_INTERVAL }
+        let is_moving = state.addresses().iter().any(|(_, record)| record.moving_to.is_some());
+        if is_moving { SCAN_INTERVAL_WHILE_MOVING } else { SCAN_INTERVAL }
     }
 
     fn is_done(&self) -> bool {
         let state = self.node.cluster.state();
-        let life = self.node.cluster.life();
-        let has_moved_all = self.held.is_empty() && self.telling.is_empty();
-        has_moved_all && (state.has_ended(life) || !state.addresses().is_carrier(life))
+        let incarnation = self.node.cluster.incarnation();
+        let has_moved_all = self.held.is_empty() && self.tickle_tasks.is_empty();
+        has_moved_all
+            && (state.has_ended(incarnation) || !state.addresses().is_eligible(incarnation))
     }
 
-    async fn look(&mut self) {
+    async fn reconcile(&mut self) {
         let now = self.node.clock.boot();
         let lease = Arc::clone(self.node.cluster.node_lease());
-        self.saying.retain(|_, said| !said.is_finished());
-        self.telling.retain(|told| !told.is_finished());
-        if !lease.holds(now) {
+        self.submissions.retain(|_, said| !said.is_finished());
+        self.tickle_tasks.retain(|task| !task.is_finished());
+        if !lease.is_valid_at(now) {
             self.drop_all("the node lease has ended");
-            self.note();
+            self.publish_addresses();
             return;
         }
         let state = self.node.cluster.state();
-        let life = self.node.cluster.life();
-        if !std::mem::replace(&mut self.cleaned, true) {
+        let incarnation = self.node.cluster.incarnation();
+        if !std::mem::replace(&mut self.has_removed_stale, true) {
             self.remove_stale(&state);
         }
-        self.offer(&state, now);
-        let own = state.addresses().iter().filter(|(_, record)| record.holder == Some(life));
+        self.update_carrier_status(&state, now);
+        let own = state.addresses().iter().filter(|(_, record)| record.holder == Some(incarnation));
         let own: BTreeMap<IpAddr, bool> =
-            own.map(|(address, record)| (address, record.leaving.is_some())).collect();
-        let others: Vec<IpAddr> =
+            own.map(|(address, record)| (address, record.moving_to.is_some())).collect();
+        let lost_addresses: Vec<IpAddr> =
             self.held.keys().filter(|held| !own.contains_key(held)).copied().collect();
-        for address in others {
+        for address in lost_addresses {
             self.drop_address(address, "the cluster has taken it from this node");
         }
-        self.leaving.retain(|address, _| own.get(address) == Some(&true));
+        self.leaving_since.retain(|address, _| own.get(address) == Some(&true));
         let deadline = lease.deadline();
-        let fresh = now <= lease.renewed() + FRESH;
-        for (address, leaves) in own {
-            if leaves {
-                self.give_up(&state, address, now);
-            } else if fresh && !self.held.contains_key(&address) {
-                self.take(address, now);
+        let is_lease_fresh = now <= lease.last_renewal_sent_at() + RENEWAL_AGE_MAX;
+        for (address, is_leaving) in own {
+            if is_leaving {
+                self.release(&state, address, now);
+            } else if is_lease_fresh && !self.held.contains_key(&address) {
+                self.acquire(address, now);
             }
         }
-        if fresh && deadline > self.renewed {
-            self.renewed = deadline;
+        if is_lease_fresh && deadline > self.lease_deadline_at_renewal {
+            self.lease_deadline_at_renewal = deadline;
             self.renew(now);
         }
-        self.note();
+        self.publish_addresses();
         self.announce(now);
-        self.tell_clients(&state, now).await;
+        self.tickle_former_clients(&state, now).await;
     }
 
-    fn note(&self) {
-        let leaving = self.leaving.keys().copied().collect();
-        self.node.addresses.note(self.held.keys().copied().collect(), leaving);
+    fn publish_addresses(&self) {
+        let leaving = self.leaving_since.keys().copied().collect();
+        self.node.addresses.set_floating(self.held.keys().copied().collect(), leaving);
     }
 
     /// Removes addresses that an earlier life left on the interface. An address that another node
     /// of this host holds stays, because that node may use the same interface.
-    fn remove_stale(&self, state: &State) {
-        let present = match self.port.present() {
+    fn remove_stale(&self, state: &ClusterState) {
+        let present = match self.port.assigned_addresses() {
             Ok(present) => present,
             Err(error) => return warn!(%error, "cannot read the addresses of the interface"),
         };
-        let life = self.node.cluster.life();
+        let incarnation = self.node.cluster.incarnation();
         let host = |node| state.node(node).map(|record| &record.identity.boot_id);
         for address in present {
             let Some(record) = state.addresses().get(address) else { continue };
-            let neighbour = record.holder.filter(|holder| *holder != life);
-            if neighbour.is_some_and(|holder| host(holder.node) == host(life.node)) {
+            let neighbour = record.holder.filter(|holder| *holder != incarnation);
+            if neighbour.is_some_and(|holder| host(holder.node) == host(incarnation.node)) {
                 continue;
             }
             info!(
                 %address,
                 "removing a floating address that an earlier process left on the interface"
             );
-            self.take_off(address);
+            self.remove_from_interface(address);
         }
     }
 
     /// Records in the log whether this node takes addresses, if that has changed.
-    fn offer(&mut self, state: &State, now: Duration) {
-        if self.looked.is_none_or(|at| now >= at + LINK_LOOK) {
-            self.looked = Some(now);
-            if let Err(error) = self.port.usable() {
-                self.fail(now, &error);
+    fn update_carrier_status(&mut self, state: &ClusterState, now: Duration) {
+        if self.link_checked_at.is_none_or(|at| now >= at + LINK_CHECK_INTERVAL) {
+            self.link_checked_at = Some(now);
+            if let Err(error) = self.port.check_usable() {
+                self.record_interface_failure(now, &error);
             }
         }
-        let life = self.node.cluster.life();
+        let incarnation = self.node.cluster.incarnation();
         let service = &self.node.service;
         let serves =
-            service.is_listening() && !self.node.turns_clients_away() && !self.stop.is_raised();
-        let carries = serves && now >= self.failed_until;
-        if carries != state.addresses().is_carrier(life) {
-            self.say(None, Command::CarryAddresses { life, carries });
+            service.is_listening() && !self.node.rejects_clients() && !self.stop.is_raised();
+        let eligible = serves && now >= self.failed_until;
+        if eligible != state.addresses().is_eligible(incarnation) {
+            self.submit_in_background(
+                None,
+                Command::SetAddressEligibility { incarnation, eligible },
+            );
         }
     }
 
-    fn fail(&mut self, now: Duration, error: &std::io::Error) {
+    fn record_interface_failure(&mut self, now: Duration, error: &std::io::Error) {
         if now >= self.failed_until {
             warn!(%error, "this node cannot hold floating addresses for now");
         }
-        self.failed_until = now + RECOVERY;
+        self.failed_until = now + FAILURE_BACKOFF;
     }
 
     /// Puts an address on the interface, or renews it there. If this host does not support an
     /// address, only that one moves to another node.
-    fn put(&mut self, address: IpAddr, now: Duration) -> bool {
-        self.refused.remove(&address);
-        let Err(error) = self.port.put(address, LIFETIME) else { return true };
-        if self.port.usable().is_err() {
-            self.fail(now, &error);
+    fn add_to_interface(&mut self, address: IpAddr, now: Duration) -> bool {
+        self.refused_until.remove(&address);
+        let Err(error) = self.port.add(address, ADDRESS_LIFETIME) else { return true };
+        if self.port.check_usable().is_err() {
+            self.record_interface_failure(now, &error);
             return false;
         }
         // The interface may have been created anew since.
-        if self.port.put(address, LIFETIME).is_ok() {
+        if self.port.add(address, ADDRESS_LIFETIME).is_ok() {
             return true;
         }
         warn!(%address, %error, "cannot add a floating address to the interface");
-        self.refused.insert(address, now + RECOVERY);
+        self.refused_until.insert(address, now + FAILURE_BACKOFF);
         let state = self.node.cluster.state();
-        let life = self.node.cluster.life();
-        if let Some(other) = state.fit_carriers().find(|carrier| *carrier != life) {
-            self.say(Some(address), Command::MoveAddress { address, to: other.node });
+        let incarnation = self.node.cluster.incarnation();
+        if let Some(other) = state.live_eligible_holders().find(|carrier| *carrier != incarnation) {
+            self.submit_in_background(
+                Some(address),
+                Command::MoveAddress { address, to: other.node },
+            );
         }
         false
     }
 
     /// Submits a command, unless another one about the same address is being submitted.
-    fn say(&mut self, about: Option<IpAddr>, command: Command) {
-        if self.saying.contains_key(&about) {
+    fn submit_in_background(&mut self, address: Option<IpAddr>, command: Command) {
+        if self.submissions.contains_key(&address) {
             return;
         }
         let node = Arc::clone(&self.node);
-        let said = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             // The outcome is read from the state.
             if let Err(error) = node.cluster.submit(command).await {
                 info!(%error, "cannot record the state of a floating address in the cluster");
             }
         });
-        self.saying.insert(about, said);
+        self.submissions.insert(address, task);
     }
 
-    fn take(&mut self, address: IpAddr, now: Duration) {
-        if now < self.failed_until || self.refused.get(&address).is_some_and(|until| now < *until) {
+    fn acquire(&mut self, address: IpAddr, now: Duration) {
+        if now < self.failed_until
+            || self.refused_until.get(&address).is_some_and(|until| now < *until)
+        {
             return;
         }
-        let own = self.own_listener(address);
-        let bound = own.and_then(bind_before);
-        if !self.put(address, now) {
+        let listen_address = self.dedicated_listen_address(address);
+        let bound = listen_address.and_then(bind_in_advance);
+        if !self.add_to_interface(address, now) {
             return;
         }
         info!(%address, "added a floating address");
-        let listener = own.map(|own| {
-            let stop = Arc::<Signal>::default();
-            let listener = Listener::of_floating(self.node.clone(), own, stop.clone());
-            tokio::spawn(listener.run_with(bound));
+        let stop_listener = listen_address.map(|listen_address| {
+            let stop = Arc::<OnceSignal>::default();
+            let stop_listener =
+                SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
+            tokio::spawn(stop_listener.run_with(bound));
             stop
         });
-        self.held.insert(address, Held { since: now, announced: 0, told: 0, listener });
+        self.held.insert(
+            address,
+            HeldAddress {
+                added_at: now,
+                announcements_sent: 0,
+                tickle_rounds_sent: 0,
+                stop_listener,
+            },
+        );
     }
 
     /// Where the node has to listen for clients of an address. `None` if it listens on all addresses anyway.
-    fn own_listener(&self, address: IpAddr) -> Option<SocketAddr> {
-        let covers = |listens: &SocketAddr| {
-            listens.ip().is_unspecified() && (listens.is_ipv6() || address.is_ipv4())
+    fn dedicated_listen_address(&self, address: IpAddr) -> Option<SocketAddr> {
+        let covers = |listen_address: &SocketAddr| {
+            listen_address.ip().is_unspecified() && (listen_address.is_ipv6() || address.is_ipv4())
         };
-        let port = self.listens.first()?.port();
-        let is_covered = self.listens.iter().any(covers);
+        let port = self.listen_addresses.first()?.port();
+        let is_covered = self.listen_addresses.iter().any(covers);
         (!is_covered).then(|| SocketAddr::new(address, port))
     }
 
     /// Gives an address up: takes it off the interface, waits for the sessions of its connections to end, and records that
     /// in the log. If no other node can take the address, its clients are told first that their connections are closed.
-    fn give_up(&mut self, state: &State, address: IpAddr, now: Duration) {
-        let life = self.node.cluster.life();
-        let since = *self.leaving.entry(address).or_insert(now);
-        let through = self.node.connections_through(address);
+    fn release(&mut self, state: &ClusterState, address: IpAddr, now: Duration) {
+        let incarnation = self.node.cluster.incarnation();
+        let since = *self.leaving_since.entry(address).or_insert(now);
+        let connections = self.node.connections_through(address);
         let is_held = self.held.contains_key(&address);
-        if is_held && self.goes_elsewhere(state, address) {
+        if is_held && self.has_next_holder(state, address) {
             self.drop_address(address, "it moves to another node");
-            let clients: Vec<_> = through.iter().filter_map(|connection| connection.path).collect();
-            self.telling.push(tokio::spawn(moved_clients::tell(Arc::clone(&self.port), clients)));
+            let clients: Vec<_> =
+                connections.iter().filter_map(|connection| connection.path).collect();
+            self.tickle_tasks.push(tokio::spawn(moved_clients::tickle_once_served(
+                Arc::clone(&self.port),
+                clients,
+            )));
         }
-        for connection in &through {
+        for connection in &connections {
             connection.close("its floating address moves to another node");
         }
-        if !through.is_empty() && now < since + CLOSE_WAIT {
+        if !connections.is_empty() && now < since + CLOSE_TIMEOUT {
             return;
         }
         if self.held.contains_key(&address) {
@@ -325,18 +347,21 @@ impl AddressKeeper {
         }
         // An address that is still on the interface must not get another holder.
         if !self.held.contains_key(&address) {
-            self.say(Some(address), Command::ReleaseAddress { life, address });
+            self.submit_in_background(
+                Some(address),
+                Command::ReleaseAddress { incarnation, address },
+            );
         }
     }
 
     /// True if another node takes the address as soon as this one has given it up.
-    fn goes_elsewhere(&self, state: &State, address: IpAddr) -> bool {
-        let life = self.node.cluster.life();
-        let mut others = state.fit_carriers().filter(|carrier| *carrier != life);
-        match state.addresses().get(address).and_then(|record| record.leaving) {
-            Some(Destination::Node(node)) => others.any(|carrier| carrier.node == node),
-            Some(Destination::Anywhere) => others.next().is_some(),
-            Some(Destination::Nowhere) | None => false,
+    fn has_next_holder(&self, state: &ClusterState, address: IpAddr) -> bool {
+        let incarnation = self.node.cluster.incarnation();
+        let mut others = state.live_eligible_holders().filter(|carrier| *carrier != incarnation);
+        match state.addresses().get(address).and_then(|record| record.moving_to) {
+            Some(AddressDestination::Node(node)) => others.any(|carrier| carrier.node == node),
+            Some(AddressDestination::Anywhere) => others.next().is_some(),
+            Some(AddressDestination::Nowhere) | None => false,
         }
     }
 
@@ -344,20 +369,21 @@ impl AddressKeeper {
         for address in self.held.keys().copied().collect::<Vec<_>>() {
             self.drop_address(address, why);
         }
-        self.leaving.clear();
+        self.leaving_since.clear();
     }
 
     fn drop_address(&mut self, address: IpAddr, why: &str) {
-        if !self.take_off(address) {
+        if !self.remove_from_interface(address) {
             return;
         }
         info!(%address, why, "removed a floating address");
-        if let Some(Held { listener: Some(listener), .. }) = self.held.remove(&address) {
+        if let Some(HeldAddress { stop_listener: Some(listener), .. }) = self.held.remove(&address)
+        {
             listener.raise();
         }
     }
 
-    fn take_off(&self, address: IpAddr) -> bool {
+    fn remove_from_interface(&self, address: IpAddr) -> bool {
         let removed = self.port.remove(address);
         if let Err(error) = &removed {
             warn!(
@@ -372,7 +398,7 @@ impl AddressKeeper {
     /// more than the log counts on.
     fn renew(&mut self, now: Duration) {
         for address in self.held.keys().copied().collect::<Vec<_>>() {
-            if !self.put(address, now) && self.refused.contains_key(&address) {
+            if !self.add_to_interface(address, now) && self.refused_until.contains_key(&address) {
                 self.drop_address(address, "the interface refuses it");
             }
         }
@@ -380,9 +406,11 @@ impl AddressKeeper {
 
     fn announce(&mut self, now: Duration) {
         for (address, held) in &mut self.held {
-            let due = ANNOUNCE_AT.get(held.announced).is_some_and(|at| now >= held.since + *at);
+            let due = ANNOUNCE_AT
+                .get(held.announcements_sent)
+                .is_some_and(|at| now >= held.added_at + *at);
             if due {
-                held.announced += 1;
+                held.announcements_sent += 1;
                 if let Err(error) = self.port.announce(*address) {
                     warn!(%address, %error, "cannot announce a floating address");
                 }
@@ -392,48 +420,51 @@ impl AddressKeeper {
 
     /// Makes clients of an earlier holder notice at once that their connection is lost. They then
     /// connect to this node.
-    async fn tell_clients(&mut self, state: &State, now: Duration) {
-        let life = self.node.cluster.life();
+    async fn tickle_former_clients(&mut self, state: &ClusterState, now: Duration) {
+        let incarnation = self.node.cluster.incarnation();
         let mut due: Vec<ClientPath> = Vec::new();
-        let mut over = Vec::new();
+        let mut finished = Vec::new();
         for (address, held) in &mut self.held {
             let Some(record) = state.addresses().get(*address) else { continue };
-            if record.left.is_empty() {
+            if record.stale_connections.is_empty() {
                 continue;
             }
-            match TELL_AT.get(held.told) {
-                Some(at) if now >= held.since + *at => {
-                    held.told += 1;
+            match TICKLE_AT.get(held.tickle_rounds_sent) {
+                Some(at) if now >= held.added_at + *at => {
+                    held.tickle_rounds_sent += 1;
                     info!(
-                        %address, clients = record.left.len(),
+                        %address, clients = record.stale_connections.len(),
                         "resetting the earlier connections of clients through a floating address"
                     );
-                    due.extend(record.left.iter());
+                    due.extend(record.stale_connections.iter());
                 }
                 Some(_) => {}
-                None => over.push(*address),
+                None => finished.push(*address),
             }
         }
-        for address in over {
-            self.say(Some(address), Command::ClientsTold { life, address });
+        for address in finished {
+            self.submit_in_background(
+                Some(address),
+                Command::ConnectionsReset { incarnation, address },
+            );
         }
         tickle(&*self.port, &due).await;
     }
 }
 
 /// Sends segments that make clients notice the loss of their connections.
-async fn tickle(port: &dyn AddressPort, clients: &[ClientPath]) {
-    let mut complained = false;
-    for (at, path) in clients.iter().enumerate() {
-        if let Err(error) = port.tickle(*path)
-            && !std::mem::replace(&mut complained, true)
+async fn tickle(port: &dyn FloatingAddressPort, clients: &[ClientPath]) {
+    let mut has_warned = false;
+    for (index, path) in clients.iter().enumerate() {
+        if let Err(error) = port.send_tickle_ack(*path)
+            && !std::mem::replace(&mut has_warned, true)
         {
             warn!(
                 ?path, %error,
                 "cannot reset an earlier connection: its client has to notice the loss by itself"
             );
         }
-        if at % TELL_AT_ONCE == TELL_AT_ONCE - 1 {
+        if index % TICKLE_BATCH_SIZE == TICKLE_BATCH_SIZE - 1 {
             yield_now().await;
         }
     }

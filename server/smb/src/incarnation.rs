@@ -7,60 +7,60 @@ use std::time::Duration;
 
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_cluster::raft::{self, Effects};
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::raft::{self, EffectReceiver};
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::sometimes;
-use holdfast_host::addresses::AddressPort;
+use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::{effects, reconciler};
 use holdfast_node::{Node, service};
 use tokio::task::JoinHandle;
 
 use crate::address_keeper::AddressKeeper;
-use crate::transport::Listener;
+use crate::transport::SmbListener;
 
 /// How long sessions may take to end and storage operations to drain. After that, the other nodes
 /// have to detect this node's end themselves.
-const DRAIN_WAIT: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the other nodes may take to learn that this one leaves. When a whole cluster is
 /// stopped, there is no other node left for the last ones.
-pub const LEAVE_WAIT: Duration = Duration::from_millis(800);
+pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// A node that serves.
-pub struct Incarnation {
+pub struct ServingIncarnation {
     node: Arc<Node>,
-    stop: Arc<Signal>,
-    effects: JoinHandle<()>,
+    stop: Arc<OnceSignal>,
+    effects_task: JoinHandle<()>,
 }
 
-impl Incarnation {
+impl ServingIncarnation {
     /// Begins to serve: answers other nodes, carries out effects, and listens for clients.
     /// `floating` is the interface that carries floating addresses.
-    pub fn begin(
+    pub fn start(
         node: Arc<Node>,
         peers: &PeerResponder,
-        effects: Effects,
+        effects: EffectReceiver,
         addresses: &[SocketAddr],
-        floating: Option<Arc<dyn AddressPort>>,
-    ) -> Incarnation {
+        floating: Option<Arc<dyn FloatingAddressPort>>,
+    ) -> ServingIncarnation {
         peers.serve(&node);
         // Done before the first effect: effects that were due earlier are only in the state.
-        effects::take_due(&node);
-        let taken = tokio::spawn(take_all(Arc::clone(&node), effects));
-        let stop = Arc::<Signal>::default();
+        effects::start_due(&node);
+        let effects_task = tokio::spawn(run_effects(Arc::clone(&node), effects));
+        let stop = Arc::<OnceSignal>::default();
         for address in addresses {
-            tokio::spawn(Listener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
+            tokio::spawn(SmbListener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
         }
         if let Some(port) = floating {
             let keeper = AddressKeeper::new(Arc::clone(&node), port, addresses, Arc::clone(&stop));
             tokio::spawn(keeper.run());
         }
-        Incarnation { node, stop, effects: taken }
+        ServingIncarnation { node, stop, effects_task }
     }
 
     /// Ends the node in order. If everything has drained, other nodes can continue at once with what
     /// it served.
-    pub async fn end(&self, member: &raft::Node) {
+    pub async fn end(&self, member: &raft::ClusterMember) {
         if self.drain().await {
             leave(member).await;
         } else {
@@ -74,7 +74,7 @@ impl Incarnation {
 
     /// Ends a node whose mount is dead, so that it need not be fenced. There is no time limit: the node leaves only after
     /// all of its storage calls have returned, and votes until the log has recorded that.
-    pub async fn end_without_storage(&self, member: &raft::Node) {
+    pub async fn end_without_storage(&self, member: &raft::ClusterMember) {
         while !self.drain().await {}
         while member.leave().await == Err(SubmitError::Unknown) {}
         member.shutdown().await;
@@ -84,45 +84,45 @@ impl Incarnation {
     /// uses the storage. True if all of that has happened in time. Only then may the log record
     /// that this life is over.
     async fn drain(&self) -> bool {
-        self.node.cluster.hand_over().await;
+        self.node.cluster.transfer_leadership().await;
         self.stop.raise();
         let drained = async {
-            service::quiet(&self.node).await;
+            service::wait_until_idle(&self.node).await;
             // An operation that waits in front of the gate must not enter once another node may own
             // its open.
             self.node.gate.close();
-            service::quiet(&self.node).await;
+            service::wait_until_idle(&self.node).await;
         };
-        let has_drained = tokio::time::timeout(DRAIN_WAIT, drained).await.is_ok();
+        let has_drained = tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_ok();
         has_drained || planted::is(PlantedBug::LeavesUndrained)
     }
 }
 
-impl Drop for Incarnation {
+impl Drop for ServingIncarnation {
     fn drop(&mut self) {
         self.stop.raise();
-        self.effects.abort();
+        self.effects_task.abort();
     }
 }
 
 /// Leaves the cluster. The caller has drained, or has served no client.
-pub async fn leave(member: &raft::Node) {
-    match tokio::time::timeout(LEAVE_WAIT, member.leave()).await {
+pub async fn leave(member: &raft::ClusterMember) {
+    match tokio::time::timeout(LEAVE_TIMEOUT, member.leave()).await {
         Ok(Ok(())) => tracing::info!("left the cluster"),
         Ok(Err(error)) => tracing::warn!(%error, "the others did not hear that this node leaves"),
         Err(_) => tracing::warn!("no quorum heard that this node leaves"),
     }
 }
 
-async fn take_all(node: Arc<Node>, mut effects: Effects) {
-    let taken = async {
+async fn run_effects(node: Arc<Node>, mut effects: EffectReceiver) {
+    let handle_effects = async {
         while let Some((id, effect)) = effects.recv().await {
-            effects::take(&node, id, effect);
+            effects::start(&node, id, effect);
         }
     };
     tokio::select! {
         biased;
-        () = taken => {}
-        () = reconciler::watch(Arc::clone(&node)) => {}
+        () = handle_effects => {}
+        () = reconciler::run(Arc::clone(&node)) => {}
     }
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_node::open_files::NotClosed;
-use holdfast_node::request::{Failure, Given, HandlerResult, PipeContext, Reply};
-use holdfast_node::rpc::channel::{Broken, Channel, LookUp, Waiting};
-use holdfast_node::rpc::{Facts, PipeOpen, Service};
+use holdfast_node::open_files::CloseOpenError;
+use holdfast_node::request::{
+    AssignedId, HandlerResponse, HandlerResult, PipeContext, RequestFailure,
+};
+use holdfast_node::rpc::channel::{BrokenPipeError, DeferredCall, DeferredLookup, PipeChannel};
+use holdfast_node::rpc::{PipeOpen, PipeService, RpcContext};
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_node::session::SessionOpen;
 use holdfast_node::{Node, open_files};
@@ -26,8 +28,8 @@ use holdfast_proto::types::{CreateAction, FileAttributes, FileTime, OpenId};
 use holdfast_proto::wire::Writer;
 use parking_lot::Mutex;
 
-use crate::handlers::ioctl::unserved;
-use crate::handlers::write::check_place_and_channel;
+use crate::handlers::ioctl::unsupported_control_status;
+use crate::handlers::write::check_offset_and_channel;
 
 /// STATUS_PIPE_EMPTY ([MS-ERREF] 2.3.1).
 const PIPE_EMPTY: NtStatus = NtStatus(0xC000_00D9);
@@ -42,13 +44,13 @@ pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResu
     if request.impersonation_level.0 >= ImpersonationLevel::DELEGATE.0 {
         return Err(NtStatus::BAD_IMPERSONATION_LEVEL.into());
     }
-    let service = Service::by_name(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
-    let volatile = context.node.next_volatile();
+    let service = PipeService::by_name(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    let volatile = context.node.next_volatile_id();
     let pipe = PipeOpen {
         volatile,
         persistent: OpenId(u64::MAX - 1),
         tree: context.tree,
-        channel: Mutex::new(Channel::new(service)),
+        channel: Mutex::new(PipeChannel::new(service)),
     };
     let file_id = FileId { persistent: pipe.persistent.0, volatile };
     let open = SessionOpen::Pipe(Arc::new(pipe));
@@ -61,7 +63,7 @@ pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResu
         file_id,
         ..CreateResponse::default()
     };
-    Ok(Reply::success(response).giving(Given::Open(file_id)))
+    Ok(HandlerResponse::success(response).with_assigned_id(AssignedId::Open(file_id)))
 }
 
 /// Closes a pipe.
@@ -71,7 +73,7 @@ pub async fn close(
     _request: CloseRequest,
 ) -> HandlerResult {
     context.session.remove_open(pipe.volatile);
-    Ok(Reply::success(CloseResponse::default()))
+    Ok(HandlerResponse::success(CloseResponse::default()))
 }
 
 /// Serves a FLUSH. A pipe stores nothing that could be flushed.
@@ -80,7 +82,7 @@ pub async fn flush(
     _pipe: Arc<PipeOpen>,
     _request: FlushRequest,
 ) -> HandlerResult {
-    Ok(Reply::success(FlushResponse))
+    Ok(HandlerResponse::success(FlushResponse))
 }
 
 /// Writes packets of a remote procedure call to the pipe.
@@ -89,14 +91,14 @@ pub async fn write(
     pipe: Arc<PipeOpen>,
     request: WriteRequest,
 ) -> HandlerResult {
-    check_place_and_channel(&request)?;
+    check_offset_and_channel(&request)?;
     // 3.3.5.13: pipes do not support these flags.
     if request.flags.intersects(WriteFlags::WRITE_THROUGH | WriteFlags::WRITE_UNBUFFERED) {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    put(&context, &pipe, &request.data).await?;
+    write_and_process(&context, &pipe, &request.data).await?;
     let count = request.data.len() as u32;
-    Ok(Reply::success(WriteResponse { count, remaining: 0 }))
+    Ok(HandlerResponse::success(WriteResponse { count, remaining: 0 }))
 }
 
 /// Reads the next answer from the pipe, or a part of it.
@@ -107,7 +109,7 @@ pub async fn read(
 ) -> HandlerResult {
     let fetched = pipe.channel.lock().read(request.length as usize);
     let (data, more) = fetched.ok_or(PIPE_EMPTY)?;
-    let reply = Reply::success(ReadResponse { data, ..ReadResponse::default() });
+    let reply = HandlerResponse::success(ReadResponse { data, ..ReadResponse::default() });
     Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
 }
 
@@ -122,18 +124,18 @@ pub async fn ioctl(
     }
     match (request.ctl_code, pipe) {
         (CtlCode::PIPE_TRANSCEIVE, Some(pipe)) => {
-            put(&context, &pipe, &request.input).await?;
+            write_and_process(&context, &pipe, &request.input).await?;
             let fetched = pipe.channel.lock().read(request.max_output_response as usize);
             let (output, more) = fetched.unwrap_or_default();
-            let reply = answer(&request, output);
+            let reply = ioctl_reply(&request, output);
             Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
         }
-        (CtlCode::PIPE_WAIT, _) => Ok(answer(&request, Bytes::new())),
+        (CtlCode::PIPE_WAIT, _) => Ok(ioctl_reply(&request, Bytes::new())),
         // 3.3.5.15.2: there is no DFS here.
         (CtlCode::DFS_GET_REFERRALS | CtlCode::DFS_GET_REFERRALS_EX, _) => {
             Err(NtStatus::FS_DRIVER_REQUIRED.into())
         }
-        (code, _) => Err(unserved(code).into()),
+        (code, _) => Err(unsupported_control_status(code).into()),
     }
 }
 
@@ -158,26 +160,33 @@ pub async fn query_info(
     w.zeros(3);
     let output = w.into_bytes();
     if (request.output_buffer_length as usize) < output.len() {
-        return Err(Failure::info_length_mismatch());
+        return Err(RequestFailure::info_length_mismatch());
     }
-    Ok(Reply::success(QueryInfoResponse { output }))
+    Ok(HandlerResponse::success(QueryInfoResponse { output }))
 }
 
-async fn put(context: &PipeContext, pipe: &PipeOpen, bytes: &[u8]) -> Result<(), Failure> {
-    let written = with_facts(context, |facts| pipe.channel.lock().write(bytes, facts))?;
-    written.map_err(|Broken| NtStatus::PIPE_DISCONNECTED)?;
+async fn write_and_process(
+    context: &PipeContext,
+    pipe: &PipeOpen,
+    bytes: &[u8],
+) -> Result<(), RequestFailure> {
+    let written =
+        with_call_context(context, |call_context| pipe.channel.lock().write(bytes, call_context))?;
+    written.map_err(|BrokenPipeError| NtStatus::PIPE_DISCONNECTED)?;
     loop {
-        let waiting = pipe.channel.lock().next_waiting();
+        let waiting = pipe.channel.lock().next_deferred();
         let Some(waiting) = waiting else { return Ok(()) };
-        context.pending.will_wait();
+        context.pending.announce_wait();
         match waiting {
-            Waiting::Close(closing) => {
+            DeferredCall::Close(closing) => {
                 let status = close_file(&context.node, closing.open).await;
-                pipe.channel.lock().closed(closing, status);
+                pipe.channel.lock().complete_close(closing, status);
             }
-            Waiting::LookUp(LookUp { questions, call }) => {
-                context.node.look_up_in_domain(questions).await;
-                with_facts(context, |facts| pipe.channel.lock().looked_up(&call, facts))?;
+            DeferredCall::DeferredLookup(DeferredLookup { queries, call }) => {
+                context.node.look_up_in_domain(queries).await;
+                with_call_context(context, |call_context| {
+                    pipe.channel.lock().complete_lookup(&call, call_context)
+                })?;
             }
         }
     }
@@ -187,32 +196,32 @@ async fn put(context: &PipeContext, pipe: &PipeOpen, bytes: &[u8]) -> Result<(),
 async fn close_file(node: &Arc<Node>, open: OpenId) -> NetStatus {
     match open_files::close(node, open).await {
         Ok(()) => NetStatus::SUCCESS,
-        Err(NotClosed::Gone) => NetStatus::FILE_ID_NOT_FOUND,
-        Err(NotClosed::OldVersion) => NetStatus::NOT_SUPPORTED,
-        Err(NotClosed::Unknown) => NetStatus::TIMEOUT,
+        Err(CloseOpenError::NotFound) => NetStatus::FILE_ID_NOT_FOUND,
+        Err(CloseOpenError::OldVersion) => NetStatus::NOT_SUPPORTED,
+        Err(CloseOpenError::OutcomeUnknown) => NetStatus::TIMEOUT,
     }
 }
 
 /// Answers calls with what this node knows now.
-fn with_facts<T>(
+fn with_call_context<T>(
     context: &PipeContext,
-    answer: impl FnOnce(&Facts<'_>) -> T,
-) -> Result<T, Failure> {
+    process: impl FnOnce(&RpcContext<'_>) -> T,
+) -> Result<T, RequestFailure> {
     let state = context.node.cluster.state();
-    let identity = ServerIdentity::of(&state).ok_or(Failure::NotReady)?;
+    let identity = ServerIdentity::from_state(&state).ok_or(RequestFailure::NotReady)?;
     let wall = context.node.clock.wall();
-    let facts = Facts {
+    let call_context = RpcContext {
         state: &state,
         identity: &identity,
         caller: context.session.token(),
         now: FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos()),
         domain_names: state.domain().map(|_| &context.node.domain_names),
     };
-    Ok(answer(&facts))
+    Ok(process(&call_context))
 }
 
-fn answer(request: &IoctlRequest, output: Bytes) -> Reply {
-    Reply::success(IoctlResponse {
+fn ioctl_reply(request: &IoctlRequest, output: Bytes) -> HandlerResponse {
+    HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
         file_id: request.file_id,
         input: Bytes::new(),

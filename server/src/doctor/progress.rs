@@ -7,7 +7,7 @@ use std::{io, thread};
 
 use parking_lot::Mutex;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Prints the current activity regularly until it is dropped. It has a thread of its own, because a mount that hangs
 /// blocks the thread that examines the host.
@@ -24,8 +24,8 @@ impl ProgressPrinter {
         let (running, ended) = channel();
         thread::Builder::new().name("progress".to_owned()).spawn(move || {
             let mut elapsed = Duration::ZERO;
-            while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                elapsed += INTERVAL;
+            while ended.recv_timeout(PRINT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                elapsed += PRINT_INTERVAL;
                 eprintln!("{} s: examining {}", elapsed.as_secs(), current.lock());
             }
         })?;

@@ -6,246 +6,284 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_admin::monitoring::{self, LogTimes};
-use holdfast_admin::{AdminService, BeforeJoin, Membership, NodeView};
+use holdfast_admin::monitoring::{self, LogLatencies};
+use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::Member;
-use holdfast_cluster::ports::{Clock, Random};
+use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::{self, PeerCredentials, PeerSecurity};
-use holdfast_cluster::signal::Signal;
-use holdfast_host::addresses::AddressPort;
+use holdfast_cluster::signal::OnceSignal;
+use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_host::addresses::linux::{HostInterface, HostInterfaces};
 use holdfast_host::audit;
 use holdfast_host::certificates::{
-    CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
+    CertificateDirectory, CertificateExpiry, EXPIRY_WARNING_PERIOD, ParcelDirectory, format_date,
+    reload_on_change,
 };
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::fence::{FenceContext, FenceLog, NodeFencer, WatchdogFeeder, start_watchdog};
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
+use holdfast_host::fence::{
+    FenceContext, FenceHistory, NodeFencer, WatchdogFeeder, start_watchdog,
+};
 use holdfast_host::random::HostRandom;
 use holdfast_node::Node;
-use holdfast_node::auth::{NameService, SystemKerberos, Winbind};
+use holdfast_node::auth::{NameService, SystemKerberos, WinbindClient};
 use holdfast_node::doctor::network::PathLimits;
-use holdfast_node::service::TroubleReport;
+use holdfast_node::service::ProblemReporter;
 use holdfast_node::tasks::coherence_keeper;
 use holdfast_node::tasks::domain_keeper::DomainKeeper;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId};
-use holdfast_smb::incarnation::{Incarnation, LEAVE_WAIT, leave};
+use holdfast_smb::incarnation::{LEAVE_TIMEOUT, ServingIncarnation, leave};
 use holdfast_smb::witness::WitnessService;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::faults::OwnProcess;
-use super::readmission::ReadmittedStorage;
-use super::storage::{Storage, Unserved, Volumes};
-use super::systemd::Reports;
-use super::{Held, identity, process, watchdog_device};
+use super::faults::ProcessFaultInjector;
+use super::readmission::StorageReadmission;
+use super::storage::{VolumeError, VolumeManager, VolumeMap};
+use super::systemd::SystemdNotifier;
+use super::{ProcessResources, node_identity, process, watchdog_device};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// How the life of a node ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum ShutdownReason {
     /// The process was asked to end.
-    Asked,
+    Requested,
     /// A mount is dead, or is not the cluster's volume. The process has to start anew and wait for
     /// the right storage.
-    WithoutStorage,
+    StorageLost,
 }
 
 /// Runs the node until it is asked to end, or cannot go on.
 pub async fn run(
     config: &NodeConfig,
-    snapshots: raft::Snapshots,
-    held: &Held,
-    asked_to_end: impl Future<Output = ()>,
-) -> Result<Ended, Error> {
-    let reports = Reports::from_environment();
-    let asked_to_end = async {
-        asked_to_end.await;
-        reports.stop();
+    snapshots: raft::SnapshotConfig,
+    resources: &ProcessResources,
+    shutdown_requested: impl Future<Output = ()>,
+) -> Result<ShutdownReason, Error> {
+    let notifier = SystemdNotifier::from_environment();
+    let shutdown_requested = async {
+        shutdown_requested.await;
+        notifier.notify_stopping();
     };
-    tokio::pin!(asked_to_end);
+    tokio::pin!(shutdown_requested);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
-    let random: Arc<dyn Random> = Arc::new(HostRandom);
-    let fencings = Arc::<FenceLog>::default();
+    let random: Arc<dyn RandomSource> = Arc::new(HostRandom);
+    let fence_log = Arc::<FenceHistory>::default();
     let peers = Arc::<PeerResponder>::default();
-    let floating = open_interface(config)?;
-    let descriptors = process::descriptors_for_opens();
+    let address_port = open_interface(config)?;
+    let descriptor_limit = process::raise_descriptor_limit();
 
-    let view = Arc::<raft::StartingView>::default();
-    let (ports, storage, cluster_id, waits) =
-        ports(config, held, &clock, &random, &fencings, &peers).await?;
-    let security = security(config, held, cluster_id, &clock)?;
+    let view = Arc::<raft::StartupView>::default();
+    let (ports, storage, cluster_id, waits_to_be_added) =
+        build_ports(config, resources, &clock, &random, &fence_log, &peers).await?;
+    let security = peer_security(config, resources, cluster_id, &clock)?;
     let credentials = security.credentials().cloned();
-    let cluster_config = cluster_config(config, held, security, snapshots);
-    let membership = Arc::<OnceLock<Membership>>::default();
-    let stop = Signal::default();
-    let before = BeforeJoin { view: view.clone(), last_written: held.folder.log_written() };
-    let admin = admin_service(config, &membership, fencings.clone(), waits, &storage, before);
-    monitoring::begin(config.metrics.as_ref(), &admin);
+    let cluster_config = cluster_config(config, resources, security, snapshots);
+    let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
+    let stop = OnceSignal::default();
+    let pre_join = PreJoinState {
+        view: view.clone(),
+        last_log_write: resources.data_directory.log_modified_at(),
+    };
+    let admin = admin_service(
+        config,
+        &joined_slot,
+        fence_log.clone(),
+        waits_to_be_added,
+        &storage,
+        pre_join,
+    );
+    monitoring::spawn(config.metrics.as_ref(), &admin);
     let cluster_runtime = Arc::default();
-    reports.begin(&admin, &cluster_runtime);
-    let admin = holdfast_admin::serve(&held.folder, admin, stop.wait());
+    notifier.start(&admin, &cluster_runtime);
+    let admin = holdfast_admin::serve(&resources.data_directory, admin, stop.wait());
     tokio::pin!(admin);
 
-    let cluster_thread = raft::ClusterThread::begin()?;
+    let cluster_thread = raft::ClusterThread::spawn()?;
     cluster_thread.handle().map(|runtime| cluster_runtime.set(runtime));
     let started = tokio::select! {
         biased;
-        () = &mut asked_to_end => return Ok(Ended::Asked),
-        ended = &mut admin => return Err(admin_ended(ended)),
+        () = &mut shutdown_requested => return Ok(ShutdownReason::Requested),
+        ended = &mut admin => return Err(admin_exit_error(ended)),
         started = cluster_thread.start_node(cluster_config, ports, view) => started?,
     };
-    let member = started.node;
-    tracing::info!(incarnation = member.life().incarnation.0, "joined");
+    let raft_node = started.node;
+    tracing::info!(incarnation = raft_node.incarnation().number.0, "joined");
     // The join has proven that the earlier lives of this node are over. No other node needs their
     // locks any more.
-    held.life_lock.forget_earlier(&held.folder)?;
+    resources.incarnation_lock.remove_earlier_locks(&resources.data_directory)?;
 
-    let joined =
-        Joined { config, member, clock, random, credentials, descriptors, fencings, membership };
-    if joined.member.is_arbiter() {
-        joined.server(Volumes::new());
-        return arbitrate(&joined.member, asked_to_end, admin).await.map(|()| Ended::Asked);
+    let joined = JoinedProcess {
+        config,
+        raft_node,
+        clock,
+        random,
+        credentials,
+        descriptor_limit,
+        fence_log,
+        joined_slot,
+    };
+    if joined.raft_node.is_arbiter() {
+        joined.build_node(VolumeMap::new());
+        return run_arbiter(&joined.raft_node, shutdown_requested, admin)
+            .await
+            .map(|()| ShutdownReason::Requested);
     }
-    let settled = tokio::select! {
+    let verified = tokio::select! {
         biased;
-        () = &mut asked_to_end => Ok(None),
-        ended = &mut admin => Err(Unserved::Failed(admin_ended(ended))),
-        settled = storage.volumes.settle(&*joined.member) => settled.map(Some),
+        () = &mut shutdown_requested => Ok(None),
+        ended = &mut admin => Err(VolumeError::Failed(admin_exit_error(ended))),
+        verified = storage.volumes.verify_and_open(&*joined.raft_node) => verified.map(Some),
     };
-    let volumes = match settled {
+    let volumes = match verified {
         Ok(Some(volumes)) => volumes,
-        ended => return end_unserved(&joined.member, ended).await,
+        ended => return leave_before_serving(&joined.raft_node, ended).await,
     };
-    let node = joined.server(volumes);
+    let node = joined.build_node(volumes);
     let feeder = joined.start_watchdogs(&node).await?;
-    let _keeper = follow_domain(&node, &held.folder);
-    test_coherence(config, &node);
+    let _keeper = start_domain_keeper(&node, &resources.data_directory);
+    start_coherence_tests(config, &node);
     let listen = &config.smb_listen;
-    let incarnation = Incarnation::begin(node.clone(), &peers, started.effects, listen, floating);
-    let serving = Serving::new(config, &node, incarnation);
-    joined.serve(&node, &serving, &storage, feeder, asked_to_end, admin).await
+    let incarnation =
+        ServingIncarnation::start(node.clone(), &peers, started.effects, listen, address_port);
+    let services = ClientServices::new(config, &node, incarnation);
+    joined.serve(&node, &services, &storage, feeder, shutdown_requested, admin).await
 }
 
 fn admin_service(
     config: &NodeConfig,
-    membership: &Arc<OnceLock<Membership>>,
-    fencings: Arc<FenceLog>,
-    waits: bool,
-    storage: &Arc<ReadmittedStorage>,
-    before: BeforeJoin,
+    joined_slot: &Arc<OnceLock<JoinedNode>>,
+    fence_log: Arc<FenceHistory>,
+    waits_to_be_added: bool,
+    storage: &Arc<StorageReadmission>,
+    pre_join: PreJoinState,
 ) -> Arc<AdminService> {
     let volumes = config.volumes.keys().copied().collect();
-    let membership = membership.clone();
+    let joined_slot = joined_slot.clone();
     let storage = storage.clone();
-    let service =
-        AdminService::new(config.id, membership, fencings, volumes, waits, storage, before);
-    Arc::new(service.with_audit_directory(config.folder.join(audit::DIRECTORY)))
+    let service = AdminService::new(
+        config.id,
+        joined_slot,
+        fence_log,
+        volumes,
+        waits_to_be_added,
+        storage,
+        pre_join,
+    );
+    Arc::new(service.with_audit_directory(config.data_directory.join(audit::DIRECTORY)))
 }
 
 /// Ends a node that has served no client, because it was asked to end or its storage has failed.
-async fn end_unserved(
-    member: &raft::Node,
-    ended: Result<Option<Volumes>, Unserved>,
-) -> Result<Ended, Error> {
-    leave(member).await;
-    member.shutdown().await;
-    ended.map_or_else(without_storage, |_| Ok(Ended::Asked))
+async fn leave_before_serving(
+    raft_node: &raft::ClusterMember,
+    ended: Result<Option<VolumeMap>, VolumeError>,
+) -> Result<ShutdownReason, Error> {
+    leave(raft_node).await;
+    raft_node.shutdown().await;
+    ended.map_or_else(shutdown_reason_for, |_| Ok(ShutdownReason::Requested))
 }
 
 /// How long a node leaves a directory to the log after another node has needed it.
-const DELEGATION_REST: Duration = Duration::from_secs(2);
+const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 
 fn cluster_config(
     config: &NodeConfig,
-    held: &Held,
+    resources: &ProcessResources,
     security: PeerSecurity,
-    snapshots: raft::Snapshots,
-) -> raft::NodeConfig {
+    snapshots: raft::SnapshotConfig,
+) -> raft::MemberConfig {
     if !config.delegation {
         tracing::info!("cluster.delegation is off: every open of this node takes a log entry");
     }
-    raft::NodeConfig {
+    raft::MemberConfig {
         node: config.id,
-        identity: identity(config, held),
+        identity: node_identity(config, resources),
         security,
         timing: config.timers.into(),
         snapshots,
-        delegation: config.delegation.then_some(DELEGATION_REST),
+        delegation_backoff: config.delegation.then_some(DELEGATION_BACKOFF),
     }
 }
 
 /// What serves clients.
-struct Serving {
-    incarnation: Incarnation,
+struct ClientServices {
+    incarnation: ServingIncarnation,
     witness: Option<WitnessService>,
 }
 
-impl Serving {
-    fn new(config: &NodeConfig, node: &Arc<Node>, incarnation: Incarnation) -> Serving {
-        let begin = |settings| WitnessService::begin(node.clone(), &settings);
-        Serving { incarnation, witness: config.witness.map(begin) }
+impl ClientServices {
+    fn new(
+        config: &NodeConfig,
+        node: &Arc<Node>,
+        incarnation: ServingIncarnation,
+    ) -> ClientServices {
+        let begin = |settings| WitnessService::start(node.clone(), &settings);
+        ClientServices { incarnation, witness: config.witness.map(begin) }
     }
 }
 
 /// A process that has joined the cluster, and what its server needs.
-struct Joined<'a> {
+struct JoinedProcess<'a> {
     config: &'a NodeConfig,
-    member: Arc<raft::Node>,
+    raft_node: Arc<raft::ClusterMember>,
     clock: Arc<dyn Clock>,
-    random: Arc<dyn Random>,
+    random: Arc<dyn RandomSource>,
     credentials: Option<Arc<PeerCredentials>>,
     /// How many file descriptors opens may have at a time.
-    descriptors: usize,
-    fencings: Arc<FenceLog>,
+    descriptor_limit: usize,
+    fence_log: Arc<FenceHistory>,
     /// Where the admin service finds the node.
-    membership: Arc<OnceLock<Membership>>,
+    joined_slot: Arc<OnceLock<JoinedNode>>,
 }
 
-impl Joined<'_> {
+impl JoinedProcess<'_> {
     /// Makes the server over these volumes, and shows it to the admin service.
-    fn server(&self, volumes: Volumes) -> Arc<Node> {
+    fn build_node(&self, volumes: VolumeMap) -> Arc<Node> {
         let clock = self.clock.clone();
         let random = self.random.clone();
-        let node = Node::new(self.member.clone(), volumes, clock, random, self.descriptors);
+        let node = Node::new(self.raft_node.clone(), volumes, clock, random, self.descriptor_limit);
         let node = Arc::new(node);
-        node.storage.set_timers(self.config.timers.storage);
-        node.audit.write_to(self.config.folder.join(audit::DIRECTORY));
+        node.storage_health.set_timers(self.config.timers.storage);
+        node.audit.set_directory(self.config.data_directory.join(audit::DIRECTORY));
         node.set_host_users(Arc::new(NameService::default()));
         if self.config.allow_faults {
             tracing::warn!("administrators may let this node fail (testing.allow_faults)");
-            let fencings = self.fencings.clone();
-            node.allow_faults(Arc::new(OwnProcess { fencings }));
+            let fence_log = self.fence_log.clone();
+            node.allow_faults(Arc::new(ProcessFaultInjector { fence_log }));
         }
         if self.config.metrics.is_some() {
             node.metrics.enable();
             // Ends with the process.
-            tokio::spawn(monitoring::time_takeovers(node.clone()));
+            tokio::spawn(monitoring::measure_takeovers(node.clone()));
         }
-        let listened = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
-        node.addresses.set_host(Arc::new(HostInterfaces), listened);
-        let report =
-            trouble_report(self.member.clone(), self.credentials.clone(), self.fencings.clone());
-        node.set_trouble_report(report);
+        let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
+        node.addresses.set_host(Arc::new(HostInterfaces), listen_addresses);
+        let report = trouble_report(
+            self.raft_node.clone(),
+            self.credentials.clone(),
+            self.fence_log.clone(),
+        );
+        node.set_problem_reporter(report);
         let clock = (self.clock.clone(), self.credentials.clone());
-        let membership = membership(self.config, &self.member, &node, clock);
-        assert!(self.membership.set(membership).is_ok(), "a process joins once");
+        let membership = joined_node(self.config, &self.raft_node, &node, clock);
+        assert!(self.joined_slot.set(membership).is_ok(), "a process joins once");
         node
     }
 
     /// Starts the watchdog of this process, and arms the device of the host. A node that cannot arm it leaves.
     async fn start_watchdogs(&self, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
-        let lease = self.member.node_lease().clone();
-        start_watchdog(lease, node.gate.operations(), self.clock.clone())?;
+        let lease = self.raft_node.node_lease().clone();
+        start_watchdog(lease, node.gate.operation_count(), self.clock.clone())?;
         let armed = watchdog_device::arm(self.config, node);
         if armed.is_err() {
-            leave(&self.member).await;
-            self.member.shutdown().await;
+            leave(&self.raft_node).await;
+            self.raft_node.shutdown().await;
         }
         armed
     }
@@ -254,61 +292,64 @@ impl Joined<'_> {
     async fn serve(
         &self,
         node: &Arc<Node>,
-        serving: &Serving,
-        storage: &Arc<ReadmittedStorage>,
+        services: &ClientServices,
+        storage: &Arc<StorageReadmission>,
         feeder: Option<WatchdogFeeder>,
-        mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
+        mut shutdown_requested: Pin<&mut impl Future<Output = ()>>,
         mut admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
-    ) -> Result<Ended, Error> {
-        let member = &self.member;
-        let own = node.clone();
-        let lease = member.node_lease().clone();
-        let may_touch = move || lease.holds(own.clock.boot()) && !own.service.is_withdrawn();
-        let collecting = tokio::spawn(storage.volumes.clone().collect_streams(may_touch));
+    ) -> Result<ShutdownReason, Error> {
+        let raft_node = &self.raft_node;
+        let shared_node = node.clone();
+        let lease = raft_node.node_lease().clone();
+        let may_use_storage = move || {
+            lease.is_valid_at(shared_node.clock.boot()) && !shared_node.service.is_withdrawn()
+        };
+        let stream_collector =
+            tokio::spawn(storage.volumes.clone().collect_streams(may_use_storage));
         // Ends with the process.
         tokio::spawn(storage_monitor::run(node.clone()));
-        let why = tokio::select! {
+        let result = tokio::select! {
             biased;
-            () = &mut asked_to_end => Ok(Ended::Asked),
+            () = &mut shutdown_requested => Ok(ShutdownReason::Requested),
             // Without the log no open can be released. The nodes that take over must not wait for this one.
-            halted = member.halted() => return Err(format!("this node cannot go on: {halted}").into()),
+            halted = raft_node.halted() => return Err(format!("this node cannot go on: {halted}").into()),
             () = node.service.retired() => {
                 tracing::info!("removed from the cluster: nothing is left to do here");
-                member.shutdown().await;
+                raft_node.shutdown().await;
                 watchdog_device::disarm(feeder, self.config, node).await;
-                return Ok(Ended::Asked);
+                return Ok(ShutdownReason::Requested);
             }
-            ended = &mut admin => Err(admin_ended(ended)),
-            () = node.storage.lost() => Ok(Ended::WithoutStorage),
-            unserved = storage.volumes.watch(&**member) => without_storage(unserved),
+            ended = &mut admin => Err(admin_exit_error(ended)),
+            () = node.storage_health.restart_required() => Ok(ShutdownReason::StorageLost),
+            error = storage.volumes.watch(&**raft_node) => shutdown_reason_for(error),
         };
-        collecting.abort();
-        if matches!(why, Ok(Ended::WithoutStorage)) {
-            storage.end_if_clients_are_evicted();
+        stream_collector.abort();
+        if matches!(result, Ok(ShutdownReason::StorageLost)) {
+            storage.exit_if_eviction_is_required();
         }
-        if let Some(witness) = &serving.witness {
+        if let Some(witness) = &services.witness {
             witness.leave().await;
         }
-        let why = match why {
+        let result = match result {
             // Calls that hang can delay this end for any time.
-            Ok(Ended::WithoutStorage) => tokio::select! {
+            Ok(ShutdownReason::StorageLost) => tokio::select! {
                 biased;
-                () = serving.incarnation.end_without_storage(member) => why,
-                () = asked_to_end => Ok(Ended::Asked),
-                ended = admin => Err(admin_ended(ended)),
+                () = services.incarnation.end_without_storage(raft_node) => result,
+                () = shutdown_requested => Ok(ShutdownReason::Requested),
+                ended = admin => Err(admin_exit_error(ended)),
             },
             _ => {
-                serving.incarnation.end(member).await;
-                why
+                services.incarnation.end(raft_node).await;
+                result
             }
         };
         watchdog_device::disarm(feeder, self.config, node).await;
-        why
+        result
     }
 }
 
 /// Tests the volumes against other hosts. A node that only its own host can reach needs no test.
-fn test_coherence(config: &NodeConfig, node: &Arc<Node>) {
+fn start_coherence_tests(config: &NodeConfig, node: &Arc<Node>) {
     if !config.peer_listen.ip().is_loopback() {
         // The task ends with the process.
         coherence_keeper::start(node);
@@ -317,124 +358,128 @@ fn test_coherence(config: &NodeConfig, node: &Arc<Node>) {
 
 /// Lets users of the cluster's domain log on, and keeps the node's keytab current until the result is dropped. The first
 /// keytab is read before a client connects.
-fn follow_domain(node: &Arc<Node>, folder: &NodeFolder) -> JoinSet<()> {
+fn start_domain_keeper(node: &Arc<Node>, directory: &DataDirectory) -> JoinSet<()> {
     let kerberos = Arc::<SystemKerberos>::default();
     node.set_kerberos(kerberos.clone());
-    let winbind = Arc::<Winbind>::default();
+    let winbind = Arc::<WinbindClient>::default();
     node.set_domain_passwords(winbind.clone());
     node.domain_names.set_directory(winbind);
-    let mut keeper = DomainKeeper::new(node.clone(), kerberos, folder.clone());
-    keeper.follow();
+    let mut keeper = DomainKeeper::new(node.clone(), kerberos, directory.clone());
+    keeper.sync_keytab();
     let mut tasks = JoinSet::new();
     tasks.spawn(keeper.run());
     tasks
 }
 
 /// What the admin service needs of a node that has joined.
-fn membership(
+fn joined_node(
     config: &NodeConfig,
-    member: &Arc<raft::Node>,
+    raft_node: &Arc<raft::ClusterMember>,
     node: &Arc<Node>,
     (clock, credentials): (Arc<dyn Clock>, Option<Arc<PeerCredentials>>),
-) -> Membership {
+) -> JoinedNode {
     let path_limits = PathLimits {
         heartbeat: config.timers.heartbeat,
         election: config.timers.election_min,
         lease: raft::NODE_LEASE,
     };
-    let view = MemberView { member: member.clone(), node: node.clone(), clock, credentials };
-    let cluster: Arc<dyn Cluster> = member.clone();
-    let log_times = LogTimes { commits: member.commits(), syncs: member.syncs() };
-    Membership { cluster, view: Arc::new(view), node: node.clone(), path_limits, log_times }
+    let view =
+        LocalNodeView { raft_node: raft_node.clone(), node: node.clone(), clock, credentials };
+    let cluster: Arc<dyn Cluster> = raft_node.clone();
+    let log_latencies =
+        LogLatencies { commits: raft_node.commit_latencies(), syncs: raft_node.sync_latencies() };
+    JoinedNode { cluster, view: Arc::new(view), node: node.clone(), path_limits, log_latencies }
 }
 
 /// Finds out what is wrong with the log, the certificates and the fence of this node, for the status on other nodes.
 fn trouble_report(
-    member: Arc<raft::Node>,
+    raft_node: Arc<raft::ClusterMember>,
     credentials: Option<Arc<PeerCredentials>>,
-    fencings: Arc<FenceLog>,
-) -> TroubleReport {
+    fence_log: Arc<FenceHistory>,
+) -> ProblemReporter {
     Arc::new(move || {
-        let log = member.log_trouble().map(|why| format!("log: {why}"));
-        let until = credentials.as_ref().and_then(|it| Validity::of(it));
-        let until = until.map(|until| until.node.min(until.authority));
-        let ends = until.filter(|until| *until < HostClock.wall() + ENDS_SOON);
-        let ends = ends.map(|until| format!("its certificate is valid until {}", date(until)));
-        log.into_iter().chain(ends).chain(fencings.troubles()).collect()
+        let log = raft_node.log_trouble().map(|reason| format!("log: {reason}"));
+        let until = credentials.as_ref().and_then(|it| CertificateExpiry::of(it));
+        let until = until.map(|until| until.node.min(until.ca));
+        let expiry_warning =
+            until.filter(|until| *until < HostClock.wall() + EXPIRY_WARNING_PERIOD);
+        let expiry_warning = expiry_warning
+            .map(|until| format!("its certificate is valid until {}", format_date(until)));
+        log.into_iter().chain(expiry_warning).chain(fence_log.troubles()).collect()
     })
 }
 
 /// Runs an arbiter, which votes and keeps the log. It uses no storage, and has nothing to give back
 /// at the end.
-async fn arbitrate(
-    member: &raft::Node,
-    asked_to_end: Pin<&mut impl Future<Output = ()>>,
+async fn run_arbiter(
+    raft_node: &raft::ClusterMember,
+    shutdown_requested: Pin<&mut impl Future<Output = ()>>,
     admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
 ) -> Result<(), Error> {
-    let why = tokio::select! {
+    let result = tokio::select! {
         biased;
-        () = asked_to_end => Ok(()),
-        halted = member.halted() => return Err(format!("this node cannot go on: {halted}").into()),
-        why = member.turned_away() => Err(format!("the cluster refuses this node: {why}").into()),
-        ended = admin => Err(admin_ended(ended)),
+        () = shutdown_requested => Ok(()),
+        halted = raft_node.halted() => return Err(format!("this node cannot go on: {halted}").into()),
+        result = raft_node.wait_rejected() => Err(format!("the cluster refuses this node: {result}").into()),
+        ended = admin => Err(admin_exit_error(ended)),
     };
-    if timeout(LEAVE_WAIT, member.leave()).await.is_err() {
+    if timeout(LEAVE_TIMEOUT, raft_node.leave()).await.is_err() {
         tracing::warn!("nobody took leadership over");
     }
-    member.shutdown().await;
-    why
+    raft_node.shutdown().await;
+    result
 }
 
-fn admin_ended(how: Result<(), Error>) -> Error {
-    match how {
+fn admin_exit_error(result: Result<(), Error>) -> Error {
+    match result {
         Ok(()) => "the admin service ended by itself".into(),
         Err(error) => format!("the admin service: {error}").into(),
     }
 }
 
 /// Decides whether a node without its storage starts anew, to wait for it, or fails.
-fn without_storage(why: Unserved) -> Result<Ended, Error> {
-    match why {
-        Unserved::Other(volume, why) => {
-            tracing::error!("volume {} {why}", volume.0);
-            Ok(Ended::WithoutStorage)
+fn shutdown_reason_for(cause: VolumeError) -> Result<ShutdownReason, Error> {
+    match cause {
+        VolumeError::RestartRequired(volume, cause) => {
+            tracing::error!("volume {} {cause}", volume.0);
+            Ok(ShutdownReason::StorageLost)
         }
-        Unserved::Failed(error) => Err(error),
+        VolumeError::Failed(error) => Err(error),
     }
 }
 
 /// What the admin service reports about this node besides the cluster's state.
-struct MemberView {
-    member: Arc<raft::Node>,
+struct LocalNodeView {
+    raft_node: Arc<raft::ClusterMember>,
     node: Arc<Node>,
     clock: Arc<dyn Clock>,
     credentials: Option<Arc<PeerCredentials>>,
 }
 
 #[async_trait]
-impl NodeView for MemberView {
+impl NodeView for LocalNodeView {
     async fn leader(&self) -> Option<NodeId> {
-        self.member.leader().await
+        self.raft_node.leader().await
     }
 
     fn log_trouble(&self) -> Option<String> {
-        self.member.log_trouble()
+        self.raft_node.log_trouble()
     }
 
     fn listen_trouble(&self) -> Option<String> {
-        self.node.service.listen_trouble()
+        self.node.service.listen_error()
     }
 
     fn is_arbiter(&self) -> bool {
-        self.member.is_arbiter()
+        self.raft_node.is_arbiter()
     }
 
     fn is_serving(&self) -> bool {
-        let lease = self.member.node_lease();
+        let lease = self.raft_node.node_lease();
         lease.is_connected()
-            && lease.holds(self.clock.boot())
+            && lease.is_valid_at(self.clock.boot())
             && !self.is_withdrawn()
-            && !self.node.storage.is_down(self.clock.boot())
+            && !self.node.storage_health.is_down(self.clock.boot())
             && self.node.service.is_listening()
     }
 
@@ -442,32 +487,33 @@ impl NodeView for MemberView {
         self.node.service.is_withdrawn()
     }
 
-    async fn unreached(&self) -> Vec<(Member, String)> {
-        match self.member.node_lease().is_connected() {
+    async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
+        match self.raft_node.node_lease().is_connected() {
             true => Vec::new(),
-            false => self.member.unreached().await,
+            false => self.raft_node.unreachable_members().await,
         }
     }
 
-    fn certificates(&self) -> Option<Validity> {
-        Validity::of(self.credentials.as_ref()?)
+    fn certificate_validity(&self) -> Option<CertificateExpiry> {
+        CertificateExpiry::of(self.credentials.as_ref()?)
     }
 }
 
-async fn ports(
+async fn build_ports(
     config: &NodeConfig,
-    held: &Held,
+    resources: &ProcessResources,
     clock: &Arc<dyn Clock>,
-    random: &Arc<dyn Random>,
-    fencings: &Arc<FenceLog>,
+    random: &Arc<dyn RandomSource>,
+    fence_log: &Arc<FenceHistory>,
     peers: &Arc<PeerResponder>,
-) -> Result<(raft::Ports, Arc<ReadmittedStorage>, Guid, bool), Error> {
-    let stores = held.folder.open_stores().await?;
-    let cluster_id = held.folder.check_members(config, &stores).await?;
-    let waits = held.folder.waits_to_be_added(&stores).await?;
-    let fencer = fencer(config, held, cluster_id, clock, fencings);
-    let storage = ReadmittedStorage::begin(config, Storage::new(config, cluster_id), &fencer);
-    let ports = raft::Ports {
+) -> Result<(raft::MemberPorts, Arc<StorageReadmission>, Guid, bool), Error> {
+    let stores = resources.data_directory.open_stores().await?;
+    let cluster_id = resources.data_directory.check_members(config, &stores).await?;
+    let waits_to_be_added = resources.data_directory.awaits_membership(&stores).await?;
+    let fencer = start_fencer(config, resources, cluster_id, clock, fence_log);
+    let storage =
+        StorageReadmission::start(config, VolumeManager::new(config, cluster_id), &fencer);
+    let ports = raft::MemberPorts {
         disk: stores.disk,
         kv: stores.kv,
         clock: Arc::clone(clock),
@@ -476,55 +522,55 @@ async fn ports(
         storage: storage.clone(),
         peer_handler: peers.clone(),
     };
-    Ok((ports, storage, cluster_id, waits))
+    Ok((ports, storage, cluster_id, waits_to_be_added))
 }
 
-fn fencer(
+fn start_fencer(
     config: &NodeConfig,
-    held: &Held,
+    resources: &ProcessResources,
     cluster_id: Guid,
     clock: &Arc<dyn Clock>,
-    fencings: &Arc<FenceLog>,
+    fence_log: &Arc<FenceHistory>,
 ) -> Arc<NodeFencer> {
     let context = FenceContext {
-        own: config.id,
+        own_node: config.id,
         own_address: config.peer_listen.ip(),
-        process: held.stamp.clone(),
-        cluster: cluster_id,
+        process: resources.stamp.clone(),
+        cluster_id,
         volume: None,
         volumes: config.volumes.clone(),
-        folder: config.folder.clone(),
+        data_directory: config.data_directory.clone(),
         clock: Arc::clone(clock),
-        log: Arc::clone(fencings),
+        history: Arc::clone(fence_log),
     };
     let fencer = Arc::new(NodeFencer::new(&config.fence, context));
     // The task ends with the runtime, and so with the process.
-    tokio::spawn(fencer.clone().keep_checking());
+    tokio::spawn(fencer.clone().check_periodically());
     fencer
 }
 
 /// How this node and the others authenticate each other.
-fn security(
+fn peer_security(
     config: &NodeConfig,
-    held: &Held,
+    resources: &ProcessResources,
     cluster_id: Guid,
     clock: &Arc<dyn Clock>,
 ) -> Result<PeerSecurity, Error> {
     let Some(path) = &config.certificates else { return Ok(PeerSecurity::Loopback) };
-    let folder = CertificateFolder::at(path);
-    let credentials = folder
+    let directory = CertificateDirectory::at(path);
+    let credentials = directory
         .credentials(cluster_id, config.id)
         .map_err(|error| format!("cluster.certificates: {error}"))?;
-    let parcels = ParcelFolder::at(held.folder.parcels(), Arc::clone(clock));
+    let parcels = ParcelDirectory::at(resources.data_directory.parcels(), Arc::clone(clock));
     let credentials = Arc::new(credentials.with_parcels(Arc::new(parcels)));
     // The task ends with the runtime, and so with the process.
-    tokio::spawn(keep_current(folder, credentials.clone(), Arc::clone(clock)));
+    tokio::spawn(reload_on_change(directory, credentials.clone(), Arc::clone(clock)));
     Ok(PeerSecurity::Certificates(credentials))
 }
 
-fn open_interface(config: &NodeConfig) -> Result<Option<Arc<dyn AddressPort>>, Error> {
+fn open_interface(config: &NodeConfig) -> Result<Option<Arc<dyn FloatingAddressPort>>, Error> {
     let Some(name) = &config.address_interface else { return Ok(None) };
     let interface =
-        HostInterface::open(name).map_err(|why| format!("addresses.interface: {why}"))?;
+        HostInterface::open(name).map_err(|reason| format!("addresses.interface: {reason}"))?;
     Ok(Some(Arc::new(interface)))
 }

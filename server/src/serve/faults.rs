@@ -6,30 +6,34 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_cli::{CommandResult, block_on};
-use holdfast_host::fence::{FenceLog, FenceMeans, FenceRecord, Process, Signal, process_start};
-use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
+use holdfast_host::fence::{
+    FenceEvidence, FenceHistory, FenceRecord, ProcessHandle, Signal, process_start_time,
+};
+use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};
 
 /// Time until a fault begins. The node answers the request before.
-const ANSWER_TIME: Duration = Duration::from_millis(100);
+const FAULT_DELAY: Duration = Duration::from_millis(100);
 
 /// This process, to which faults may happen.
-pub struct OwnProcess {
-    pub fencings: Arc<FenceLog>,
+pub struct ProcessFaultInjector {
+    pub fence_log: Arc<FenceHistory>,
 }
 
-impl FaultPort for OwnProcess {
-    /// Begins a fault after [`ANSWER_TIME`].
-    fn begin(&self, fault: NodeFault) -> Result<(), String> {
+impl NodeFaultInjector for ProcessFaultInjector {
+    /// Begins a fault after [`FAULT_DELAY`].
+    fn inject(&self, fault: NodeFault) -> Result<(), String> {
         let signal = match fault {
             NodeFault::Crash => Signal::KILL,
             NodeFault::Restart => Signal::TERM,
-            NodeFault::Freeze(lasts) => return freeze(lasts).map_err(|error| error.to_string()),
+            NodeFault::Freeze(duration) => {
+                return freeze(duration).map_err(|error| error.to_string());
+            }
         };
         tracing::warn!(?fault, "an administrator tests how clients survive this");
         tokio::spawn(async move {
-            sleep(ANSWER_TIME).await;
+            sleep(FAULT_DELAY).await;
             if let Err(error) = kill_process(getpid(), signal) {
                 tracing::error!(%error, "the fault did not begin");
             }
@@ -37,30 +41,34 @@ impl FaultPort for OwnProcess {
         Ok(())
     }
 
-    fn fenced(&self) -> Vec<FencedNode> {
+    fn fenced_nodes(&self) -> Vec<FencedNode> {
         let fenced = |record: &FenceRecord| {
-            let proven = match &record.means {
-                FenceMeans::Process(end) => end.lock_dropped?,
-                FenceMeans::Command(proof) => proof.ended,
-                FenceMeans::Watchdog { ended } => *ended,
-                FenceMeans::HostRebooted => return None,
+            let proven_at = match &record.evidence {
+                FenceEvidence::Process(end) => end.lock_released_at?,
+                FenceEvidence::Command(proof) => proof.ended_at,
+                FenceEvidence::Watchdog { reset_by } => *reset_by,
+                FenceEvidence::HostRebooted => return None,
             };
-            Some(FencedNode { node: record.life.node, asked: record.asked, proven })
+            Some(FencedNode {
+                node: record.incarnation.node,
+                requested_at: record.requested_at,
+                proven_at,
+            })
         };
-        self.fencings.records().iter().filter_map(fenced).collect()
+        self.fence_log.records().iter().filter_map(fenced).collect()
     }
 }
 
 /// Has a child stop this process and continue it: a process that stands still cannot continue itself.
-fn freeze(lasts: Duration) -> std::io::Result<()> {
+fn freeze(duration: Duration) -> std::io::Result<()> {
     let pid = std::process::id();
     tracing::warn!(
-        ?lasts,
+        lasts = ?duration,
         "an administrator tests how clients survive that this process stands still"
     );
     let mut child = Command::new("/proc/self/exe")
-        .args(["freeze-process".to_owned(), pid.to_string(), process_start(pid)?.to_string()])
-        .arg(lasts.as_millis().to_string())
+        .args(["freeze-process".to_owned(), pid.to_string(), process_start_time(pid)?.to_string()])
+        .arg(duration.as_millis().to_string())
         .stdin(Stdio::null())
         .spawn()?;
     std::thread::Builder::new().name("thaw".to_owned()).spawn(move || match child.wait() {
@@ -82,12 +90,12 @@ pub struct FreezeArguments {
 
 /// Stops a process, and lets it go on after some time.
 pub fn freeze_process(arguments: &FreezeArguments) -> CommandResult {
-    let Some(process) = Process::open(arguments.pid, arguments.start)? else { return Ok(()) };
+    let Some(process) = ProcessHandle::open(arguments.pid, arguments.start)? else { return Ok(()) };
     block_on(async {
-        sleep(ANSWER_TIME).await;
-        process.send(Signal::STOP)?;
+        sleep(FAULT_DELAY).await;
+        process.send_signal(Signal::STOP)?;
         // The other nodes may kill it meanwhile.
         let _ = timeout(Duration::from_millis(arguments.lasts), process.exited()).await;
-        Ok(process.send(Signal::CONT)?)
+        Ok(process.send_signal(Signal::CONT)?)
     })
 }

@@ -10,17 +10,17 @@ use rustix::process::{
 use tracing_subscriber::EnvFilter;
 
 /// Log levels, unless the environment sets others.
-const LOG_DEFAULT: &str = "info,openraft=error";
+const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 
 /// Asks the kernel to end this process with its parent, however that ends. Called on the main
 /// thread, which lives as long as the process.
-pub fn end_with_parent(parent: u32) -> io::Result<()> {
+pub fn exit_with_parent(parent: u32) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     // The parent may have ended before the kernel was asked.
-    let now = getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get());
-    if now != i32::try_from(parent).ok() {
+    let current_parent = getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get());
+    if current_parent != i32::try_from(parent).ok() {
         return Err(io::Error::other("the process that started this one is gone"));
     }
     Ok(())
@@ -29,21 +29,21 @@ pub fn end_with_parent(parent: u32) -> io::Result<()> {
 /// Replaces this process by a new run of the program, with the same arguments. All that the node
 /// held is released as if the process had ended, but its supervisor notices nothing. Returns only
 /// if that fails.
-pub fn start_anew() -> io::Error {
-    let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_default();
+pub fn re_exec() -> io::Error {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
     let program = match std::env::current_exe() {
         Ok(program) if program.exists() => program,
         // The program's file was replaced by an update, or removed.
         _ => "/proc/self/exe".into(),
     };
-    Command::new(program).arg0(name).args(words).exec()
+    Command::new(program).arg0(name).args(arguments).exec()
 }
 
 /// Raises this process's limit of file descriptors to the maximum. Returns how many of them
 /// clients' opens may use: half. The others are for connections, the log, and files that are opened
 /// briefly.
-pub fn descriptors_for_opens() -> usize {
+pub fn raise_descriptor_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {
@@ -57,10 +57,10 @@ pub fn descriptors_for_opens() -> usize {
 
 /// Writes the log to standard error. No log line contains a secret.
 pub fn log_to_stderr() {
-    let wanted = std::env::var(LOG_VARIABLE).unwrap_or_else(|_| LOG_DEFAULT.to_owned());
-    let filter = EnvFilter::try_new(&wanted).unwrap_or_else(|error| {
-        eprintln!("{LOG_VARIABLE}=\"{wanted}\": {error}; {LOG_DEFAULT} is taken instead");
-        EnvFilter::new(LOG_DEFAULT)
+    let requested = std::env::var(LOG_VARIABLE).unwrap_or_else(|_| DEFAULT_LOG_FILTER.to_owned());
+    let filter = EnvFilter::try_new(&requested).unwrap_or_else(|error| {
+        eprintln!("{LOG_VARIABLE}=\"{requested}\": {error}; {DEFAULT_LOG_FILTER} is taken instead");
+        EnvFilter::new(DEFAULT_LOG_FILTER)
     });
     tracing_subscriber::fmt()
         .with_env_filter(filter)

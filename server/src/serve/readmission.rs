@@ -9,38 +9,38 @@ use async_trait::async_trait;
 use holdfast_admin::VolumesView;
 use holdfast_cluster::command::{NodeIdentity, StorageClient, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::fence::{FenceCycle, NodeFencer, end_process};
+use holdfast_host::fence::{FenceRecovery, NodeFencer, terminate_process};
 use holdfast_proto::types::VolumeId;
 
-use super::storage::Storage;
+use super::storage::VolumeManager;
 
-pub struct ReadmittedStorage {
-    pub volumes: Arc<Storage>,
+pub struct StorageReadmission {
+    pub volumes: Arc<VolumeManager>,
     /// `None`: no volume comes back by itself.
-    cycle: Option<FenceCycle>,
+    fence_cycle: Option<FenceRecovery>,
     max_rejoin_delay: Duration,
     /// The earlier incarnation, if it was fenced. Set before `may_restore` is raised.
-    fenced: OnceLock<NodeIdentity>,
-    may_restore: Signal,
+    fenced_identity: OnceLock<NodeIdentity>,
+    may_restore: OnceSignal,
     /// Set when the volumes are open, through the mounts of these clients.
     clients: OnceLock<Vec<StorageClient>>,
 }
 
-impl ReadmittedStorage {
+impl StorageReadmission {
     /// Begins to wait for the storage, in a task that ends with the process. The node votes meanwhile.
-    pub fn begin(
+    pub fn start(
         config: &NodeConfig,
-        volumes: Storage,
+        volumes: VolumeManager,
         fencer: &NodeFencer,
-    ) -> Arc<ReadmittedStorage> {
-        let storage = Arc::new(ReadmittedStorage {
+    ) -> Arc<StorageReadmission> {
+        let storage = Arc::new(StorageReadmission {
             volumes: Arc::new(volumes),
-            cycle: FenceCycle::new(config, fencer),
+            fence_cycle: FenceRecovery::new(config, fencer),
             max_rejoin_delay: config.fence.max_rejoin_delay(),
-            fenced: OnceLock::new(),
-            may_restore: Signal::default(),
+            fenced_identity: OnceLock::new(),
+            may_restore: OnceSignal::default(),
             clients: OnceLock::new(),
         });
         tokio::spawn(storage.clone().run());
@@ -48,46 +48,46 @@ impl ReadmittedStorage {
     }
 
     async fn run(self: Arc<Self>) {
-        let Some(cycle) = &self.cycle else { return self.volumes.wait().await };
+        let Some(cycle) = &self.fence_cycle else { return self.volumes.wait_until_found().await };
         self.may_restore.wait().await;
-        let clients = cycle.restore(self.fenced.get()).await;
+        let clients = cycle.restore_mounts(self.fenced_identity.get()).await;
         let open = async {
-            self.volumes.wait().await;
+            self.volumes.wait_until_found().await;
             // The same client before and after the volumes were opened: they are open through it.
-            if let Err(why) = cycle.confirm_mounts().await {
-                return why;
+            if let Err(reason) = cycle.check_mounts_unchanged().await {
+                return reason;
             }
             self.clients.get_or_init(|| clients);
             std::future::pending().await
         };
-        let why = tokio::select! {
+        let reason = tokio::select! {
             biased;
-            why = cycle.mount_lost() => why,
-            why = open => why,
+            reason = cycle.await_mount_loss() => reason,
+            reason = open => reason,
         };
-        end_to_be_fenced(&why);
+        exit_to_be_fenced(&reason);
     }
 
     /// Called before a node that has lost a volume leaves the cluster. Ends the process instead if it has to be fenced.
-    pub fn end_if_clients_are_evicted(&self) {
-        if self.cycle.as_ref().is_some_and(FenceCycle::evicts_clients) {
-            end_to_be_fenced("a volume is lost");
+    pub fn exit_if_eviction_is_required(&self) {
+        if self.fence_cycle.as_ref().is_some_and(FenceRecovery::evicts_clients) {
+            exit_to_be_fenced("a volume is lost");
         }
     }
 
     fn cycle_troubles(&self) -> Vec<(VolumeId, String)> {
-        self.cycle.as_ref().map(FenceCycle::troubles).unwrap_or_default()
+        self.fence_cycle.as_ref().map(FenceRecovery::wait_reasons).unwrap_or_default()
     }
 }
 
-fn end_to_be_fenced(why: &str) -> ! {
-    end_process(format!("{why}: the node has to be fenced, and to start with a new mount"))
+fn exit_to_be_fenced(reason: &str) -> ! {
+    terminate_process(format!("{reason}: the node has to be fenced, and to start with a new mount"))
 }
 
-impl StorageCheck for ReadmittedStorage {
-    fn troubles(&self) -> Vec<VolumeTrouble> {
-        if self.cycle.is_none() || self.clients.get().is_some() {
-            return StorageCheck::troubles(&*self.volumes);
+impl StorageCheck for StorageReadmission {
+    fn volume_troubles(&self) -> Vec<VolumeTrouble> {
+        if self.fence_cycle.is_none() || self.clients.get().is_some() {
+            return StorageCheck::volume_troubles(&*self.volumes);
         }
         let mut reasons = VolumesView::troubles(self);
         if reasons.is_empty() {
@@ -95,31 +95,32 @@ impl StorageCheck for ReadmittedStorage {
             reasons = self.paths().into_keys().map(unanswered).collect();
         }
         let trouble =
-            |(volume, why)| VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, why };
+            |(volume, reason)| VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, reason };
         reasons.into_iter().map(trouble).collect()
     }
 
     fn max_rejoin_delay(&self) -> Option<Duration> {
-        self.cycle.as_ref().map(|_| self.max_rejoin_delay)
+        self.fence_cycle.as_ref().map(|_| self.max_rejoin_delay)
     }
 
     fn restore(&self, fenced: Option<NodeIdentity>) {
         if let Some(identity) = fenced {
-            self.fenced.get_or_init(|| identity);
+            self.fenced_identity.get_or_init(|| identity);
         }
         self.may_restore.raise();
     }
 
-    fn clients(&self) -> Vec<StorageClient> {
+    fn storage_clients(&self) -> Vec<StorageClient> {
         self.clients.get().cloned().unwrap_or_default()
     }
 }
 
 #[async_trait]
-impl VolumesView for ReadmittedStorage {
+impl VolumesView for StorageReadmission {
     /// Until the storage may be restored, the node waits for the cluster, not for its volumes.
-    fn are_found(&self) -> bool {
-        self.volumes.are_found() || (self.cycle.is_some() && !self.may_restore.is_raised())
+    fn are_all_found(&self) -> bool {
+        self.volumes.are_all_found()
+            || (self.fence_cycle.is_some() && !self.may_restore.is_raised())
     }
 
     fn troubles(&self) -> Vec<(VolumeId, String)> {

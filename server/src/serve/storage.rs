@@ -13,15 +13,15 @@ use async_trait::async_trait;
 use holdfast_admin::VolumesView;
 use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::handle::{Cluster, SubmitError};
-use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_cluster::ports::{Random, StorageCheck};
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::ports::{RandomSource, StorageCheck};
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::{Recognised, VolumeNotes};
+use holdfast_host::data_directory::{VolumeRecognition, VolumeRecords};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, Incarnation, VolumeId};
-use holdfast_vfs::local::{LocalVolume, VolumeMark};
-use holdfast_vfs::{Issuer, ProbeDepth, Vfs, VfsError};
+use holdfast_vfs::local::{LocalVolume, VolumeIdFile};
+use holdfast_vfs::{IoIssuer, ProbeDepth, Vfs, VfsError};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use tokio::time::{sleep, timeout};
@@ -30,75 +30,75 @@ use tracing::{error, info, warn};
 use super::assembly::Error;
 
 /// How often missing storage is looked for, and marks are compared with those of the cluster.
-const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a waiting task checks the replicated state for an expected change.
-const STATE_LOOK: Duration = Duration::from_millis(50);
+const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The marks of volumes that are served are read in one of so many checks.
-const LOOKS_PER_READ: u32 = 10;
+const CHECKS_PER_READ: u32 = 10;
 /// State machine version from which on the cluster records marks.
-const MARKS_VERSION: u32 = 4;
+const VOLUME_IDS_VERSION: u32 = 4;
 /// How long a node with a new volume waits for that version to begin, if all members know it.
-const VERSION_WAIT: Duration = Duration::from_secs(3);
+const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for others to mark a volume first.
-const OTHERS_FIRST: Duration = Duration::from_secs(3);
+const PEER_ID_FILE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time between two searches for streams of deleted files, on whichever node they run.
-const SEARCH_PAUSE: Duration = Duration::from_secs(24 * 3600);
+const STREAM_COLLECTION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How often a node checks whether such a search is due.
-const SEARCH_LOOK: Duration = Duration::from_secs(3600);
+const STREAM_COLLECTION_POLL_INTERVAL: Duration = Duration::from_secs(3600);
 
-pub type Volumes = BTreeMap<VolumeId, Arc<dyn Vfs>>;
+pub type VolumeMap = BTreeMap<VolumeId, Arc<dyn Vfs>>;
 
 /// Why a node cannot continue with its volumes.
 #[derive(Debug)]
-pub enum Unserved {
+pub enum VolumeError {
     /// The storage is not the cluster's volume. The node's folder records that, so that a node that
     /// starts anew waits for the right storage.
-    Other(VolumeId, &'static str),
+    RestartRequired(VolumeId, &'static str),
     /// An error that waiting does not solve.
     Failed(Error),
 }
 
-impl From<String> for Unserved {
-    fn from(why: String) -> Unserved {
-        Unserved::Failed(why.into())
+impl From<String> for VolumeError {
+    fn from(reason: String) -> VolumeError {
+        VolumeError::Failed(reason.into())
     }
 }
 
 /// The volumes that the settings name.
-pub struct Storage {
+pub struct VolumeManager {
     config: NodeConfig,
     cluster_id: Guid,
     /// Why volumes are missing.
     troubles: Mutex<BTreeMap<VolumeId, String>>,
     /// Raised once all volumes were found.
-    found: Signal,
+    all_found: OnceSignal,
     /// Volumes that are open.
     opened: Mutex<BTreeMap<VolumeId, LocalVolume>>,
 }
 
-impl Storage {
-    pub fn new(config: &NodeConfig, cluster_id: Guid) -> Storage {
-        Storage {
+impl VolumeManager {
+    pub fn new(config: &NodeConfig, cluster_id: Guid) -> VolumeManager {
+        VolumeManager {
             config: config.clone(),
             cluster_id,
             troubles: Mutex::default(),
-            found: Signal::default(),
+            all_found: OnceSignal::default(),
             opened: Mutex::default(),
         }
     }
 
     /// Waits until every volume was found, as far as this node can tell by itself. Opens the
     /// volumes that it knows.
-    pub async fn wait(&self) {
-        while !self.look().await {
-            sleep(MARK_CHECK_INTERVAL).await;
+    pub async fn wait_until_found(&self) {
+        while !self.check_unopened().await {
+            sleep(VOLUME_CHECK_INTERVAL).await;
         }
-        self.found.raise();
+        self.all_found.raise();
     }
 
     /// Checks every volume that is not open yet. False if one is missing.
-    async fn look(&self) -> bool {
+    async fn check_unopened(&self) -> bool {
         for (id, path) in &self.config.volumes {
             if self.opened.lock().contains_key(id) {
                 continue;
@@ -110,11 +110,11 @@ impl Storage {
                         info!(volume = id.0, path = %path.display(), "the volume is there");
                     }
                 }
-                Err(why) => {
+                Err(reason) => {
                     let before =
-                        self.troubles.lock().insert(*id, format!("{} {why}", path.display()));
-                    if before.is_none_or(|before| !before.ends_with(&why)) {
-                        error!("volume {} at {} {why}", id.0, path.display());
+                        self.troubles.lock().insert(*id, format!("{} {reason}", path.display()));
+                    if before.is_none_or(|before| !before.ends_with(&reason)) {
+                        error!("volume {} at {} {reason}", id.0, path.display());
                     }
                 }
             }
@@ -127,51 +127,56 @@ impl Storage {
     async fn open_if_known(&self, id: VolumeId) -> Result<Option<LocalVolume>, String> {
         let Some(path) = self.config.volumes.get(&id) else { return Ok(None) };
         let notes = self.notes(id, path);
-        if blocking(move || notes.recognise()).await? == Recognised::New {
+        if run_blocking(move || notes.recognise()).await? == VolumeRecognition::New {
             return Ok(None);
         }
         let volume =
-            self.open_at(id, path).await.map_err(|why| format!("cannot be opened: {why}"))?;
+            self.open_at(id, path).await.map_err(|reason| format!("cannot be opened: {reason}"))?;
         let probed = volume.probe(self.issuer(), ProbeDepth::Write).await;
         probed.map_err(|error| format!("cannot be written: {error}"))?;
         Ok(Some(volume))
     }
 
     /// True if the volume is open, and its mount is dead.
-    async fn is_dead(&self, id: VolumeId, depth: ProbeDepth) -> bool {
+    async fn is_mount_dead(&self, id: VolumeId, depth: ProbeDepth) -> bool {
         let Some(volume) = self.opened.lock().get(&id).cloned() else { return false };
         let probed = volume.probe(self.issuer(), depth).await;
         probed.is_err_and(|error| error != VfsError::Unavailable)
     }
 
-    fn issuer(&self) -> Issuer {
-        Issuer::node(self.config.id, Incarnation(0))
+    fn issuer(&self) -> IoIssuer {
+        IoIssuer::node(self.config.id, Incarnation(0))
     }
 
     /// Compares the volumes with the cluster's marks, once this node has joined, and opens the new
     /// ones.
-    pub async fn settle(self: &Arc<Self>, cluster: &dyn Cluster) -> Result<Volumes, Unserved> {
+    pub async fn verify_and_open(
+        self: &Arc<Self>,
+        cluster: &dyn Cluster,
+    ) -> Result<VolumeMap, VolumeError> {
         let is_new = |id: &VolumeId| !self.opened.lock().contains_key(id);
-        if self.config.volumes.keys().any(is_new) && !has_marks(cluster) && all_know_marks(cluster)
+        if self.config.volumes.keys().any(is_new)
+            && !records_volume_ids(cluster)
+            && all_support_volume_ids(cluster)
         {
-            let begun = async {
-                while !has_marks(cluster) {
-                    sleep(STATE_LOOK).await;
+            let upgraded = async {
+                while !records_volume_ids(cluster) {
+                    sleep(STATE_POLL_INTERVAL).await;
                 }
             };
             // If the version does not begin in time, the volume is marked later.
-            let _ = timeout(VERSION_WAIT, begun).await;
+            let _ = timeout(VERSION_UPGRADE_TIMEOUT, upgraded).await;
         }
         for id in self.config.volumes.keys() {
-            match self.settle_one(cluster, *id).await {
+            match self.verify_volume(cluster, *id).await {
                 // The volume is served without a mark, as before there were marks, and marked
                 // later.
-                Err(Unserved::Failed(error)) if cluster.state().volume_mark(*id).is_none() => {
+                Err(VolumeError::Failed(error)) if cluster.state().volume_guid(*id).is_none() => {
                     warn!(volume = id.0, %error, "the volume cannot be marked now");
                 }
-                settled => settled?,
+                result => result?,
             }
-            self.open(*id).await.map_err(Unserved::Failed)?;
+            self.open(*id).await.map_err(VolumeError::Failed)?;
         }
         let opened = self.opened.lock();
         Ok(opened
@@ -182,37 +187,37 @@ impl Storage {
 
     /// Returns once a volume that is served is not the cluster's any more, or has a new mount in
     /// place of a dead one.
-    pub async fn watch(self: &Arc<Self>, cluster: &dyn Cluster) -> Unserved {
-        let mut settled = BTreeMap::new();
-        let mut look = 0_u32;
+    pub async fn watch(self: &Arc<Self>, cluster: &dyn Cluster) -> VolumeError {
+        let mut verified = BTreeMap::new();
+        let mut check_count = 0_u32;
         loop {
-            look = look.wrapping_add(1);
+            check_count = check_count.wrapping_add(1);
             // Checks are frequent at first: nodes that start wait for this one to mark the volumes
             // that it serves.
-            let all = settled.len() == self.config.volumes.len();
-            sleep(if all { MARK_CHECK_INTERVAL } else { STATE_LOOK }).await;
+            let all_verified = verified.len() == self.config.volumes.len();
+            sleep(if all_verified { VOLUME_CHECK_INTERVAL } else { STATE_POLL_INTERVAL }).await;
             for id in self.config.volumes.keys() {
-                let is_due = look.is_multiple_of(LOOKS_PER_READ);
-                if is_due && self.is_dead(*id, ProbeDepth::Read).await {
+                let is_due = check_count.is_multiple_of(CHECKS_PER_READ);
+                if is_due && self.is_mount_dead(*id, ProbeDepth::Read).await {
                     if self.open_if_known(*id).await.is_ok_and(|volume| volume.is_some()) {
-                        return Unserved::Other(*id, "is mounted again");
+                        return VolumeError::RestartRequired(*id, "is mounted again");
                     }
                     continue;
                 }
-                let mark = cluster.state().volume_mark(*id);
-                let is_settled = mark.is_some() && settled.get(id).copied() == mark;
-                if is_settled && !is_due {
+                let recorded_id = cluster.state().volume_guid(*id);
+                let is_verified = recorded_id.is_some() && verified.get(id).copied() == recorded_id;
+                if is_verified && !is_due {
                     continue;
                 }
-                match self.settle_one(cluster, *id).await {
-                    Ok(()) => {
-                        settled.extend(cluster.state().volume_mark(*id).map(|mark| (*id, mark)))
-                    }
-                    Err(Unserved::Failed(error)) => {
+                match self.verify_volume(cluster, *id).await {
+                    Ok(()) => verified.extend(
+                        cluster.state().volume_guid(*id).map(|recorded_id| (*id, recorded_id)),
+                    ),
+                    Err(VolumeError::Failed(error)) => {
                         warn!(volume = id.0, %error, "the mark of the volume cannot be checked");
                         // An idle node may notice in no other way that the storage has evicted it.
-                        if !self.is_dead(*id, ProbeDepth::Write).await {
-                            sleep(MARK_CHECK_INTERVAL * LOOKS_PER_READ).await;
+                        if !self.is_mount_dead(*id, ProbeDepth::Write).await {
+                            sleep(VOLUME_CHECK_INTERVAL * CHECKS_PER_READ).await;
                         }
                     }
                     Err(other) => return other,
@@ -222,14 +227,17 @@ impl Storage {
     }
 
     /// Regularly removes the streams of files that were deleted on a host, as long as the node
-    /// lives. `may_touch` is true while it may use the storage.
-    pub async fn collect_streams(self: Arc<Self>, may_touch: impl Fn() -> bool + Send + Sync) {
+    /// lives. `may_use_storage` is true while it may use the storage.
+    pub async fn collect_streams(
+        self: Arc<Self>,
+        may_use_storage: impl Fn() -> bool + Send + Sync,
+    ) {
         loop {
-            sleep(SEARCH_LOOK).await;
+            sleep(STREAM_COLLECTION_POLL_INTERVAL).await;
             let opened: Vec<_> = self.opened.lock().values().cloned().collect();
             for volume in opened {
                 let id = volume.volume().0;
-                match volume.collect_streams(SEARCH_PAUSE, &may_touch).await {
+                match volume.collect_streams(STREAM_COLLECTION_INTERVAL, &may_use_storage).await {
                     Ok(0) => {}
                     Ok(files) => {
                         info!(volume = id, files, "removed the streams of files that are gone")
@@ -244,67 +252,71 @@ impl Storage {
 
     /// Compares the mark of a volume with the one that the cluster has recorded. A volume without a
     /// mark gets one. As long as the cluster cannot record marks, this does nothing.
-    async fn settle_one(
+    async fn verify_volume(
         self: &Arc<Self>,
         cluster: &dyn Cluster,
         id: VolumeId,
-    ) -> Result<(), Unserved> {
-        let Some(path) = self.config.volumes.get(&id).filter(|_| has_marks(cluster)) else {
+    ) -> Result<(), VolumeError> {
+        let Some(path) = self.config.volumes.get(&id).filter(|_| records_volume_ids(cluster))
+        else {
             return Ok(());
         };
         let notes = self.notes(id, path);
         let mut waited = false;
-        let mut made = None;
+        let mut created_id = None;
         loop {
-            let read = path.clone();
+            let root = path.clone();
             let found =
-                blocking(move || VolumeMark::read(&read).map_err(|error| error.to_string()));
+                run_blocking(move || VolumeIdFile::read(&root).map_err(|error| error.to_string()));
             let found = found.await?;
-            let ours = |mark: &&VolumeMark| mark.cluster == self.cluster_id && mark.volume == id;
-            let known = cluster.state().volume_mark(id);
-            let own = found.as_ref().filter(ours);
-            match (known, own) {
+            let is_ours =
+                |mark: &&VolumeIdFile| mark.cluster == self.cluster_id && mark.volume == id;
+            let recorded_id = cluster.state().volume_guid(id);
+            let own_file = found.as_ref().filter(is_ours);
+            match (recorded_id, own_file) {
                 (_, Some(mark)) if mark.adopted => {
-                    self.submit(cluster, mark, true).await?;
+                    self.record_volume_id(cluster, mark, true).await?;
                     let mut mark = mark.clone();
                     let path = path.clone();
                     mark.adopted = false;
-                    blocking(move || mark.replace(&path).map_err(|error| error.to_string()))
+                    run_blocking(move || mark.replace(&path).map_err(|error| error.to_string()))
                         .await?;
                 }
-                (Some(known), Some(mark)) if mark.mark == known => {
-                    notes.accept(known)?;
-                    return self.must_be_identified_alike(id, mark);
+                (Some(recorded_id), Some(mark)) if mark.random_id == recorded_id => {
+                    notes.accept(recorded_id)?;
+                    return self.ensure_same_file_identity(id, mark);
                 }
                 (None, _) if !waited => {
                     waited = true;
-                    self.let_others_mark(cluster, id, path).await;
+                    self.wait_for_peer_id_file(cluster, id, path).await;
                 }
-                (None, Some(mark)) => self.submit(cluster, mark, false).await?,
+                (None, Some(mark)) => self.record_volume_id(cluster, mark, false).await?,
                 (None, None) if found.is_none() => {
-                    let at = path.clone();
+                    let create_root = path.clone();
                     let mark = random_id();
                     let cluster_id = self.cluster_id;
-                    let begin = move || {
-                        VolumeMark::begin(&at, cluster_id, id, mark)
+                    let create = move || {
+                        VolumeIdFile::create(&create_root, cluster_id, id, mark)
                             .map_err(|error| error.to_string())
                     };
-                    made = blocking(begin).await?.then_some(mark);
+                    created_id = run_blocking(create).await?.then_some(mark);
                 }
-                (Some(known), None) if found.is_none() && notes.has_accepted(known)? => {
+                (Some(recorded_id), None)
+                    if found.is_none() && notes.has_accepted(recorded_id)? =>
+                {
                     warn!(volume = id.0, path = %path.display(), "the volume has lost its mark");
                     return Ok(());
                 }
-                (_, own) => {
+                (_, own_file) => {
                     // A mark that this node has just made is removed: the other nodes have other
                     // storage.
-                    let own = own.map(|mark| mark.mark);
-                    let left = own.filter(|_| made != own);
-                    if left != own {
-                        VolumeMark::remove(path).map_err(|error| error.to_string())?;
+                    let own_file = own_file.map(|mark| mark.random_id);
+                    let remaining_id = own_file.filter(|_| created_id != own_file);
+                    if remaining_id != own_file {
+                        VolumeIdFile::remove(path).map_err(|error| error.to_string())?;
                     }
-                    notes.refuse(left)?;
-                    return Err(Unserved::Other(
+                    notes.refuse(remaining_id)?;
+                    return Err(VolumeError::RestartRequired(
                         id,
                         "is not this cluster's volume: is it mounted?",
                     ));
@@ -315,34 +327,34 @@ impl Storage {
 
     /// Waits for another node to mark the volume, if that node is more likely to have the right
     /// storage. Such nodes serve the volume already, or have it on another disk than the system's.
-    async fn let_others_mark(&self, cluster: &dyn Cluster, id: VolumeId, path: &Path) {
-        let is_alone = cluster.members().iter().filter(|member| !member.arbiter).count() == 1;
+    async fn wait_for_peer_id_file(&self, cluster: &dyn Cluster, id: VolumeId, path: &Path) {
+        let is_alone = cluster.members().iter().filter(|member| !member.is_arbiter).count() == 1;
         let is_served = self.opened.lock().contains_key(&id);
         if is_alone || is_served && !self.may_be_unmounted(path).await {
             return;
         }
-        let marked = async {
-            while cluster.state().volume_mark(id).is_none() {
-                sleep(STATE_LOOK).await;
+        let recorded = async {
+            while cluster.state().volume_guid(id).is_none() {
+                sleep(STATE_POLL_INTERVAL).await;
             }
         };
         // Without such a mark, this node decides.
-        let _ = timeout(OTHERS_FIRST, marked).await;
+        let _ = timeout(PEER_ID_FILE_TIMEOUT, recorded).await;
     }
 
-    async fn submit(
+    async fn record_volume_id(
         &self,
         cluster: &dyn Cluster,
-        mark: &VolumeMark,
+        guid: &VolumeIdFile,
         replace: bool,
-    ) -> Result<(), Unserved> {
-        let volume = mark.volume;
-        let mark = mark.mark;
+    ) -> Result<(), VolumeError> {
+        let volume = guid.volume;
+        let guid = guid.random_id;
         loop {
-            match cluster.submit(Command::MarkVolume { volume, mark, replace }).await {
+            match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
                 // If another node was faster, the state has the mark that counts.
-                Ok(Outcome::Done | Outcome::Refused(Refusal::Exists)) => return Ok(()),
-                Err(SubmitError::Unknown) => sleep(MARK_CHECK_INTERVAL).await,
+                Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
+                Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
                 other => Err(format!("the cluster does not keep its mark: {other:?}"))?,
             }
         }
@@ -350,10 +362,17 @@ impl Storage {
 
     /// Refuses a volume that was opened before it had a mark, if it identifies files otherwise than
     /// the mark says.
-    fn must_be_identified_alike(&self, id: VolumeId, mark: &VolumeMark) -> Result<(), Unserved> {
+    fn ensure_same_file_identity(
+        &self,
+        id: VolumeId,
+        id_file: &VolumeIdFile,
+    ) -> Result<(), VolumeError> {
         match self.opened.lock().get(&id) {
-            Some(volume) if !volume.identifies_files_as(mark) => {
-                Err(Unserved::Other(id, "has its files identified in another way by other nodes"))
+            Some(volume) if !volume.has_file_id_scheme_of(id_file) => {
+                Err(VolumeError::RestartRequired(
+                    id,
+                    "has its files identified in another way by other nodes",
+                ))
             }
             _ => Ok(()),
         }
@@ -362,17 +381,18 @@ impl Storage {
     /// True if the path is on the disk where an unmounted volume would be, and other hosts may have
     /// the storage.
     async fn may_be_unmounted(&self, path: &Path) -> bool {
-        let is_elsewhere = |at: &std::net::SocketAddr| !at.ip().is_loopback();
-        if !self.config.peers.values().any(is_elsewhere) {
+        let is_remote = |at: &std::net::SocketAddr| !at.ip().is_loopback();
+        if !self.config.peers.values().any(is_remote) {
             return false;
         }
         let path = path.to_owned();
-        let folder = self.config.folder.clone();
+        let directory = self.config.data_directory.clone();
         let is_on_system_disk = move || {
-            let own = mount_id(&path);
-            Ok(own.is_some() && [Path::new("/"), &folder].into_iter().any(|at| mount_id(at) == own))
+            let volume_mount = mount_id(&path);
+            Ok(volume_mount.is_some()
+                && [Path::new("/"), &directory].into_iter().any(|at| mount_id(at) == volume_mount))
         };
-        blocking(is_on_system_disk).await != Ok(false)
+        run_blocking(is_on_system_disk).await != Ok(false)
     }
 
     async fn open(self: &Arc<Self>, id: VolumeId) -> Result<(), Error> {
@@ -382,7 +402,7 @@ impl Storage {
         }
         let opened = self.open_at(id, &path).await;
         let volume =
-            opened.map_err(|why| format!("volume {} at {}: {why}", id.0, path.display()))?;
+            opened.map_err(|reason| format!("volume {} at {}: {reason}", id.0, path.display()))?;
         self.opened.lock().insert(id, volume);
         Ok(())
     }
@@ -391,45 +411,45 @@ impl Storage {
         let notes = self.notes(id, path);
         let snapshots = self.config.snapshots.get(&id).cloned();
         let path = path.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let volume = LocalVolume::with_snapshots(&path, id, snapshots);
             let volume = volume.map_err(|error| error.to_string())?;
-            notes.note_root().map(|()| volume)
+            notes.record_root().map(|()| volume)
         })
         .await
     }
 
-    fn notes(&self, id: VolumeId, path: &Path) -> VolumeNotes {
-        VolumeNotes::of(&self.config.folder, self.cluster_id, id, path)
+    fn notes(&self, id: VolumeId, path: &Path) -> VolumeRecords {
+        VolumeRecords::of(&self.config.data_directory, self.cluster_id, id, path)
     }
 }
 
-impl StorageCheck for Storage {
-    fn troubles(&self) -> Vec<VolumeTrouble> {
-        if self.found.is_raised() {
+impl StorageCheck for VolumeManager {
+    fn volume_troubles(&self) -> Vec<VolumeTrouble> {
+        if self.all_found.is_raised() {
             return Vec::new();
         }
         let troubles = self.troubles.lock();
         let opened = self.opened.lock();
         let trouble_of = |volume: &VolumeId| {
-            let (kind, why) = match troubles.get(volume) {
-                Some(why) => (VolumeTroubleKind::Missing, why.clone()),
+            let (kind, reason) = match troubles.get(volume) {
+                Some(reason) => (VolumeTroubleKind::Missing, reason.clone()),
                 None => (VolumeTroubleKind::Stalled, "the storage has not answered yet".to_owned()),
             };
-            VolumeTrouble { volume: *volume, kind, why }
+            VolumeTrouble { volume: *volume, kind, reason }
         };
         self.config.volumes.keys().filter(|id| !opened.contains_key(id)).map(trouble_of).collect()
     }
 }
 
 #[async_trait]
-impl VolumesView for Storage {
-    fn are_found(&self) -> bool {
-        self.found.is_raised()
+impl VolumesView for VolumeManager {
+    fn are_all_found(&self) -> bool {
+        self.all_found.is_raised()
     }
 
     fn troubles(&self) -> Vec<(VolumeId, String)> {
-        self.troubles.lock().iter().map(|(id, why)| (*id, why.clone())).collect()
+        self.troubles.lock().iter().map(|(id, reason)| (*id, reason.clone())).collect()
     }
 
     fn paths(&self) -> BTreeMap<VolumeId, PathBuf> {
@@ -445,25 +465,25 @@ impl VolumesView for Storage {
         }
         let cluster_id = self.cluster_id;
         info!(volume = id.0, path = %path.display(), "an administrator gives the volume to this cluster");
-        blocking(move || {
-            VolumeMark::adopt(&path, cluster_id, id, random_id())
+        run_blocking(move || {
+            VolumeIdFile::adopt(&path, cluster_id, id, random_id())
                 .map_err(|error| format!("{}: {error}", path.display()))
         })
         .await
     }
 }
 
-fn has_marks(cluster: &dyn Cluster) -> bool {
-    cluster.state().version() >= MARKS_VERSION
+fn records_volume_ids(cluster: &dyn Cluster) -> bool {
+    cluster.state().version() >= VOLUME_IDS_VERSION
 }
 
 /// True if every member has joined with a program that knows marks. The leader then lets their
 /// version begin.
-fn all_know_marks(cluster: &dyn Cluster) -> bool {
+fn all_support_volume_ids(cluster: &dyn Cluster) -> bool {
     let state = cluster.state();
     cluster.members().iter().all(|member| {
-        let known = state.node(member.node).map(|record| record.identity.known_version());
-        member.arbiter || known >= Some(MARKS_VERSION)
+        let known = state.node(member.node).map(|record| record.identity.supported_version());
+        member.is_arbiter || known >= Some(VOLUME_IDS_VERSION)
     })
 }
 
@@ -482,11 +502,11 @@ fn mount_id(path: &Path) -> Option<u64> {
 
 /// Runs a blocking call on another thread. If the storage hangs, the node can still report its
 /// status, and end.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
+        Ok(result) => result,
         Err(error) => Err(error.to_string()),
     }
 }
@@ -496,32 +516,32 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
     use tempfile::TempDir;
 
     use super::*;
 
     const ID: VolumeId = VolumeId(1);
-    /// The cluster id of [`LocalCluster`].
-    const OWN: Guid = Guid([1; 16]);
-    const AT_ONCE: Duration = Duration::from_millis(300);
+    /// The cluster id of [`SingleNodeCluster`].
+    const CLUSTER_ID: Guid = Guid([1; 16]);
+    const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
     /// A node that has just started, with a folder of its own and its volume at `path`.
-    fn node(scratch: &TempDir, name: &str, path: &Path, cluster_id: Guid) -> Arc<Storage> {
-        let folder = scratch.path().join(name);
-        fs::create_dir_all(&folder).unwrap();
+    fn node(scratch: &TempDir, name: &str, path: &Path, cluster_id: Guid) -> Arc<VolumeManager> {
+        let directory = scratch.path().join(name);
+        fs::create_dir_all(&directory).unwrap();
         let text = format!(
             "[node]\nid = 1\nfolder = \"{name}\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n[[cluster.peer]]\nid = 1\n\
              address = \"127.0.0.1:1\"\n[[volume]]\nid = 1\npath = \"{}\"\n",
             path.display()
         );
         let config = NodeConfig::parse(&scratch.path().join("node.toml"), &text).unwrap();
-        Arc::new(Storage::new(&config, cluster_id))
+        Arc::new(VolumeManager::new(&config, cluster_id))
     }
 
     /// Why a node cannot join; empty if it can.
-    async fn trouble(storage: &Arc<Storage>) -> String {
-        match timeout(AT_ONCE, storage.wait()).await {
+    async fn trouble(storage: &Arc<VolumeManager>) -> String {
+        match timeout(SHORT_TIMEOUT, storage.wait_until_found()).await {
             Ok(()) => String::new(),
             Err(_) => VolumesView::troubles(&**storage).remove(0).1,
         }
@@ -534,38 +554,42 @@ mod tests {
         let mount = scratch.path().join("mount");
         fs::create_dir(&real).unwrap();
         fs::create_dir(&mount).unwrap();
-        let cluster = LocalCluster::new();
-        let first = node(&scratch, "one", &real, OWN);
+        let cluster = SingleNodeCluster::new();
+        let first = node(&scratch, "one", &real, CLUSTER_ID);
         assert_eq!(trouble(&first).await, "");
-        assert_eq!(first.settle(&cluster).await.unwrap().len(), 1);
-        assert!(cluster.state().volume_mark(ID).is_some());
+        assert_eq!(first.verify_and_open(&cluster).await.unwrap().len(), 1);
+        assert!(cluster.state().volume_guid(ID).is_some());
 
         // At the first start only the cluster can tell.
-        let other = node(&scratch, "two", &mount, OWN);
+        let other = node(&scratch, "two", &mount, CLUSTER_ID);
         assert_eq!(trouble(&other).await, "");
-        assert!(matches!(other.settle(&cluster).await, Err(Unserved::Other(..))));
-        let other = node(&scratch, "two", &mount, OWN);
+        assert!(matches!(
+            other.verify_and_open(&cluster).await,
+            Err(VolumeError::RestartRequired(..))
+        ));
+        let other = node(&scratch, "two", &mount, CLUSTER_ID);
         assert!(trouble(&other).await.contains("is not this cluster's volume: is it mounted?"));
         assert!(fs::read_dir(&mount).unwrap().next().is_none(), "nothing is written there");
         fs::remove_dir(&mount).unwrap();
         assert!(trouble(&other).await.contains("is not there"));
         symlink(&real, &mount).unwrap();
-        let waited = timeout(MARK_CHECK_INTERVAL * 5, other.wait()).await;
+        let waited = timeout(VOLUME_CHECK_INTERVAL * 5, other.wait_until_found()).await;
         assert!(waited.is_ok(), "it goes on by itself");
-        assert_eq!(other.settle(&cluster).await.unwrap().len(), 1);
+        assert_eq!(other.verify_and_open(&cluster).await.unwrap().len(), 1);
     }
 
     #[tokio::test]
     async fn the_join_waits_until_the_storage_is_there() {
         let scratch = TempDir::new().unwrap();
         let path = scratch.path().join("volume");
-        let storage = node(&scratch, "one", &path, OWN);
-        let kinds = || Vec::from_iter(StorageCheck::troubles(&*storage).iter().map(|it| it.kind));
+        let storage = node(&scratch, "one", &path, CLUSTER_ID);
+        let kinds =
+            || Vec::from_iter(StorageCheck::volume_troubles(&*storage).iter().map(|it| it.kind));
         assert_eq!(kinds(), [VolumeTroubleKind::Stalled]);
-        assert!(!storage.look().await);
+        assert!(!storage.check_unopened().await);
         assert_eq!(kinds(), [VolumeTroubleKind::Missing]);
         fs::create_dir(&path).unwrap();
-        storage.wait().await;
+        storage.wait_until_found().await;
         assert_eq!(kinds(), []);
     }
 
@@ -574,23 +598,26 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let real = scratch.path().join("real");
         fs::create_dir(&real).unwrap();
-        let cluster = LocalCluster::new();
-        let new_cluster = LocalCluster::new();
-        let old = node(&scratch, "old", &real, OWN);
+        let cluster = SingleNodeCluster::new();
+        let new_cluster = SingleNodeCluster::new();
+        let old = node(&scratch, "old", &real, CLUSTER_ID);
         assert_eq!(trouble(&old).await, "");
-        old.settle(&cluster).await.unwrap();
+        old.verify_and_open(&cluster).await.unwrap();
         assert!(old.adopt(ID).await.unwrap_err().contains("is this cluster's volume"));
 
         let new = node(&scratch, "new", &real, Guid([9; 16]));
-        assert!(trouble(&new).await.contains(&format!("it belongs to cluster {OWN}")));
+        assert!(trouble(&new).await.contains(&format!("it belongs to cluster {CLUSTER_ID}")));
         new.adopt(ID).await.unwrap();
         assert_eq!(trouble(&new).await, "");
-        new.settle(&new_cluster).await.unwrap();
-        new.settle_one(&new_cluster, ID).await.unwrap();
-        assert!(!VolumeMark::read(&real).unwrap().unwrap().adopted);
+        new.verify_and_open(&new_cluster).await.unwrap();
+        new.verify_volume(&new_cluster, ID).await.unwrap();
+        assert!(!VolumeIdFile::read(&real).unwrap().unwrap().adopted);
         // A node of the earlier cluster that still runs, and one that starts.
-        assert!(matches!(old.settle_one(&cluster, ID).await, Err(Unserved::Other(..))));
-        let old = node(&scratch, "old", &real, OWN);
+        assert!(matches!(
+            old.verify_volume(&cluster, ID).await,
+            Err(VolumeError::RestartRequired(..))
+        ));
+        let old = node(&scratch, "old", &real, CLUSTER_ID);
         assert!(trouble(&old).await.contains("adopt-volume 1"));
     }
 }

@@ -24,23 +24,23 @@ use crate::health;
 /// How often the status line of a node that serves is renewed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the status line of a starting node is renewed.
-const START_INTERVAL: Duration = Duration::from_secs(1);
+const STARTUP_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a starting node is checked for whether it serves.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time that systemd grants after each message of a node that still starts or ends.
-const EXTENSION: Duration = Duration::from_secs(30);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 /// How long a node may take to end in order. After that, systemd's own timeout counts.
-const STOP_MAX: Duration = Duration::from_secs(300);
+const STOP_DURATION_MAX: Duration = Duration::from_secs(300);
 
 /// The socket on which the service manager receives messages.
-struct Manager {
+struct NotifySocket {
     socket: UnixDatagram,
     address: SocketAddr,
 }
 
-impl Manager {
+impl NotifySocket {
     /// `name` is the value of `$NOTIFY_SOCKET`: a path, or an abstract name after an `@`.
-    fn at(name: &OsStr) -> io::Result<Manager> {
+    fn open(name: &OsStr) -> io::Result<NotifySocket> {
         let address = match name.as_bytes() {
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
             [b'/', ..] => SocketAddr::from_pathname(name)?,
@@ -49,7 +49,7 @@ impl Manager {
         let socket = UnixDatagram::unbound()?;
         // A service manager that does not read must not stop the node.
         socket.set_nonblocking(true)?;
-        Ok(Manager { socket, address })
+        Ok(NotifySocket { socket, address })
     }
 
     /// False if the message was not sent.
@@ -64,115 +64,120 @@ impl Manager {
 
 /// Reports of a process to its service manager. Silent if there is none.
 #[derive(Clone, Default)]
-pub struct Reports {
-    manager: Option<Arc<Manager>>,
+pub struct SystemdNotifier {
+    socket: Option<Arc<NotifySocket>>,
     /// When the node was asked to end.
-    stopping: Arc<OnceLock<Instant>>,
+    stop_requested_at: Arc<OnceLock<Instant>>,
 }
 
-impl Reports {
+impl SystemdNotifier {
     /// Finds the service manager by `$NOTIFY_SOCKET`.
-    pub fn from_environment() -> Reports {
-        let manager = env::var_os("NOTIFY_SOCKET").and_then(|name| match Manager::at(&name) {
-            Ok(manager) => Some(Arc::new(manager)),
-            Err(error) => {
-                tracing::warn!(?name, %error, "NOTIFY_SOCKET cannot be used");
-                None
-            }
-        });
-        Reports { manager, ..Reports::default() }
+    pub fn from_environment() -> SystemdNotifier {
+        let socket =
+            env::var_os("NOTIFY_SOCKET").and_then(|name| match NotifySocket::open(&name) {
+                Ok(socket) => Some(Arc::new(socket)),
+                Err(error) => {
+                    tracing::warn!(?name, %error, "NOTIFY_SOCKET cannot be used");
+                    None
+                }
+            });
+        SystemdNotifier { socket, ..SystemdNotifier::default() }
     }
 
     /// Begins to report. That ends with the process. `cluster` is the runtime of Raft, once it runs.
-    pub fn begin(&self, admin: &Arc<AdminService>, cluster: &Arc<OnceLock<Handle>>) {
-        let Some(manager) = &self.manager else { return };
-        if let Some(period) = watchdog() {
-            tokio::spawn(keep_alive(manager.clone(), period / 2, cluster.clone()));
+    pub fn start(&self, admin: &Arc<AdminService>, cluster: &Arc<OnceLock<Handle>>) {
+        let Some(socket) = &self.socket else { return };
+        if let Some(period) = watchdog_timeout() {
+            tokio::spawn(keep_alive(socket.clone(), period / 2, cluster.clone()));
         }
-        tokio::spawn(report_state(manager.clone(), admin.clone(), self.stopping.clone()));
+        tokio::spawn(report_state(socket.clone(), admin.clone(), self.stop_requested_at.clone()));
     }
 
     /// Reports that the node begins to drain, and then ends.
-    pub fn stop(&self) {
-        let Some(manager) = &self.manager else { return };
-        let _ = self.stopping.set(Instant::now());
-        manager.send("STOPPING=1\nSTATUS=Hands its clients over to other nodes, then ends");
+    pub fn notify_stopping(&self) {
+        let Some(socket) = &self.socket else { return };
+        let _ = self.stop_requested_at.set(Instant::now());
+        socket.send("STOPPING=1\nSTATUS=Hands its clients over to other nodes, then ends");
     }
 }
 
 /// Time after which the service manager kills this process if it hears nothing. None if it waits for ever.
-fn watchdog() -> Option<Duration> {
+fn watchdog_timeout() -> Option<Duration> {
     let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-    let is_meant = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
-    number("WATCHDOG_USEC").filter(|micros| is_meant && *micros > 0).map(Duration::from_micros)
+    let is_for_this_process =
+        number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
+    number("WATCHDOG_USEC")
+        .filter(|micros| is_for_this_process && *micros > 0)
+        .map(Duration::from_micros)
 }
 
 /// Sends a sign of life in each interval in which the node's runtimes have worked.
-async fn keep_alive(manager: Arc<Manager>, interval: Duration, cluster: Arc<OnceLock<Handle>>) {
+async fn keep_alive(socket: Arc<NotifySocket>, interval: Duration, cluster: Arc<OnceLock<Handle>>) {
     loop {
         // Fails only when the runtime ends, and the process with it.
         let _ = Handle::current().spawn(async {}).await;
         if let Some(cluster) = cluster.get() {
             let _ = cluster.spawn(async {}).await;
         }
-        manager.send("WATCHDOG=1");
+        socket.send("WATCHDOG=1");
         sleep(interval).await;
     }
 }
 
 /// Reports when the node serves clients for the first time, and what it does in one sentence.
 async fn report_state(
-    manager: Arc<Manager>,
+    socket: Arc<NotifySocket>,
     admin: Arc<AdminService>,
     stopping: Arc<OnceLock<Instant>>,
 ) {
     let mut was_ready = false;
-    let mut told = String::new();
+    let mut last_summary = String::new();
     loop {
         let status = admin.status(Request::new(pb::StatusRequest {})).await;
-        let status = status.map(|status| health::sentence(status.get_ref(), HostClock.wall()));
-        let (is_up, sentence) = status.unwrap_or_else(|error| (false, error.message().to_owned()));
+        let status = status.map(|status| health::summarize(status.get_ref(), HostClock.wall()));
+        let (is_up, summary) = status.unwrap_or_else(|error| (false, error.message().to_owned()));
         if let Some(since) = stopping.get() {
-            return extend_stop(&manager, *since).await;
+            return extend_stop_timeout(&socket, *since).await;
         }
-        let message = message(was_ready, is_up, (sentence != told).then_some(&sentence));
-        if !message.is_empty() && manager.send(&message) {
+        let message =
+            notify_message(was_ready, is_up, (summary != last_summary).then_some(&summary));
+        if !message.is_empty() && socket.send(&message) {
             was_ready |= is_up;
-            told = sentence;
+            last_summary = summary;
         }
         let due = async {
             while stopping.get().is_none() && (was_ready || !admin.is_ready()) {
                 sleep(READY_POLL_INTERVAL).await;
             }
         };
-        let interval = if was_ready { STATUS_INTERVAL } else { START_INTERVAL };
+        let interval = if was_ready { STATUS_INTERVAL } else { STARTUP_STATUS_INTERVAL };
         let _ = timeout(interval, due).await;
     }
 }
 
-/// What is reported of a node. `news` is the sentence about it, if that has changed.
-fn message(was_ready: bool, is_up: bool, news: Option<&String>) -> String {
+/// What is reported of a node. `changed_summary` is the sentence about it, if that has changed.
+fn notify_message(was_ready: bool, is_up: bool, changed_summary: Option<&String>) -> String {
     let mut lines = Vec::new();
     match (was_ready, is_up) {
         (false, true) => lines.push("READY=1".to_owned()),
         // The node may wait for its storage or for other nodes as long as they take.
-        (false, false) => lines.push(extension()),
+        (false, false) => lines.push(extend_timeout_message()),
         (true, _) => {}
     }
-    lines.extend(news.map(|sentence| format!("STATUS={}", sentence.replace('\n', " "))));
+    lines.extend(changed_summary.map(|summary| format!("STATUS={}", summary.replace('\n', " "))));
     lines.join("\n")
 }
 
 /// Asks for more time while the node drains.
-async fn extend_stop(manager: &Manager, since: Instant) {
-    while since.elapsed() < STOP_MAX {
-        manager.send(&extension());
-        sleep(EXTENSION / 10).await;
+async fn extend_stop_timeout(socket: &NotifySocket, since: Instant) {
+    while since.elapsed() < STOP_DURATION_MAX {
+        socket.send(&extend_timeout_message());
+        sleep(TIMEOUT_EXTENSION / 10).await;
     }
 }
 
-fn extension() -> String {
-    format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros())
+fn extend_timeout_message() -> String {
+    format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros())
 }
 
 #[cfg(test)]
@@ -195,29 +200,32 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let path = scratch.path().join("notify");
         let receiver = UnixDatagram::bind(&path).unwrap();
-        assert!(Manager::at(path.as_os_str()).unwrap().send("READY=1"));
+        assert!(NotifySocket::open(path.as_os_str()).unwrap().send("READY=1"));
         assert_eq!(received(&receiver), "READY=1");
 
         let name = format!("holdfast-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let receiver = UnixDatagram::bind_addr(&address).unwrap();
-        assert!(Manager::at(OsStr::new(&format!("@{name}"))).unwrap().send("STOPPING=1"));
+        assert!(NotifySocket::open(OsStr::new(&format!("@{name}"))).unwrap().send("STOPPING=1"));
         assert_eq!(received(&receiver), "STOPPING=1");
         drop(receiver);
-        assert!(!Manager::at(OsStr::new(&format!("@{name}"))).unwrap().send("WATCHDOG=1"));
-        assert!(Manager::at(OsStr::new("vsock:2:1234")).is_err());
+        assert!(!NotifySocket::open(OsStr::new(&format!("@{name}"))).unwrap().send("WATCHDOG=1"));
+        assert!(NotifySocket::open(OsStr::new("vsock:2:1234")).is_err());
     }
 
     #[test]
     fn a_node_is_ready_once_it_serves() {
-        let news = "node 1 waits\nfor volume 1".to_owned();
+        let changed_summary = "node 1 waits\nfor volume 1".to_owned();
         assert_eq!(
-            message(false, false, Some(&news)),
+            notify_message(false, false, Some(&changed_summary)),
             "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=node 1 waits for volume 1"
         );
-        assert_eq!(message(false, true, None), "READY=1");
-        assert_eq!(message(true, true, None), "");
-        assert_eq!(message(true, false, Some(&news)), "STATUS=node 1 waits for volume 1");
+        assert_eq!(notify_message(false, true, None), "READY=1");
+        assert_eq!(notify_message(true, true, None), "");
+        assert_eq!(
+            notify_message(true, false, Some(&changed_summary)),
+            "STATUS=node 1 waits for volume 1"
+        );
     }
 
     #[tokio::test]
@@ -225,12 +233,12 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let path = scratch.path().join("notify");
         let receiver = UnixDatagram::bind(&path).unwrap();
-        let manager = Arc::new(Manager::at(path.as_os_str()).unwrap());
+        let socket = Arc::new(NotifySocket::open(path.as_os_str()).unwrap());
         let other = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let cluster = Arc::new(OnceLock::from(other.handle().clone()));
         let (release, blocked) = std::sync::mpsc::channel::<()>();
         other.spawn(async move { blocked.recv() });
-        let living = tokio::spawn(keep_alive(manager, Duration::from_millis(5), cluster));
+        let task = tokio::spawn(keep_alive(socket, Duration::from_millis(5), cluster));
         sleep(Duration::from_millis(50)).await;
         receiver.set_nonblocking(true).unwrap();
         assert!(receiver.recv(&mut [0; 64]).is_err(), "the cluster's runtime is blocked");
@@ -238,7 +246,7 @@ mod tests {
         while receiver.recv(&mut [0; 64]).is_err() {
             sleep(Duration::from_millis(5)).await;
         }
-        living.abort();
+        task.abort();
         other.shutdown_background();
     }
 }

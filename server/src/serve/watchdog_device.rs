@@ -31,7 +31,7 @@ pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFee
 pub(super) async fn disarm(feeder: Option<WatchdogFeeder>, config: &NodeConfig, node: &Node) {
     let (Some(feeder), Some(settings)) = (feeder, &config.fence.watchdog) else { return };
     // The last nodes of a cluster that is being stopped have no quorum to record that they leave.
-    let has_left = node.cluster.state().has_ended(node.cluster.life());
+    let has_left = node.cluster.state().has_ended(node.cluster.incarnation());
     let flushed = match has_left {
         true => Ok(Ok(())),
         false => timeout(settings.timeout, flush_volumes(config, node)).await,
@@ -47,7 +47,7 @@ pub(super) async fn disarm(feeder: Option<WatchdogFeeder>, config: &NodeConfig, 
 
 async fn flush_volumes(config: &NodeConfig, node: &Node) -> io::Result<()> {
     node.gate.close();
-    if node.gate.operations().load(Ordering::SeqCst) > 0 {
+    if node.gate.operation_count().load(Ordering::SeqCst) > 0 {
         return Err(io::Error::other("storage operations are in flight"));
     }
     for path in config.volumes.values().cloned() {

@@ -12,20 +12,20 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use holdfast_cli::share_address::{self, ShareAddress};
-use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::stop_signal::StopToken;
 use holdfast_cli::{argument_values, password};
-use holdfast_cluster::ports::Random;
+use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
-use holdfast_model::campaign::Campaign;
+use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::Deviation;
-use holdfast_model::history::{History, Mode, Topology, generate};
-use holdfast_model::player::{Outcome, WorkspaceError};
+use holdfast_model::history::{GenerationMode, History, ServerTopology, generate};
+use holdfast_model::player::{HistoryOutcome, WorkspaceError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use report::Tally;
+use report::VerifySummary;
 
 pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \
     other SMB 3 server.\n\n\
@@ -45,15 +45,15 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
     holdfast verify //node1,node2,node3/projects --user jane --failures --seconds 10m\n  \
     holdfast verify //old-server/projects --user jane --dialogue violation.txt < password-file";
 
-const VIOLATED: u8 = 1;
-const NOT_DECIDED: u8 = 3;
+const EXIT_VIOLATION: u8 = 1;
+const EXIT_UNDECIDED: u8 = 3;
 /// Histories that are played to shrink a violation.
 const SHRINK_ATTEMPTS: usize = 150;
 /// Time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time for deleting the directory that cannot be interrupted. People often press Ctrl-C several times.
-const CLEANUP_MIN: Duration = Duration::from_secs(3);
+const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -65,7 +65,7 @@ pub struct VerifyArguments {
     #[arg(value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
     share: ShareAddress,
     /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
-    #[arg(long, value_name = "NAME", value_parser = share_address::user)]
+    #[arg(long, value_name = "NAME", value_parser = share_address::parse_user_name)]
     user: String,
     /// A further share of the same directory, which some clients use
     #[arg(long, value_name = "NAME")]
@@ -77,14 +77,14 @@ pub struct VerifyArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     histories: Option<u64>,
     /// Begin no history after this time, such as 90 or 10m
-    #[arg(long, value_name = "TIME", value_parser = argument_values::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = argument_values::parse_seconds)]
     seconds: Option<u64>,
     /// The seed of the first history; each further one has the next [default: a random one]
     #[arg(long)]
     seed: Option<u64>,
     /// Play only histories of this kind [default: stepwise and concurrent in turn]
     #[arg(long, value_enum)]
-    mode: Option<ModeName>,
+    mode: Option<HistoryMode>,
     /// Number of histories that are played at the same time
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
@@ -100,7 +100,7 @@ pub struct VerifyArguments {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum ModeName {
+enum HistoryMode {
     /// Each request is sent when the server has answered all that it can
     Stepwise,
     /// Requests overlap
@@ -116,15 +116,15 @@ fn deviation_parser() -> impl TypedValueParser<Value = Deviation> {
 }
 
 /// The histories that are to be played, each with its name for the report.
-enum Script {
+enum HistorySource {
     Dialogues(Vec<(String, History)>),
-    Random { first_seed: u64, count: u64, mode: Option<ModeName> },
+    Random { first_seed: u64, count: u64, mode: Option<HistoryMode> },
 }
 
-impl Script {
-    fn of(arguments: &VerifyArguments) -> Result<Script, Error> {
+impl HistorySource {
+    fn from_arguments(arguments: &VerifyArguments) -> Result<HistorySource, Error> {
         if arguments.dialogue.is_empty() {
-            return Ok(Script::Random {
+            return Ok(HistorySource::Random {
                 first_seed: arguments.seed.unwrap_or_else(|| HostRandom.next_u64() >> 32),
                 count: arguments.histories.unwrap_or(if arguments.seconds.is_some() {
                     u64::MAX
@@ -141,20 +141,24 @@ impl Script {
             Ok(history) => Ok((path.display().to_string(), history)),
             Err(error) => Err(format!("{}: {error}", path.display())),
         };
-        Ok(Script::Dialogues(arguments.dialogue.iter().map(named).collect::<Result<_, _>>()?))
+        Ok(HistorySource::Dialogues(
+            arguments.dialogue.iter().map(named).collect::<Result<_, _>>()?,
+        ))
     }
 
     /// None after the last one.
-    fn history(&self, number: u64, topology: &Topology) -> Option<(String, History)> {
+    fn history(&self, number: u64, topology: &ServerTopology) -> Option<(String, History)> {
         match self {
-            Script::Dialogues(dialogues) => dialogues.get(usize::try_from(number).ok()?).cloned(),
-            Script::Random { count, .. } if number >= *count => None,
-            Script::Random { first_seed, mode, .. } => {
+            HistorySource::Dialogues(dialogues) => {
+                dialogues.get(usize::try_from(number).ok()?).cloned()
+            }
+            HistorySource::Random { count, .. } if number >= *count => None,
+            HistorySource::Random { first_seed, mode, .. } => {
                 let seed = first_seed.wrapping_add(number);
                 let mode = match mode {
-                    None => Mode::of_seed(seed),
-                    Some(ModeName::Stepwise) => Mode::Stepwise,
-                    Some(ModeName::Concurrent) => Mode::Concurrent,
+                    None => GenerationMode::of_seed(seed),
+                    Some(HistoryMode::Stepwise) => GenerationMode::Stepwise,
+                    Some(HistoryMode::Concurrent) => GenerationMode::Concurrent,
                 };
                 Some((format!("seed {seed}"), generate(seed, mode, topology)))
             }
@@ -163,17 +167,17 @@ impl Script {
 }
 
 pub fn run(arguments: &VerifyArguments) -> ExitCode {
-    let verified = Script::of(arguments).and_then(|script| {
+    let verified = HistorySource::from_arguments(arguments).and_then(|source| {
         let password = password::read(&arguments.user)?;
-        holdfast_cli::block_on(verify(arguments, password, &script))
+        holdfast_cli::block_on(verify(arguments, password, &source))
     });
     match verified {
-        Ok(tally) if tally.violation.is_some() => ExitCode::from(VIOLATED),
+        Ok(tally) if tally.violation.is_some() => ExitCode::from(EXIT_VIOLATION),
         Ok(tally) if tally.has_passed() => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::from(NOT_DECIDED),
+        Ok(_) => ExitCode::from(EXIT_UNDECIDED),
         Err(error) => {
             eprintln!("holdfast: {error}");
-            ExitCode::from(NOT_DECIDED)
+            ExitCode::from(EXIT_UNDECIDED)
         }
     }
 }
@@ -181,22 +185,22 @@ pub fn run(arguments: &VerifyArguments) -> ExitCode {
 async fn verify(
     arguments: &VerifyArguments,
     password: String,
-    script: &Script,
-) -> Result<Tally, Error> {
-    let stop = Stop::on_signals()?;
+    source: &HistorySource,
+) -> Result<VerifySummary, Error> {
+    let stop = StopToken::on_signals()?;
     let campaign = tokio::select! {
-        campaign = setup::campaign(arguments, password) => Arc::new(campaign?),
+        campaign = setup::prepare_campaign(arguments, password) => Arc::new(campaign?),
         () = stop.requested() => return Err("interrupted".into()),
     };
     let created = campaign.create_directory().await;
     created.map_err(|error| format!("{error}; name a share and a user with write access"))?;
     let tally = tokio::select! {
-        tally = judge(arguments, &campaign, script, &stop) => tally,
-        () = stop.overdue() => Err("interrupted".into()),
+        tally = run_histories(arguments, &campaign, source, &stop) => tally,
+        () = stop.grace_period_expired() => Err("interrupted".into()),
     };
     let removed = tokio::select! {
     removed = campaign.remove_directory() => removed.map_err(|error| error.to_string()),
-    () = async { sleep(CLEANUP_MIN).await; stop.again().await } => Err("interrupted".to_owned()),
+    () = async { sleep(UNINTERRUPTIBLE_CLEANUP).await; stop.next_request().await } => Err("interrupted".to_owned()),
     };
     if let Err(error) = removed {
         eprintln!(
@@ -210,9 +214,9 @@ async fn verify(
 /// Plays a history until its end, or until the future is dropped. Judging it can take seconds of processor time, in which
 /// the clients of other histories must go on: otherwise the server's timeouts would run out.
 async fn play_on_own_thread(
-    campaign: Arc<Campaign>,
+    campaign: Arc<HistoryCampaign>,
     history: History,
-) -> Result<Outcome, WorkspaceError> {
+) -> Result<HistoryOutcome, WorkspaceError> {
     let (mut sender, outcome) = oneshot::channel();
     let runtime = tokio::runtime::Handle::current();
     let play = async move {
@@ -227,24 +231,25 @@ async fn play_on_own_thread(
 }
 
 /// Plays the script until its end or its first violation, and prints the result.
-async fn judge(
+async fn run_histories(
     arguments: &VerifyArguments,
-    campaign: &Arc<Campaign>,
-    script: &Script,
-    stop: &Stop,
-) -> Result<Tally, Error> {
+    campaign: &Arc<HistoryCampaign>,
+    source: &HistorySource,
+    stop: &StopToken,
+) -> Result<VerifySummary, Error> {
     let topology = campaign.probe().await?;
-    report::print(&report::introduction(&topology), stop);
-    let begun = Instant::now();
-    let tally = Mutex::new(Tally::default());
+    report::print(&report::describe_missing_features(&topology), stop);
+    let started_at = Instant::now();
+    let tally = Mutex::new(VerifySummary::default());
     let next = AtomicU64::new(0);
-    let is_late = || arguments.seconds.is_some_and(|seconds| begun.elapsed().as_secs() >= seconds);
+    let is_past_deadline =
+        || arguments.seconds.is_some_and(|seconds| started_at.elapsed().as_secs() >= seconds);
     let job = || async {
-        while !is_late()
+        while !is_past_deadline()
             && !stop.is_requested()
-            && !tally.lock().is_final()
+            && !tally.lock().should_stop()
             && let Some((name, history)) =
-                script.history(next.fetch_add(1, Ordering::Relaxed), &topology)
+                source.history(next.fetch_add(1, Ordering::Relaxed), &topology)
         {
             let outcome = play_on_own_thread(Arc::clone(campaign), history).await;
             if let Some(line) = tally.lock().add(name, outcome) {
@@ -255,7 +260,7 @@ async fn judge(
     let progress = async {
         loop {
             sleep(PROGRESS_INTERVAL).await;
-            report::print(&tally.lock().counts(begun.elapsed()), stop);
+            report::print(&tally.lock().format_counts(started_at.elapsed()), stop);
         }
     };
     tokio::select! {
@@ -264,8 +269,9 @@ async fn judge(
     }
     let mut tally = tally.into_inner();
     tally.is_interrupted = stop.is_requested();
-    report::print(&tally.counts(begun.elapsed()), stop);
-    if let (Script::Random { .. }, Some((name, violation))) = (script, &mut tally.violation) {
+    report::print(&tally.format_counts(started_at.elapsed()), stop);
+    if let (HistorySource::Random { .. }, Some((name, violation))) = (source, &mut tally.violation)
+    {
         report::print(
             &format!("The history of {name} has a wrong answer. Shrinking it; Ctrl-C ends that."),
             stop,
@@ -275,6 +281,6 @@ async fn judge(
             () = stop.requested() => {}
         }
     }
-    report::print(&tally.verdict(&campaign.tolerances), stop);
+    report::print(&tally.format_verdict(&campaign.tolerances), stop);
     Ok(tally)
 }

@@ -3,20 +3,22 @@
 use std::io::Write;
 use std::time::Duration;
 
-use holdfast_cli::stop_signal::Stop;
-use holdfast_model::deviation::Tolerances;
-use holdfast_model::history::Topology;
-use holdfast_model::player::{Doubt, Outcome, Verdict, Violation, WorkspaceError};
+use holdfast_cli::stop_signal::StopToken;
+use holdfast_model::deviation::ModelTolerances;
+use holdfast_model::history::ServerTopology;
+use holdfast_model::player::{
+    HistoryOutcome, HistoryVerdict, HistoryViolation, UndecidedReason, WorkspaceError,
+};
 
 /// Prints a line. Without a reader, it is of no use to go on.
-pub fn print(line: &str, stop: &Stop) {
+pub fn print(line: &str, stop: &StopToken) {
     if writeln!(std::io::stdout(), "{line}").is_err() {
         stop.request();
     }
 }
 
 /// What the server lacks.
-pub fn introduction(topology: &Topology) -> String {
+pub fn describe_missing_features(topology: &ServerTopology) -> String {
     let features = topology.features;
     let offers = [
         (features.oplocks, "oplocks"),
@@ -37,7 +39,7 @@ pub fn introduction(topology: &Topology) -> String {
 }
 
 #[derive(Default)]
-pub struct Tally {
+pub struct VerifySummary {
     passed: u64,
     undecided: u64,
     operations: usize,
@@ -46,31 +48,31 @@ pub struct Tally {
     is_unusable: bool,
     pub is_interrupted: bool,
     /// The first violation, with the name of its history.
-    pub violation: Option<(String, Violation)>,
+    pub violation: Option<(String, HistoryViolation)>,
 }
 
-impl Tally {
+impl VerifySummary {
     /// Counts a history. Returns the line about one that was not decided.
     pub fn add(
         &mut self,
         name: String,
-        outcome: Result<Outcome, WorkspaceError>,
+        outcome: Result<HistoryOutcome, WorkspaceError>,
     ) -> Option<String> {
         let reason = match outcome {
-            Ok(Outcome { verdict, operations, failures }) => {
+            Ok(HistoryOutcome { verdict, operations, failures }) => {
                 self.operations += operations;
                 self.failed_connections += failures;
                 match verdict {
-                    Verdict::Passed => {
+                    HistoryVerdict::Passed => {
                         self.passed += 1;
                         return None;
                     }
-                    Verdict::Violated(violation) => {
+                    HistoryVerdict::Violated(violation) => {
                         self.violation.get_or_insert((name, violation));
                         return None;
                     }
-                    Verdict::Undecided(doubt) => {
-                        self.is_unusable |= matches!(doubt, Doubt::NoSession(_));
+                    HistoryVerdict::Undecided(doubt) => {
+                        self.is_unusable |= matches!(doubt, UndecidedReason::NoSession(_));
                         doubt.to_string()
                     }
                 }
@@ -85,7 +87,7 @@ impl Tally {
     }
 
     /// True if further histories are of no use.
-    pub fn is_final(&self) -> bool {
+    pub fn should_stop(&self) -> bool {
         self.violation.is_some() || self.is_unusable
     }
 
@@ -93,7 +95,7 @@ impl Tally {
         self.violation.is_none() && self.undecided == 0 && self.passed > 0 && !self.is_interrupted
     }
 
-    pub fn counts(&self, elapsed: Duration) -> String {
+    pub fn format_counts(&self, elapsed: Duration) -> String {
         format!(
             "{} s: {} histories passed, {} not decided; {} operations judged, {} connections failed.",
             elapsed.as_secs(),
@@ -104,7 +106,7 @@ impl Tally {
         )
     }
 
-    pub fn verdict(&self, tolerances: &Tolerances) -> String {
+    pub fn format_verdict(&self, tolerances: &ModelTolerances) -> String {
         let Some((name, violation)) = &self.violation else {
             return match self.has_passed() {
                 true => "Passed: every answer was right.",
@@ -130,20 +132,22 @@ impl Tally {
 mod tests {
     use super::*;
 
-    fn outcome(verdict: Verdict) -> Result<Outcome, WorkspaceError> {
-        Ok(Outcome { verdict, operations: 10, failures: 0 })
+    fn outcome(verdict: HistoryVerdict) -> Result<HistoryOutcome, WorkspaceError> {
+        Ok(HistoryOutcome { verdict, operations: 10, failures: 0 })
     }
 
     #[test]
     fn one_history_that_was_not_decided_prevents_a_pass() {
-        let mut tally = Tally::default();
+        let mut tally = VerifySummary::default();
         assert!(!tally.has_passed());
-        assert_eq!(tally.add("seed 1".to_owned(), outcome(Verdict::Passed)), None);
+        assert_eq!(tally.add("seed 1".to_owned(), outcome(HistoryVerdict::Passed)), None);
         assert!(tally.has_passed());
-        let line =
-            tally.add("seed 2".to_owned(), outcome(Verdict::Undecided(Doubt::TooManyStates)));
+        let line = tally.add(
+            "seed 2".to_owned(),
+            outcome(HistoryVerdict::Undecided(UndecidedReason::TooManyStates)),
+        );
         assert!(line.unwrap().contains("seed 2 is not decided"));
-        assert!(!tally.has_passed() && !tally.is_final());
-        assert!(tally.verdict(&Tolerances::default()).starts_with("Not decided"));
+        assert!(!tally.has_passed() && !tally.should_stop());
+        assert!(tally.format_verdict(&ModelTolerances::default()).starts_with("Not decided"));
     }
 }

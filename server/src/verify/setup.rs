@@ -3,37 +3,40 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_cli::share_address::Server;
-use holdfast_cluster::ports::Random;
+use holdfast_cli::share_address::ServerAddress;
+use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
-use holdfast_model::campaign::Campaign;
-use holdfast_model::deviation::Tolerances;
-use holdfast_model::player::{Limits, Share, Target, Workspace};
+use holdfast_model::campaign::HistoryCampaign;
+use holdfast_model::deviation::ModelTolerances;
+use holdfast_model::player::{DirectorySession, PlayerTimeouts, TargetServer, TargetShare};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Error, VerifyArguments};
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A campaign whose directory does not exist yet.
-pub async fn campaign(arguments: &VerifyArguments, password: String) -> Result<Campaign, Error> {
+pub async fn prepare_campaign(
+    arguments: &VerifyArguments,
+    password: String,
+) -> Result<HistoryCampaign, Error> {
     let mut nodes = Vec::new();
     for server in &arguments.share.servers {
         nodes.push(reachable_address(server).await?);
     }
     let (domain, user) = arguments.user.split_once('\\').unwrap_or(("", &arguments.user));
     let names = [&arguments.share.share].into_iter().chain(&arguments.second_share);
-    let mut target = Target {
+    let mut target = TargetServer {
         nodes,
         shares: names
-            .map(|name| Share { name: name.clone(), continuously_available: false })
+            .map(|name| TargetShare { name: name.clone(), continuously_available: false })
             .collect(),
         user: user.to_owned(),
         domain: domain.to_owned(),
         password,
         fill_random: |bytes| HostRandom.fill(bytes),
-        limits: Limits {
+        timeouts: PlayerTimeouts {
             grace: Duration::from_millis(20),
             response: Duration::from_secs(if arguments.failures { 3 } else { 10 }),
             // Servers wait 35 s for the acknowledgement of a break ([MS-SMB2] 3.3.2.5).
@@ -41,7 +44,7 @@ pub async fn campaign(arguments: &VerifyArguments, password: String) -> Result<C
         },
     };
     for index in 0..target.shares.len() {
-        let workspace = Workspace::connect(&target, 0, index).await;
+        let workspace = DirectorySession::connect(&target, 0, index).await;
         let workspace = workspace
             .map_err(|error| format!("{error}; check the share, the user and the password"))?;
         let is_available = workspace.is_continuously_available();
@@ -51,26 +54,26 @@ pub async fn campaign(arguments: &VerifyArguments, password: String) -> Result<C
     let mut directory = format!("holdfast-verify-{:08x}", HostRandom.next_u64() as u32);
     if let Some(parent) = &arguments.directory {
         let path = parent.replace('/', "\\").trim_matches('\\').to_owned();
-        if !Workspace::connect(&target, 0, 0).await?.list(&path).await?.is_empty() {
+        if !DirectorySession::connect(&target, 0, 0).await?.list(&path).await?.is_empty() {
             return Err(
                 format!("the directory \"{parent}\" is not empty; name an empty one").into()
             );
         }
         directory = format!("{path}\\{directory}").trim_start_matches('\\').to_owned();
     }
-    let mut tolerances = Tolerances {
+    let mut tolerances = ModelTolerances {
         failures: arguments.failures,
         deviations_are_certain: false,
-        ..Tolerances::of_holdfast()
+        ..ModelTolerances::of_holdfast()
     };
     tolerances.deviations.extend(&arguments.allow);
-    Ok(Campaign::new(target, tolerances, directory))
+    Ok(HistoryCampaign::new(target, tolerances, directory))
 }
 
 /// The first address of a server that accepts a connection.
-async fn reachable_address(server: &Server) -> Result<SocketAddr, String> {
+async fn reachable_address(server: &ServerAddress) -> Result<SocketAddr, String> {
     let connect = async {
-        timeout(CONNECT_LIMIT, TcpStream::connect((server.host.as_str(), server.port)))
+        timeout(CONNECT_TIMEOUT, TcpStream::connect((server.host.as_str(), server.port)))
             .await??
             .peer_addr()
     };

@@ -1,9 +1,9 @@
 //! The acts of administrators in the audit log.
 
-use crate::support::{Host, accepted, refused};
+use crate::support::{TestHost, assert_failure, assert_success};
 
 /// A command, and its line in the log: `event`, `detail`, `target`, and the beginning of `change`.
-const ACTS: &[(&str, [&str; 4])] = &[
+const ACTIONS: &[(&str, [&str; 4])] = &[
     ("audit set administration", ["change audit", "", "", "events = [administration]"]),
     ("user add jane", ["add user", "jane", "jane", "new password"]),
     ("user passwd jane", ["change user", "jane", "jane", "new password"]),
@@ -33,15 +33,15 @@ fn field<'a>(line: &'a serde_json::Value, name: &str) -> &'a str {
 
 #[test]
 fn each_act_is_recorded_with_who_what_and_to_whom() {
-    let host = Host::serving();
-    for (command, _) in ACTS {
-        accepted(host.run_with_input(command, "right horse\n"));
-        refused(host.run("user remove nobody"), "there is no user");
+    let host = TestHost::serving();
+    for (command, _) in ACTIONS {
+        assert_success(host.run_with_input(command, "right horse\n"));
+        assert_failure(host.run("user remove nobody"), "there is no user");
     }
     let lines = host.audit_log("remove user");
-    assert_eq!(lines.len(), ACTS.len(), "{lines:#?}");
+    assert_eq!(lines.len(), ACTIONS.len(), "{lines:#?}");
     let uid = rustix::process::geteuid().as_raw().to_string();
-    for (line, (command, [event, detail, target, change])) in lines.iter().zip(ACTS) {
+    for (line, (command, [event, detail, target, change])) in lines.iter().zip(ACTIONS) {
         let found = ["kind", "event", "detail", "target", "uid"].map(|name| field(line, name));
         assert_eq!(found, ["administration", event, detail, target, &uid], "{command}");
         assert!(field(line, "change").starts_with(change), "{command}: {line}");
@@ -55,18 +55,18 @@ fn each_act_is_recorded_with_who_what_and_to_whom() {
 
 #[test]
 fn an_import_is_recorded_with_each_change_and_a_dry_run_is_not() {
-    let host = Host::serving();
-    accepted(host.run_with_input("user add jane", "secret\n"));
-    accepted(host.run("cluster export settings.toml"));
-    accepted(host.run("user remove jane"));
-    accepted(host.run("audit set administration"));
-    accepted(host.run("cluster import settings.toml --dry-run"));
-    accepted(host.run("cluster import settings.toml --yes"));
+    let host = TestHost::serving();
+    assert_success(host.run_with_input("user add jane", "secret\n"));
+    assert_success(host.run("cluster export settings.toml"));
+    assert_success(host.run("user remove jane"));
+    assert_success(host.run("audit set administration"));
+    assert_success(host.run("cluster import settings.toml --dry-run"));
+    assert_success(host.run("cluster import settings.toml --yes"));
     let lines = host.audit_log("add user");
-    let acts: Vec<_> =
+    let actions: Vec<_> =
         lines.iter().map(|line| [field(line, "event"), field(line, "outcome")]).collect();
     assert_eq!(
-        acts,
+        actions,
         [["change audit", "done"], ["import settings", "begun"], ["add user", "done"]]
     );
     assert_eq!(field(&lines[2], "target"), "jane");
@@ -75,7 +75,7 @@ fn an_import_is_recorded_with_each_change_and_a_dry_run_is_not() {
 
 #[test]
 fn switching_the_log_off_is_its_last_act() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     for command in [
         "audit set administration",
         "audit set none",
@@ -83,7 +83,7 @@ fn switching_the_log_off_is_its_last_act() {
         "audit set administration",
         "group remove unrecorded",
     ] {
-        accepted(host.run(command));
+        assert_success(host.run(command));
     }
     let lines = host.audit_log("remove group");
     let changes: Vec<_> = lines.iter().map(|line| field(line, "change")).collect();

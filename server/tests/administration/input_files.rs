@@ -2,74 +2,80 @@
 
 use std::fs::File;
 
-use crate::support::{Host, accepted, program, refused, saved_forms};
+use crate::support::{TestHost, assert_failure, assert_success, encoding_variants, program};
 
 #[test]
 fn a_configuration_file_is_read_however_it_was_saved() {
-    let host = Host::new();
+    let host = TestHost::new();
     let clean = host.read("node.toml");
-    let expected = accepted(host.run("config check node.toml"));
-    for (form, bytes) in saved_forms(&clean) {
+    let expected = assert_success(host.run("config check node.toml"));
+    for (form, bytes) in encoding_variants(&clean) {
         host.write("node.toml", bytes);
-        assert_eq!(accepted(host.run("config check node.toml")), expected, "{form}");
+        assert_eq!(assert_success(host.run("config check node.toml")), expected, "{form}");
     }
     host.write("node.toml", clean.chars().map(|latin_1| latin_1 as u8).collect::<Vec<_>>());
-    refused(host.run("config check node.toml"), "node.toml:3: save the file as UTF-8");
+    assert_failure(host.run("config check node.toml"), "node.toml:3: save the file as UTF-8");
 }
 
 #[test]
 fn a_plan_is_read_however_it_was_saved() {
-    let host = Host::new();
-    for (_, bytes) in saved_forms("# Zürich\nrounds = 2\nfaults = [{ crahs = {} }]\n") {
+    let host = TestHost::new();
+    for (_, bytes) in encoding_variants("# Zürich\nrounds = 2\nfaults = [{ crahs = {} }]\n") {
         host.write("plan.toml", bytes);
-        refused(host.run("chaos --plan plan.toml -- true"), "plan.toml:3: there is no fault");
+        assert_failure(
+            host.run("chaos --plan plan.toml -- true"),
+            "plan.toml:3: there is no fault",
+        );
     }
     host.write("plan.toml", b"rounds = 2\n# Z\xfcrich\n");
-    refused(host.run("chaos --plan plan.toml -- true"), "line 2: save the file as UTF-8");
+    assert_failure(host.run("chaos --plan plan.toml -- true"), "line 2: save the file as UTF-8");
 }
 
 #[test]
 fn every_unknown_key_is_reported_with_its_line() {
-    let host = Host::new();
+    let host = TestHost::new();
     let keys: String = (0..60_000).map(|number| format!("key{number} = 1\n")).collect();
     host.write("node.toml", keys + &host.read("node.toml"));
     // Counting the lines anew for each key would take minutes of CPU time.
     let limited = "ulimit -t 20; exec \"$0\" config check node.toml";
     let output = host.command("sh").args(["-c", limited, &program()]).output().unwrap();
-    let message = refused(output, "node.toml:60000: key59999: there is no such setting");
+    let message = assert_failure(output, "node.toml:60000: key59999: there is no such setting");
     assert_eq!(message.lines().count(), 60_000);
 }
 
 #[test]
 fn a_password_is_read_however_it_was_saved() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     let hash = || {
-        accepted(host.run("cluster export settings.toml"));
+        assert_success(host.run("cluster export settings.toml"));
         let settings = host.read("settings.toml");
         settings.lines().find(|line| line.starts_with("password_hash")).unwrap().to_owned()
     };
-    accepted(host.run_with_input("user add jane", "pässword\n"));
+    assert_success(host.run_with_input("user add jane", "pässword\n"));
     let expected = hash();
-    for (form, bytes) in saved_forms("pässword\nsecond line\n") {
+    for (form, bytes) in encoding_variants("pässword\nsecond line\n") {
         let output = host.run_with_input("user passwd jane", bytes);
         if form == "trailing blanks" {
             // Blanks belong to a password, and a tab cannot be part of one.
-            refused(output, "no control characters");
+            assert_failure(output, "no control characters");
         } else {
-            accepted(output);
+            assert_success(output);
             assert_eq!(hash(), expected, "{form}");
         }
     }
-    refused(host.run_with_input("user passwd jane", b"p\xe4ssword\n"), "save the file as UTF-8");
+    assert_failure(
+        host.run_with_input("user passwd jane", b"p\xe4ssword\n"),
+        "save the file as UTF-8",
+    );
 }
 
 #[test]
 fn endless_input_is_refused_under_a_memory_limit() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     let with_certificates =
         host.read("node.toml").replace("[cluster]", "[cluster]\ncertificates = \"certificates\"");
     host.write("new.toml", with_certificates.replace("\"node\"", "\"new\""));
-    accepted(host.run("cluster init --config new.toml --authority authority"));
+    assert_success(host.run("cluster init --config new.toml --authority authority"));
     std::fs::remove_file(host.path("certificates/authorities.pem")).unwrap();
     std::os::unix::fs::symlink("/dev/zero", host.path("certificates/authorities.pem")).unwrap();
     let joining = with_certificates.replace("\"node\"", "\"joining\"");
@@ -88,6 +94,6 @@ fn endless_input_is_refused_under_a_memory_limit() {
         let limited = format!("ulimit -d 800000; exec \"$0\" {arguments}");
         let mut command = host.command("sh");
         command.args(["-c", &limited, &program()]).stdin(File::open("/dev/zero").unwrap());
-        refused(command.output().unwrap(), limit);
+        assert_failure(command.output().unwrap(), limit);
     }
 }

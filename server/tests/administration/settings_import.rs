@@ -1,10 +1,10 @@
 //! `holdfast cluster import`.
 
-use crate::support::{Host, accepted, refused, saved_forms};
+use crate::support::{TestHost, assert_failure, assert_success, encoding_variants};
 
 /// The host's exported settings with further users.
-fn settings_with_users(host: &Host, names: impl Iterator<Item = String>) -> String {
-    accepted(host.run("cluster export settings.toml"));
+fn settings_with_users(host: &TestHost, names: impl Iterator<Item = String>) -> String {
+    assert_success(host.run("cluster export settings.toml"));
     let user = |(rid, name)| {
         format!(
             "[[user]]\nname = \"{name}\"\npassword_hash = \"{rid:032x}\"\ndisabled = false\n\
@@ -17,43 +17,44 @@ fn settings_with_users(host: &Host, names: impl Iterator<Item = String>) -> Stri
 
 #[test]
 fn settings_are_imported_however_their_file_was_saved() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     let clean = settings_with_users(&host, ["jane", "jörg"].map(str::to_owned).into_iter());
     host.write("settings.toml", &clean);
-    let expected = accepted(host.run("cluster import settings.toml --dry-run"));
+    let expected = assert_success(host.run("cluster import settings.toml --dry-run"));
     assert!(expected.contains("add      user \"jörg\""), "{expected}");
-    let mut forms = saved_forms(&clean);
+    let mut forms = encoding_variants(&clean);
     forms.push(("comment at the end", format!("{clean}# checked\n").into_bytes()));
     for (form, bytes) in forms {
         host.write("settings.toml", bytes);
         assert_eq!(
-            accepted(host.run("cluster import settings.toml --dry-run")),
+            assert_success(host.run("cluster import settings.toml --dry-run")),
             expected,
             "{form}"
         );
     }
     host.write("settings.toml", b"format = 1\n# Z\xfcrich\n");
-    refused(host.run("cluster import settings.toml"), "line 2: save the file as UTF-8");
+    assert_failure(host.run("cluster import settings.toml"), "line 2: save the file as UTF-8");
 }
 
 #[test]
 fn all_problems_of_a_file_are_listed() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     let names = (0..2_000).map(|number| format!("wrong/{number}"));
     host.write("settings.toml", settings_with_users(&host, names));
-    let message = refused(host.run("cluster import settings.toml --yes"), "user \"wrong/1999\"");
+    let message =
+        assert_failure(host.run("cluster import settings.toml --yes"), "user \"wrong/1999\"");
     assert_eq!(message.matches("cannot hold").count(), 2_000);
-    assert!(!accepted(host.run("user list")).contains("wrong"));
+    assert!(!assert_success(host.run("user list")).contains("wrong"));
 }
 
 #[test]
 fn a_dry_run_costs_cpu_time_in_proportion_to_the_users() {
-    let host = Host::serving();
+    let host = TestHost::serving();
     let ticks_for = |users: u32| {
         let names = (0..users).map(|number| format!("user{number}"));
         host.write("settings.toml", settings_with_users(&host, names));
         let before = host.cpu_ticks();
-        accepted(host.run("cluster import settings.toml --dry-run"));
+        assert_success(host.run("cluster import settings.toml --dry-run"));
         host.cpu_ticks() - before
     };
     let few = ticks_for(1_500);

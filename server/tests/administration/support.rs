@@ -15,14 +15,14 @@ pub fn program() -> String {
 
 /// The standard output of a command that must have succeeded.
 #[track_caller]
-pub fn accepted(output: Output) -> String {
+pub fn assert_success(output: Output) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// The message of a command that must have been refused for a cause, and not have crashed.
 #[track_caller]
-pub fn refused(output: Output, cause: &str) -> String {
+pub fn assert_failure(output: Output, cause: &str) -> String {
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(matches!(output.status.code(), Some(1 | 2)), "{}: {message}", output.status);
     assert!(message.contains(cause), "\"{cause}\" is not in: {message}");
@@ -30,16 +30,16 @@ pub fn refused(output: Output, cause: &str) -> String {
 }
 
 #[track_caller]
-pub fn wait_until(what: &str, holds: impl Fn() -> bool) {
+pub fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let start = Instant::now();
-    while !holds() {
+    while !condition() {
         assert!(start.elapsed() < Duration::from_secs(120), "not in time: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// A text as editors save it, with the name of each form.
-pub fn saved_forms(clean: &str) -> Vec<(&'static str, Vec<u8>)> {
+pub fn encoding_variants(clean: &str) -> Vec<(&'static str, Vec<u8>)> {
     let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
     vec![
         ("BOM", format!("\u{feff}{clean}").into_bytes()),
@@ -52,22 +52,22 @@ pub fn saved_forms(clean: &str) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// A directory with the configuration file of a node. Commands run in it.
-pub struct Host {
+pub struct TestHost {
     directory: TempDir,
     node: Option<Child>,
 }
 
-impl Host {
-    pub fn new() -> Host {
-        let host = Host { directory: TempDir::new().unwrap(), node: None };
+impl TestHost {
+    pub fn new() -> TestHost {
+        let host = TestHost { directory: TempDir::new().unwrap(), node: None };
         fs::create_dir(host.path("volume")).unwrap();
         host.configure(&host.path("volume"));
         host
     }
 
     /// A host whose node serves.
-    pub fn serving() -> Host {
-        let mut host = Host::new();
+    pub fn serving() -> TestHost {
+        let mut host = TestHost::new();
         host.start();
         host.wait_for_status(", serving,");
         host
@@ -85,7 +85,7 @@ impl Host {
     }
 
     pub fn start(&mut self) {
-        accepted(self.run("cluster init"));
+        assert_success(self.run("cluster init"));
         let log = File::create(self.path("node.log")).unwrap();
         self.node = Some(self.command(&program()).arg("serve").stderr(log).spawn().unwrap());
     }
@@ -144,7 +144,7 @@ impl Host {
     }
 }
 
-impl Drop for Host {
+impl Drop for TestHost {
     fn drop(&mut self) {
         if let Some(node) = &mut self.node {
             // The node may have ended by itself.

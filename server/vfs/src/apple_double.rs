@@ -12,24 +12,24 @@ use bytes::Bytes;
 
 const MAGIC: [u8; 8] = [0x00, 0x05, 0x16, 0x07, 0x00, 0x02, 0x00, 0x00];
 /// Length of the header in bytes: magic, version, 16 bytes of filler and the number of entries.
-const HEAD: usize = 26;
-const RESOURCE_FORK: u32 = 2;
-const DATES: u32 = 8;
-const FINDER: u32 = 9;
+const HEADER_LEN: usize = 26;
+const RESOURCE_FORK_ENTRY_ID: u32 = 2;
+const DATES_ENTRY_ID: u32 = 8;
+const FINDER_ENTRY_ID: u32 = 9;
 const FINDER_LEN: usize = 32;
 /// Offset in the Finder entry at which the header of extended attributes begins, and its first bytes.
-const ATTRIBUTES_AT: usize = FINDER_LEN + 2;
-const ATTRIBUTES: &[u8] = b"ATTR";
+const ATTRIBUTES_HEADER_OFFSET: usize = FINDER_LEN + 2;
+const ATTRIBUTES_MAGIC: &[u8] = b"ATTR";
 /// Offset of the list of attributes in the header of extended attributes.
-const LIST_AT: usize = 36;
+const ATTRIBUTE_LIST_OFFSET: usize = 36;
 /// Backup time of a file that was never backed up.
-const NEVER: [u8; 4] = [0x80, 0, 0, 0];
+const NEVER_BACKED_UP: [u8; 4] = [0x80, 0, 0, 0];
 
 /// The parts of an AppleDouble file or attribute that Holdfast uses.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AppleDouble {
-    finder: Option<[u8; FINDER_LEN]>,
-    backup: Option<[u8; 4]>,
+    finder_info: Option<[u8; FINDER_LEN]>,
+    backup_time: Option<[u8; 4]>,
     /// Where the resource fork lies in the file.
     pub resource_fork: Range<u64>,
     /// Extended attributes of macOS by their names.
@@ -43,20 +43,23 @@ impl AppleDouble {
         if !data.starts_with(&MAGIC) {
             return None;
         }
-        let count = u16::from_be_bytes(bytes_at(data, HEAD - 2)?);
+        let count = u16::from_be_bytes(bytes_at(data, HEADER_LEN - 2)?);
         for number in 0..usize::from(count) {
-            let entry = HEAD + 12 * number;
-            let [id, at, len] = [0, 4, 8].map(|field| word(data, entry + field));
+            let entry = HEADER_LEN + 12 * number;
+            let [id, offset, len] = [0, 4, 8].map(|field| u32_at(data, entry + field));
             let id = id?;
-            let at = at? as usize;
+            let offset = offset? as usize;
             let len = len? as usize;
             match id {
-                RESOURCE_FORK => parsed.resource_fork = at as u64..(at + len) as u64,
-                DATES => parsed.backup = bytes_at(data, at + 8),
-                FINDER => {
-                    parsed.finder = bytes_at(data, at);
-                    if data.get(at + ATTRIBUTES_AT..)?.starts_with(ATTRIBUTES) {
-                        parsed.attributes = attributes(data, at + ATTRIBUTES_AT)?;
+                RESOURCE_FORK_ENTRY_ID => {
+                    parsed.resource_fork = offset as u64..(offset + len) as u64
+                }
+                DATES_ENTRY_ID => parsed.backup_time = bytes_at(data, offset + 8),
+                FINDER_ENTRY_ID => {
+                    parsed.finder_info = bytes_at(data, offset);
+                    if data.get(offset + ATTRIBUTES_HEADER_OFFSET..)?.starts_with(ATTRIBUTES_MAGIC)
+                    {
+                        parsed.attributes = attributes(data, offset + ATTRIBUTES_HEADER_OFFSET)?;
                     }
                 }
                 _ => {}
@@ -67,9 +70,9 @@ impl AppleDouble {
 
     /// Content of the stream `AFP_AfpInfo`, in which Macs look for Finder metadata. `None` if the file has none.
     pub fn afp_info(&self) -> Option<Bytes> {
-        let finder = self.finder.filter(|finder| finder.iter().any(|byte| *byte != 0))?;
+        let finder = self.finder_info.filter(|finder| finder.iter().any(|byte| *byte != 0))?;
         let mut info = b"AFP\0\0\x01\0\0\0\0\0\0".to_vec();
-        info.extend(self.backup.unwrap_or(NEVER));
+        info.extend(self.backup_time.unwrap_or(NEVER_BACKED_UP));
         info.extend(finder);
         // Data of ProDOS, and padding.
         info.extend([0; 12]);
@@ -77,26 +80,26 @@ impl AppleDouble {
     }
 }
 
-fn bytes_at<const N: usize>(data: &[u8], at: usize) -> Option<[u8; N]> {
-    data.get(at..)?.first_chunk().copied()
+fn bytes_at<const N: usize>(data: &[u8], offset: usize) -> Option<[u8; N]> {
+    data.get(offset..)?.first_chunk().copied()
 }
 
-fn word(data: &[u8], at: usize) -> Option<u32> {
-    bytes_at(data, at).map(u32::from_be_bytes)
+fn u32_at(data: &[u8], offset: usize) -> Option<u32> {
+    bytes_at(data, offset).map(u32::from_be_bytes)
 }
 
-/// Reads the extended attributes whose header is at `head`. Each entry has the offset and length of
+/// Reads the extended attributes whose header is at `header_offset`. Each entry has the offset and length of
 /// the value, and the name. Entries are aligned to 4 bytes.
-fn attributes(data: &[u8], head: usize) -> Option<Vec<(String, Bytes)>> {
-    let count = u16::from_be_bytes(bytes_at(data, head + LIST_AT - 2)?);
+fn attributes(data: &[u8], header_offset: usize) -> Option<Vec<(String, Bytes)>> {
+    let count = u16::from_be_bytes(bytes_at(data, header_offset + ATTRIBUTE_LIST_OFFSET - 2)?);
     let mut attributes = Vec::new();
-    let mut entry = head + LIST_AT;
+    let mut entry = header_offset + ATTRIBUTE_LIST_OFFSET;
     for _ in 0..count {
-        let [at, len] = [word(data, entry)? as usize, word(data, entry + 4)? as usize];
+        let [offset, len] = [u32_at(data, entry)? as usize, u32_at(data, entry + 4)? as usize];
         let name_len = usize::from(*data.get(entry + 10)?);
         let name = data.get(entry + 11..)?.get(..name_len)?;
         let name = String::from_utf8_lossy(name).trim_end_matches('\0').to_owned();
-        attributes.push((name, Bytes::copy_from_slice(data.get(at..)?.get(..len)?)));
+        attributes.push((name, Bytes::copy_from_slice(data.get(offset..)?.get(..len)?)));
         entry = (entry + 11 + name_len).next_multiple_of(4);
     }
     Some(attributes)
@@ -112,13 +115,13 @@ pub(super) mod tests {
         file.extend(*b"Mac OS X        ");
         file.extend([0, 2]);
         let finder_len = 120_u32;
-        for field in [FINDER, 50, finder_len, RESOURCE_FORK, 50 + finder_len, 4] {
+        for field in [FINDER_ENTRY_ID, 50, finder_len, RESOURCE_FORK_ENTRY_ID, 50 + finder_len, 4] {
             file.extend(field.to_be_bytes());
         }
         file.extend(b"TEXTttxt\0\x0c");
-        file.resize(50 + ATTRIBUTES_AT, 0);
-        file.extend(ATTRIBUTES);
-        file.resize(50 + ATTRIBUTES_AT + LIST_AT - 2, 0);
+        file.resize(50 + ATTRIBUTES_HEADER_OFFSET, 0);
+        file.extend(ATTRIBUTES_MAGIC);
+        file.resize(50 + ATTRIBUTES_HEADER_OFFSET + ATTRIBUTE_LIST_OFFSET - 2, 0);
         file.extend([0, 1]);
         file.extend(160_u32.to_be_bytes());
         file.extend(5_u32.to_be_bytes());

@@ -13,46 +13,46 @@
 use std::borrow::Cow;
 
 /// Code of the character that stands for the byte 0. The character for another byte has this code plus the byte.
-const BASE: u32 = 0xEF00;
+const ESCAPE_BASE: u32 = 0xEF00;
 /// First byte, in UTF-8, of every character that stands for a byte.
-const LEAD: u8 = 0xEE;
+const ESCAPE_LEAD_BYTE: u8 = 0xEE;
 
 /// Converts a name of the storage to the text that the server uses for it.
-pub fn text_of(name: &[u8]) -> Cow<'_, str> {
+pub fn decode_name(name: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(name)
-        && !holds_bytes(text)
+        && !contains_escapes(text)
         && !text.starts_with(':')
     {
         return Cow::Borrowed(text);
     }
     let mut text = String::with_capacity(3 * name.len());
     let name = match name.strip_prefix(b":") {
-        Some(behind) => {
-            text.extend(character_of(b':'));
-            behind
+        Some(rest) => {
+            text.extend(escape_byte(b':'));
+            rest
         }
         None => name,
     };
     for chunk in name.utf8_chunks() {
         for c in chunk.valid().chars() {
-            match byte_of(c) {
+            match unescape_char(c) {
                 None => text.push(c),
-                Some(_) => text.extend(c.encode_utf8(&mut [0; 4]).bytes().filter_map(character_of)),
+                Some(_) => text.extend(c.encode_utf8(&mut [0; 4]).bytes().filter_map(escape_byte)),
             }
         }
-        text.extend(chunk.invalid().iter().copied().filter_map(character_of));
+        text.extend(chunk.invalid().iter().copied().filter_map(escape_byte));
     }
     Cow::Owned(text)
 }
 
 /// Converts a name or path that the server uses to the bytes that the storage has for it.
-pub fn bytes_of(text: &str) -> Cow<'_, [u8]> {
-    if !holds_bytes(text) {
+pub fn encode_name(text: &str) -> Cow<'_, [u8]> {
+    if !contains_escapes(text) {
         return Cow::Borrowed(text.as_bytes());
     }
     let mut bytes = Vec::with_capacity(text.len());
     for c in text.chars() {
-        match byte_of(c) {
+        match unescape_char(c) {
             Some(byte) => bytes.push(byte),
             None => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
@@ -62,20 +62,20 @@ pub fn bytes_of(text: &str) -> Cow<'_, [u8]> {
 
 /// True if a name of the storage has this text. False if characters that stand for bytes make up
 /// valid UTF-8, because such a name has plain characters as its text.
-pub fn is_text_of_a_name(text: &str) -> bool {
-    !holds_bytes(text) || text_of(&bytes_of(text)) == text
+pub fn is_canonical_name(text: &str) -> bool {
+    !contains_escapes(text) || decode_name(&encode_name(text)) == text
 }
 
-fn holds_bytes(text: &str) -> bool {
-    text.as_bytes().contains(&LEAD) && text.chars().any(|c| byte_of(c).is_some())
+fn contains_escapes(text: &str) -> bool {
+    text.as_bytes().contains(&ESCAPE_LEAD_BYTE) && text.chars().any(|c| unescape_char(c).is_some())
 }
 
-fn character_of(byte: u8) -> Option<char> {
-    char::from_u32(BASE + u32::from(byte))
+fn escape_byte(byte: u8) -> Option<char> {
+    char::from_u32(ESCAPE_BASE + u32::from(byte))
 }
 
-fn byte_of(c: char) -> Option<u8> {
-    let byte = u8::try_from(u32::from(c).checked_sub(BASE)?).ok()?;
+fn unescape_char(c: char) -> Option<u8> {
+    let byte = u8::try_from(u32::from(c).checked_sub(ESCAPE_BASE)?).ok()?;
     (byte >= 0x80 || byte == b':').then_some(byte)
 }
 
@@ -96,12 +96,12 @@ mod tests {
             // The very character that stands for 0xe4.
             ("\u{efe4}".as_bytes(), "\u{efee}\u{efbf}\u{efa4}"),
         ] {
-            assert_eq!(text_of(name), text);
-            assert_eq!(*bytes_of(text), *name, "{text:?}");
-            assert!(is_text_of_a_name(text));
+            assert_eq!(decode_name(name), text);
+            assert_eq!(*encode_name(text), *name, "{text:?}");
+            assert!(is_canonical_name(text));
         }
         // Valid UTF-8 and a colon inside a name have plain characters as their text.
-        assert!(!is_text_of_a_name("\u{efc3}\u{efa4}"));
-        assert!(!is_text_of_a_name("a\u{ef3a}"));
+        assert!(!is_canonical_name("\u{efc3}\u{efa4}"));
+        assert!(!is_canonical_name("a\u{ef3a}"));
     }
 }

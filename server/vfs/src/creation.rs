@@ -17,9 +17,9 @@ use super::{FileKind, VfsFile};
 /// Names the intent that made a file. The storage keeps the mark with the file until the grant is in the
 /// log. The mark is bound to the file's id, so that copies of the file do not have it. Clients never see it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct IntentMark(pub u128);
+pub struct IntentMarker(pub u128);
 
-impl fmt::Debug for IntentMark {
+impl fmt::Debug for IntentMarker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "mark:{:032x}", self.0)
     }
@@ -27,7 +27,7 @@ impl fmt::Debug for IntentMark {
 
 /// Properties of a new file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NewNode {
+pub struct CreateParams {
     /// File or directory; anything else is refused.
     pub kind: FileKind,
     /// Attributes. DIRECTORY and NORMAL follow from `kind` and need not be given.
@@ -42,7 +42,7 @@ pub struct NewNode {
     /// access for the owner alone. It has no meaning for clients if `security` is given.
     pub mode: Option<u32>,
     /// Extended attributes: names and values.
-    pub attributes_extended: Vec<(String, Bytes)>,
+    pub extended_attributes: Vec<(String, Bytes)>,
     /// True if the object must be stable no later than its name, which becomes stable with
     /// [`Vfs::sync_dir`](super::Vfs::sync_dir).
     pub stable: bool,
@@ -50,17 +50,17 @@ pub struct NewNode {
     pub in_own_directory: bool,
 }
 
-impl NewNode {
+impl CreateParams {
     /// A file or directory that is created now, without a security descriptor and without allocated space.
-    pub fn new(kind: FileKind, attributes: FileAttributes) -> NewNode {
-        NewNode {
+    pub fn new(kind: FileKind, attributes: FileAttributes) -> CreateParams {
+        CreateParams {
             kind,
             attributes,
             creation: None,
             allocation: 0,
             security: None,
             mode: None,
-            attributes_extended: Vec::new(),
+            extended_attributes: Vec::new(),
             stable: false,
             in_own_directory: false,
         }
@@ -69,17 +69,17 @@ impl NewNode {
 
 /// An object that was just created.
 #[derive(Clone, Debug)]
-pub struct NewFile {
+pub struct CreatedFile {
     /// The object's key.
     pub key: FileKey,
     /// The object, open for reading and writing, if it was open anyway.
     pub opened: Option<Arc<dyn VfsFile>>,
 }
 
-impl NewFile {
+impl CreatedFile {
     /// An object that is not open.
-    pub fn closed(key: FileKey) -> NewFile {
-        NewFile { key, opened: None }
+    pub fn closed(key: FileKey) -> CreatedFile {
+        CreatedFile { key, opened: None }
     }
 }
 
@@ -87,24 +87,24 @@ impl NewFile {
 /// in the staging folder; [`Vfs::discard_staged`](super::Vfs::discard_staged) removes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use = "a staged object has to be put in place or discarded"]
-pub struct Staged {
+pub struct StagedObject {
     /// The intent.
-    pub mark: IntentMark,
+    pub marker: IntentMarker,
     /// The object's key, which it keeps when it is put in place.
     pub key: FileKey,
     /// File or directory.
     pub kind: FileKind,
-    /// [`NewNode::mode`], which takes effect when the directory is known.
+    /// [`CreateParams::mode`], which takes effect when the directory is known.
     pub mode: Option<u32>,
-    /// See [`NewNode::stable`].
+    /// See [`CreateParams::stable`].
     pub stable: bool,
 }
 
 /// An object that carries a mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Marked {
+pub struct MarkedObject {
     /// The intent that made the object.
-    pub mark: IntentMark,
+    pub marker: IntentMarker,
     /// The object.
     pub key: FileKey,
     /// File or directory.

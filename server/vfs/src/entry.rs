@@ -21,7 +21,7 @@ pub enum FileKind {
 
 impl FileKind {
     /// True for objects that clients can only list, move and remove. Such an object is never opened for its content.
-    pub fn is_only_named(self) -> bool {
+    pub fn is_link_or_special(self) -> bool {
         matches!(self, FileKind::Symlink | FileKind::Special)
     }
 }
@@ -58,7 +58,7 @@ pub struct FileStat {
     /// The file's identity.
     pub key: FileKey,
     /// Identity of the file to which a stream belongs. For all other objects, the same as `key`.
-    pub file: FileKey,
+    pub file_key: FileKey,
     /// Kind of the object.
     pub kind: FileKind,
     /// EndOfFile; 0 for a directory.
@@ -80,7 +80,7 @@ impl FileStat {
     /// IndexNumber ([MS-FSCC] 2.4.26): the 64 bits by which clients tell files apart. All streams
     /// of a file have the number of the file.
     pub fn index_number(&self) -> u64 {
-        index_number(self.file)
+        index_number(self.file_key)
     }
 
     /// True for a read-only file. The attribute does not protect the content of a directory.
@@ -95,14 +95,14 @@ impl FileStat {
 /// server: the function must never change.
 fn index_number(file: FileKey) -> u64 {
     // The finalizer of SplitMix64 spreads every bit over all others.
-    let spread = |mut bits: u64| {
+    let mix = |mut bits: u64| {
         bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ bits >> 31
     };
     let high = (file.file >> 64) as u64;
     let low = file.file as u64;
-    spread(spread(low.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ high).clamp(1, u64::MAX - 1)
+    mix(mix(low.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ high).clamp(1, u64::MAX - 1)
 }
 
 /// A stream of a file.
@@ -118,7 +118,7 @@ pub struct StreamInfo {
 
 /// A name in a directory, with the metadata of its object.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub struct DirEntry {
     /// The name as the storage spells it.
     pub name: String,
     /// Metadata of the object that the name denotes.
@@ -137,11 +137,11 @@ pub fn ea_size(attributes: impl Iterator<Item = (usize, usize)>) -> u32 {
 
 /// One batch of a directory's entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Listing {
+pub struct DirListing {
     /// Entries in order, without `.` and `..`. The caller adds those.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<DirEntry>,
     /// True if no entry follows the last one.
-    pub end: bool,
+    pub is_at_end: bool,
 }
 
 /// Sizes of a volume.
@@ -159,9 +159,9 @@ pub struct VolumeStatistics {
     pub name_max: u32,
 }
 
-/// Attributes that clients set and that are stored with a file. Those of [`MARKS`] are stored, too.
+/// Attributes that clients set and that are stored with a file. Those of [`FSCTL_ATTRIBUTES`] are stored, too.
 /// All others follow from the kind of the object.
-pub const KEPT_ATTRIBUTES: FileAttributes = FileAttributes(
+pub const SETTABLE_ATTRIBUTES: FileAttributes = FileAttributes(
     FileAttributes::READONLY.0
         | FileAttributes::HIDDEN.0
         | FileAttributes::SYSTEM.0
@@ -172,17 +172,17 @@ pub const KEPT_ATTRIBUTES: FileAttributes = FileAttributes(
 );
 
 /// Stored attributes that clients set by other requests than the rest of the attributes.
-pub const MARKS: FileAttributes =
+pub const FSCTL_ATTRIBUTES: FileAttributes =
     FileAttributes(FileAttributes::SPARSE_FILE.0 | FileAttributes::REPARSE_POINT.0);
 
-/// The attributes that a client sees for an object of this kind with the stored attributes `kept`.
-pub fn shown_attributes(kind: FileKind, kept: FileAttributes) -> FileAttributes {
-    let shown = kept.intersection(KEPT_ATTRIBUTES | MARKS);
+/// The attributes that a client sees for an object of this kind with the stored attributes `stored`.
+pub fn client_attributes(kind: FileKind, stored: FileAttributes) -> FileAttributes {
+    let visible = stored.intersection(SETTABLE_ATTRIBUTES | FSCTL_ATTRIBUTES);
     match kind {
-        FileKind::Directory => shown | FileAttributes::DIRECTORY,
-        FileKind::Symlink => shown | FileAttributes::REPARSE_POINT,
-        FileKind::File | FileKind::Special if shown.is_empty() => FileAttributes::NORMAL,
-        FileKind::File | FileKind::Special => shown,
+        FileKind::Directory => visible | FileAttributes::DIRECTORY,
+        FileKind::Symlink => visible | FileAttributes::REPARSE_POINT,
+        FileKind::File | FileKind::Special if visible.is_empty() => FileAttributes::NORMAL,
+        FileKind::File | FileKind::Special => visible,
     }
 }
 
@@ -207,10 +207,14 @@ mod tests {
 
     #[test]
     fn a_reused_inode_has_another_index_number() {
-        let file =
-            |inode: u128, born: u128| FileKey { volume: VolumeId(1), file: inode << 64 | born };
+        let file = |inode: u128, birth_nanos: u128| FileKey {
+            volume: VolumeId(1),
+            file: inode << 64 | birth_nanos,
+        };
         let numbers: std::collections::BTreeSet<u64> = (0..100)
-            .flat_map(|inode| (0..100).map(move |born| index_number(file(inode, born))))
+            .flat_map(|inode| {
+                (0..100).map(move |birth_nanos| index_number(file(inode, birth_nanos)))
+            })
             .collect();
         assert_eq!(numbers.len(), 10_000);
     }

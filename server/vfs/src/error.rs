@@ -4,7 +4,7 @@ use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::FileKey;
 use thiserror::Error;
 
-use super::name_rules::NameRefusal;
+use super::name_rules::NameError;
 
 /// The result of every operation of the storage.
 pub type VfsResult<T> = Result<T, VfsError>;
@@ -43,7 +43,7 @@ pub enum VfsError {
     IntoItself,
     /// A component cannot be the name of a file.
     #[error("invalid name: {0}")]
-    InvalidName(#[from] NameRefusal),
+    InvalidName(#[from] NameError),
     /// A path that is not made of plain components, or is too long.
     #[error("invalid path")]
     InvalidPath,

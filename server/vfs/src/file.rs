@@ -12,8 +12,8 @@ use holdfast_proto::types::{FileAttributes, FileKey};
 
 use super::unix_rights::UnixRights;
 use super::{
-    Entry, FileKind, FileStat, Listing, NameFilter, Overwrite, SetTimes, StreamInfo, VfsError,
-    VfsResult, zeros,
+    DirEntry, DirListing, FileKind, FileStat, NameFilter, OverwriteParams, SetTimes, StreamInfo,
+    VfsError, VfsResult, zeros,
 };
 
 /// An open file or directory. It is closed when the last reference is dropped.
@@ -53,7 +53,7 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     }
 
     /// The back end's own representation of the open file, for [`VfsFile::copy_from`].
-    fn opened(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+    fn backend_handle(&self) -> Option<Arc<dyn Any + Send + Sync>> {
         None
     }
 
@@ -73,7 +73,7 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()>;
 
     /// Makes `range` read as zeros, up to the end of the file. The size of the file does not change.
-    async fn zero(&self, range: Range<u64>) -> VfsResult<()> {
+    async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
         zeros::write(self, range).await
     }
 
@@ -84,12 +84,12 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
         range: Range<u64>,
         _limit: usize,
     ) -> VfsResult<Vec<Range<u64>>> {
-        let there = zeros::within(&range, self.stat().await?.len);
-        Ok(if there.is_empty() { Vec::new() } else { vec![there] })
+        let existing = zeros::clamp_to_len(&range, self.stat().await?.len);
+        Ok(if existing.is_empty() { Vec::new() } else { vec![existing] })
     }
 
     /// Empties the file and gives it new attributes. Afterwards the file is neither sparse nor a reparse point.
-    async fn overwrite(&self, what: &Overwrite) -> VfsResult<()>;
+    async fn overwrite(&self, params: &OverwriteParams) -> VfsResult<()>;
 
     /// Returns all metadata of the file.
     async fn stat(&self) -> VfsResult<FileStat>;
@@ -101,7 +101,7 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()>;
 
     /// Self-relative security descriptor that applies to the file.
-    async fn security(&self) -> VfsResult<Option<Bytes>>;
+    async fn security_descriptor(&self) -> VfsResult<Option<Bytes>>;
 
     /// Owner, mode and POSIX ACL if the security descriptor follows from them. `None` if one is stored, or if the storage
     /// has neither.
@@ -110,7 +110,7 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     }
 
     /// Replaces the security descriptor that is stored with the file.
-    async fn set_security(&self, descriptor: Bytes) -> VfsResult<()>;
+    async fn set_security_descriptor(&self, descriptor: Bytes) -> VfsResult<()>;
 
     /// The reparse point that the file or directory is; `None` for ordinary ones.
     async fn reparse_point(&self) -> VfsResult<Option<ReparsePoint>>;
@@ -132,14 +132,14 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     async fn streams(&self) -> VfsResult<Vec<StreamInfo>>;
 
     /// Lists entries of a directory in a stable order: by folded name, then by exact name. Returns
-    /// at most `limit` entries, and fewer only if [`Listing::end`] is true.
+    /// at most `limit` entries, and fewer only if [`DirListing::is_at_end`] is true.
     ///
     /// The list begins after the name `after`, which need not exist any more. `None` reads the
     /// directory again from its beginning.
     ///
     /// Names that clients cannot use and the server's own folders are left out. Entries that are added
     /// or removed during a listing may be missing or present. All others are returned exactly once.
-    async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<Listing>;
+    async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<DirListing>;
 
     /// Lists like [`VfsFile::list`], but may leave out names that `filter` rejects, without reading their attributes.
     async fn list_filtered(
@@ -147,17 +147,17 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
         after: Option<&str>,
         limit: usize,
         _filter: &NameFilter,
-    ) -> VfsResult<Listing> {
+    ) -> VfsResult<DirListing> {
         self.list(after, limit).await
     }
 
     /// Finds one entry of [`VfsFile::list`] by name, matched as in
     /// [`Vfs::resolve`](super::Vfs::resolve), without listing the directory.
-    async fn find(&self, name: &str) -> VfsResult<Option<Entry>>;
+    async fn find(&self, name: &str) -> VfsResult<Option<DirEntry>>;
 
     /// Security descriptors of the entries of a directory with these names, in the same order, as
-    /// [`VfsFile::security`] returns them.
-    async fn entries_security(
+    /// [`VfsFile::security_descriptor`] returns them.
+    async fn entry_security_descriptors(
         &self,
         _names: Vec<String>,
     ) -> VfsResult<Vec<VfsResult<Option<Bytes>>>> {

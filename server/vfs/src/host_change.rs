@@ -8,22 +8,22 @@ pub struct HostChange {
     /// The directory.
     pub dir: FileKey,
     /// Kind of the change.
-    pub what: HostChanged,
+    pub kind: HostChangeKind,
 }
 
 /// Kind of a change in a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum HostChanged {
+pub enum HostChangeKind {
     /// A name was added.
-    Added { name: String, directory: bool },
+    Added { name: String, is_directory: bool },
     /// A name was removed.
-    Removed { name: String, directory: bool },
+    Removed { name: String, is_directory: bool },
     /// A file was written to.
     Written { name: String },
     /// Times, mode, owner or extended attributes of an entry were changed.
     Metadata { name: String },
     /// Changes were lost, because the kernel's queue of events was full.
-    Missed,
+    Overflow,
 }
 
 /// The changes that the watch of a directory reports.
@@ -38,12 +38,12 @@ pub enum WatchScope {
 impl HostChange {
     /// Name of the entry that changed.
     pub fn name(&self) -> Option<&str> {
-        match &self.what {
-            HostChanged::Added { name, .. }
-            | HostChanged::Removed { name, .. }
-            | HostChanged::Written { name }
-            | HostChanged::Metadata { name } => Some(name),
-            HostChanged::Missed => None,
+        match &self.kind {
+            HostChangeKind::Added { name, .. }
+            | HostChangeKind::Removed { name, .. }
+            | HostChangeKind::Written { name }
+            | HostChangeKind::Metadata { name } => Some(name),
+            HostChangeKind::Overflow => None,
         }
     }
 }

@@ -9,7 +9,7 @@ use holdfast_proto::types::{Incarnation, NodeId, OpenId};
 /// Tag of one operation. It names the incarnation of the node that sent the operation. If the
 /// operation serves an open, the tag also has that open and the generation in which the node held it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Issuer {
+pub struct IoIssuer {
     /// The node.
     pub node: NodeId,
     /// The node's incarnation: the log index of its join.
@@ -18,14 +18,14 @@ pub struct Issuer {
     pub open: Option<(OpenId, u64)>,
 }
 
-impl Issuer {
+impl IoIssuer {
     /// Tag for operations that serve no open: resolving names, carrying out duties, cleaning up.
-    pub const fn node(node: NodeId, incarnation: Incarnation) -> Issuer {
-        Issuer { node, incarnation, open: None }
+    pub const fn node(node: NodeId, incarnation: Incarnation) -> IoIssuer {
+        IoIssuer { node, incarnation, open: None }
     }
 
     /// Tag of the same incarnation for operations that serve `open` in `generation`.
-    pub const fn for_open(self, open: OpenId, generation: u64) -> Issuer {
-        Issuer { open: Some((open, generation)), ..self }
+    pub const fn for_open(self, open: OpenId, generation: u64) -> IoIssuer {
+        IoIssuer { open: Some((open, generation)), ..self }
     }
 }

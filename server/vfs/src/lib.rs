@@ -27,12 +27,12 @@ mod apple_double;
 pub mod byte_names;
 #[cfg(test)]
 mod conformance;
-pub mod foreign_names;
 pub mod local;
 pub mod mac_metadata;
 pub mod memory;
 pub mod mount_table;
 pub mod name_rules;
+pub mod name_translation;
 pub mod short_names;
 pub mod unix_rights;
 
@@ -58,23 +58,23 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, VolumeId};
 
-pub use creation::{IntentMark, Marked, NewFile, NewNode, Staged};
+pub use creation::{CreateParams, CreatedFile, IntentMarker, MarkedObject, StagedObject};
 pub use entry::{
-    Entry, FileKind, FileStat, FileTimes, KEPT_ATTRIBUTES, Listing, MARKS, SetTimes, StreamInfo,
-    VolumeStatistics, ea_size, shown_attributes,
+    DirEntry, DirListing, FSCTL_ATTRIBUTES, FileKind, FileStat, FileTimes, SETTABLE_ATTRIBUTES,
+    SetTimes, StreamInfo, VolumeStatistics, client_attributes, ea_size,
 };
 pub use error::{VfsError, VfsResult};
 pub use file::VfsFile;
-pub use host_change::{HostChange, HostChanged, WatchScope};
-pub use issuer::Issuer;
-pub use lock_wait::{LockHolder, LockHolders, StorageLock};
+pub use host_change::{HostChange, HostChangeKind, WatchScope};
+pub use issuer::IoIssuer;
+pub use lock_wait::{LockHolder, LockHolderSource, StorageLock};
 pub use mount_table::MountReport;
 pub use name_filter::NameFilter;
-pub use name_rules::{NameRefusal, check_name, check_stream_name, is_stream};
+pub use name_rules::{NameError, check_name, check_stream_name, is_stream};
 pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};
-pub use reparse::link_to;
-pub use search::may_mean;
-pub use snapshot_pattern::{PatternError, SnapshotPattern};
+pub use reparse::symlink_reparse_point;
+pub use search::name_matches;
+pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
 
 /// A name that was added to a directory or removed from it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,7 +82,7 @@ pub struct NameChange {
     pub dir: FileKey,
     /// The name in the storage's spelling.
     pub name: String,
-    pub is_there: bool,
+    pub exists: bool,
 }
 
 /// The access for which an object is opened. Without either, the descriptor serves metadata and listing.
@@ -105,17 +105,17 @@ impl OpenAccess {
 
 /// Result of resolving a client's path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Resolved {
+pub struct ResolvedPath {
     /// The directory that holds, or would hold, the last component.
     pub parent: DirRef,
     /// The last component as the client spelt it.
     pub name: String,
     /// The entry that the last component denotes, in the storage's spelling; `None` if there is none.
-    pub leaf: Option<Entry>,
+    pub leaf: Option<DirEntry>,
     /// The reparse point at the last component, if there is one that clients may see.
     pub reparse_point: Option<ReparsePoint>,
     /// Security descriptors for the access check.
-    pub security: KeptSecurity,
+    pub security: PathSecurity,
 }
 
 /// Target of a symbolic link of the storage: components joined by `/`, which may include `..`.
@@ -126,32 +126,32 @@ pub enum LinkTarget {
     /// A path from the root of the volume.
     InVolume(String),
     /// A target outside the volume.
-    Elsewhere,
+    OutsideVolume,
 }
 
 /// Self-relative security descriptors. Each is stored with its file, or follows from owner, mode
 /// and POSIX ACL ([`unix_rights`]). `None` where the storage has neither.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct KeptSecurity {
+pub struct PathSecurity {
     /// Descriptors of directories from the share's root to the parent. Only directories that not
     /// every user may pass through are included.
-    pub way: Vec<Bytes>,
+    pub traversed: Vec<Bytes>,
     /// Descriptor of the parent directory.
     pub parent: Option<Bytes>,
     /// Descriptor of the object that was found.
     pub leaf: Option<Bytes>,
 }
 
-impl Resolved {
+impl ResolvedPath {
     /// Path and key of the object that was found.
-    pub fn place(&self) -> Option<FileRef> {
+    pub fn file_ref(&self) -> Option<FileRef> {
         self.leaf.as_ref().map(|leaf| self.parent.child(&leaf.name, leaf.stat.key))
     }
 }
 
 /// A name in a directory, with the key of the object that it must denote.
 #[derive(Clone, Copy, Debug)]
-pub struct Named<'a> {
+pub struct EntryRef<'a> {
     /// The directory.
     pub dir: &'a DirRef,
     /// The name in the storage's spelling.
@@ -171,26 +171,26 @@ pub enum RenameMode {
 
 /// How a rename ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Renamed {
+pub enum RenameResult {
     /// The object has its new name.
     Moved,
     /// The object had its new name already, from an earlier attempt.
-    AlreadyThere,
+    AlreadyMoved,
 }
 
 /// How a removal ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Removed {
+pub enum RemoveResult {
     /// The name is gone.
-    Gone,
+    Removed,
     /// The name did not exist any more, because of an earlier attempt.
-    AlreadyGone,
+    AlreadyRemoved,
 }
 
 /// Parameters of an overwrite. A file that is overwritten loses its content, extended attributes
 /// and streams. A stream that is overwritten loses only its content.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Overwrite {
+pub struct OverwriteParams {
     /// The new attributes, in full.
     pub attributes: FileAttributes,
     /// True for FILE_SUPERSEDE: CreationTime becomes the current time.
@@ -198,7 +198,7 @@ pub struct Overwrite {
     /// Space to allocate for the data, in bytes.
     pub allocation: u64,
     /// The new extended attributes.
-    pub attributes_extended: Vec<(String, Bytes)>,
+    pub extended_attributes: Vec<(String, Bytes)>,
     /// Streams that stay, because clients have them open.
     pub streams_in_use: Vec<FileKey>,
     /// True if the result must be stable before the call returns.
@@ -233,61 +233,66 @@ pub trait Vfs: Send + Sync + fmt::Debug {
 
     /// The directory that a share exports. `share_path` is a path from the root of the volume, in
     /// the storage's spelling.
-    async fn root(&self, by: Issuer, share_path: &VolumePath) -> VfsResult<DirRef>;
+    async fn share_root(&self, issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef>;
 
-    /// Walks `components` down from `root`. Each of them is matched exactly first, then without
+    /// Walks `components` down from `share_root`. Each of them is matched exactly first, then without
     /// case, and then as the short name of a file ([`short_names`]). At least one component is
     /// needed; callers handle the root itself.
     ///
     /// If a directory on the path is missing or unsuitable, the result is
     /// [`VfsError::PathNotFound`]. A reparse point on the path is [`VfsError::ReparsePointInPath`].
     /// As the last component, it is returned like any other entry.
-    async fn resolve(&self, by: Issuer, root: &DirRef, components: &[&str]) -> VfsResult<Resolved>;
-
-    /// Resolves a path like [`Vfs::resolve`]. The entry of its last component also has its [`Entry::ea_size`].
-    async fn resolve_with_ea_size(
+    async fn resolve(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve(by, root, components).await
+    ) -> VfsResult<ResolvedPath>;
+
+    /// Resolves a path like [`Vfs::resolve`]. The entry of its last component also has its [`DirEntry::ea_size`].
+    async fn resolve_with_ea_size(
+        &self,
+        issuer: IoIssuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve(issuer, root, components).await
     }
 
     /// Resolves a path whose last component the caller will create if it is missing. A missing name
     /// need not be certain: the caller reserves it and looks it up again.
-    async fn resolve_new(
+    async fn resolve_for_create(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve(by, root, components).await
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve(issuer, root, components).await
     }
 
     /// Resolves the path that a file is to get by [`Vfs::rename`] or [`Vfs::link`]. A name that exists only in
     /// another spelling may be missed: those calls find it once the caller has reserved the name.
     async fn resolve_rename_target(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve(by, root, components).await
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve(issuer, root, components).await
     }
 
     /// Called when a node of the cluster has changed a name. Must not wait.
-    fn name_changed(&self, _change: &NameChange) {}
+    fn notify_name_change(&self, _change: &NameChange) {}
 
     /// Called when names in these directories may have changed; `None` stands for all directories. Must not wait.
-    fn names_unknown(&self, _dirs: Option<&[FileKey]>) {}
+    fn invalidate_names(&self, _dirs: Option<&[FileKey]>) {}
 
     /// Sets where an operation asks for the holder of a file's lock while it waits for that lock.
     /// Otherwise operations wait for some seconds.
-    fn set_lock_holders(&self, _holders: Arc<dyn LockHolders>) {}
+    fn set_lock_holder_source(&self, _source: Arc<dyn LockHolderSource>) {}
 
     /// True if the storage reports changes that programs of this host make to watched directories.
-    fn hears_of_the_host(&self) -> bool {
+    fn supports_host_notifications(&self) -> bool {
         false
     }
 
@@ -297,7 +302,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     }
 
     /// Begins to report changes that programs of this host make to a directory.
-    async fn watch_host(&self, _by: Issuer, _dir: &DirRef) -> VfsResult<WatchScope> {
+    async fn watch_host(&self, _issuer: IoIssuer, _dir: &DirRef) -> VfsResult<WatchScope> {
         Err(VfsError::NotSupported)
     }
 
@@ -311,24 +316,29 @@ pub trait Vfs: Send + Sync + fmt::Debug {
 
     /// Finds the entry that `name` denotes in `dir`, matched as in [`Vfs::resolve`]. `None` is reliable
     /// only if the caller has reserved the name. Otherwise there may be a name that differs by case alone.
-    async fn lookup(&self, by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Entry>>;
+    async fn lookup(
+        &self,
+        issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<DirEntry>>;
 
-    /// Opens the object at `place` if it still has the key of `place`. Never creates and never
+    /// Opens the object at `location` if it still has the key of `location`. Never creates and never
     /// truncates. Write access to a directory is [`VfsError::IsADirectory`]. A symbolic link is
     /// opened itself, whatever the access.
     async fn open(
         &self,
-        by: Issuer,
-        place: &FileRef,
+        issuer: IoIssuer,
+        location: &FileRef,
         access: OpenAccess,
     ) -> VfsResult<Arc<dyn VfsFile>>;
 
-    /// Metadata of the object at `place`, if it still has the key of `place`.
-    async fn stat(&self, by: Issuer, place: &FileRef) -> VfsResult<FileStat>;
+    /// Metadata of the object at `location`, if it still has the key of `location`.
+    async fn stat(&self, issuer: IoIssuer, location: &FileRef) -> VfsResult<FileStat>;
 
-    /// Target of the symbolic link at `place`.
-    async fn read_link(&self, _by: Issuer, _place: &FileRef) -> VfsResult<LinkTarget> {
-        Ok(LinkTarget::Elsewhere)
+    /// Target of the symbolic link at `file_ref`.
+    async fn read_link(&self, _issuer: IoIssuer, _location: &FileRef) -> VfsResult<LinkTarget> {
+        Ok(LinkTarget::OutsideVolume)
     }
 
     /// Creates an object under `name`, or fails with [`VfsError::AlreadyExists`]. The object is complete
@@ -339,24 +349,26 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// can be asked to repeat.
     async fn create_exclusive(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
+        params: &CreateParams,
     ) -> VfsResult<FileKey>;
 
     /// Creates an object like [`Vfs::create_exclusive`], unless `name` stands for an existing object in another
     /// spelling. The caller must have reserved the name.
     async fn create_new(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
-    ) -> VfsResult<NewFile> {
-        match self.lookup(by, dir, name).await? {
+        params: &CreateParams,
+    ) -> VfsResult<CreatedFile> {
+        match self.lookup(issuer, dir, name).await? {
             Some(_) => Err(VfsError::AlreadyExists),
-            None => Ok(NewFile::closed(self.create_exclusive(by, dir, name, new).await?)),
+            None => {
+                Ok(CreatedFile::closed(self.create_exclusive(issuer, dir, name, params).await?))
+            }
         }
     }
 
@@ -364,61 +376,80 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// the stream has it from its first moment. The stream is stable after [`Vfs::sync_dir`] of its file.
     async fn create_stream(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         file: &DirRef,
         name: &str,
-        mark: Option<IntentMark>,
+        marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey>;
 
     /// Creates a complete object in the staging folder, marked with its intent. Replaces what an
     /// earlier attempt of the same intent left there.
-    async fn stage(&self, by: Issuer, mark: IntentMark, new: &NewNode) -> VfsResult<Staged>;
+    async fn stage(
+        &self,
+        issuer: IoIssuer,
+        marker: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject>;
 
     /// Gives a staged object its name and removes it from the staging folder, in one step that
     /// never replaces another object. On [`VfsError::AlreadyExists`] the object stays staged.
-    async fn put_in_place(
+    async fn publish_staged(
         &self,
-        by: Issuer,
-        staged: &Staged,
+        issuer: IoIssuer,
+        staged: &StagedObject,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey>;
 
     /// The mark of the object that `name`, in exactly this spelling, denotes in `dir`. `None` if
     /// there is no object, or one without a mark.
-    async fn find_mark(&self, by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>>;
+    async fn find_marker(
+        &self,
+        issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<MarkedObject>>;
 
-    /// The mark of the object at `place`, of whichever intent.
-    async fn find_mark_by_key(&self, by: Issuer, place: &FileRef) -> VfsResult<Option<IntentMark>>;
+    /// The mark of the object at `location`, of whichever intent.
+    async fn find_marker_by_key(
+        &self,
+        issuer: IoIssuer,
+        location: &FileRef,
+    ) -> VfsResult<Option<IntentMarker>>;
 
-    /// Removes `mark` from the object at `place`. Repeats succeed. The mark of another intent stays.
-    async fn clear_mark(&self, by: Issuer, place: &FileRef, mark: IntentMark) -> VfsResult<()>;
+    /// Removes `marker` from the object at `location`. Repeats succeed. The mark of another intent stays.
+    async fn clear_marker(
+        &self,
+        issuer: IoIssuer,
+        location: &FileRef,
+        marker: IntentMarker,
+    ) -> VfsResult<()>;
 
     /// Removes what an intent left in the staging folder. Succeeds if there is nothing.
-    async fn discard_staged(&self, by: Issuer, mark: IntentMark) -> VfsResult<()>;
+    async fn discard_staged(&self, issuer: IoIssuer, marker: IntentMarker) -> VfsResult<()>;
 
     /// The intents that have an object in the staging folder, in order, at most `limit`.
-    async fn staged_marks(&self, by: Issuer, limit: usize) -> VfsResult<Vec<IntentMark>>;
+    async fn staged_markers(&self, issuer: IoIssuer, limit: usize) -> VfsResult<Vec<IntentMarker>>;
 
     /// Moves `from` to `name` in `dir`. Repeats succeed: if `from` does not exist any more and the new name denotes
-    /// its key, the result is [`Renamed::AlreadyThere`]. If both names denote the same file, `from` is removed.
+    /// its key, the result is [`RenameResult::AlreadyMoved`]. If both names denote the same file, `from` is removed.
     ///
     /// A new name that denotes another entry in another spelling is [`VfsError::AlreadyExists`], here and in
     /// [`Vfs::link`]. The caller has reserved the name.
     async fn rename(
         &self,
-        by: Issuer,
-        from: Named<'_>,
+        issuer: IoIssuer,
+        from: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-    ) -> VfsResult<Renamed>;
+    ) -> VfsResult<RenameResult>;
 
     /// Gives a file a further name. Repeats succeed. A directory can have only one name: [`VfsError::IsADirectory`].
     async fn link(
         &self,
-        by: Issuer,
-        what: Named<'_>,
+        issuer: IoIssuer,
+        entry: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
@@ -426,67 +457,71 @@ pub trait Vfs: Send + Sync + fmt::Debug {
 
     /// The folder for files that lose their name while clients have them open. Clients neither see
     /// nor reach it. Every node can open the files there again.
-    async fn folder_aside(&self, by: Issuer) -> VfsResult<DirRef>;
+    async fn orphan_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 
     /// Removes a file or an empty directory. A name that denotes another object by now is
     /// [`VfsError::Replaced`] and stays.
-    async fn remove(&self, by: Issuer, what: Named<'_>) -> VfsResult<Removed>;
+    async fn remove(&self, issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult>;
 
     /// Checks whether [`Vfs::remove`] would fail, as far as the storage can tell beforehand: a read-only
     /// volume, a directory that the server must not write to, a file that is marked as immutable.
-    async fn may_remove(&self, _by: Issuer, _what: Named<'_>) -> VfsResult<()> {
+    async fn check_removable(&self, _issuer: IoIssuer, _entry: EntryRef<'_>) -> VfsResult<()> {
         Ok(())
     }
 
     /// Makes the current names in `dir` stable. One sync serves all callers that wait.
-    async fn sync_dir(&self, by: Issuer, dir: &DirRef) -> VfsResult<()>;
+    async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()>;
 
     /// The folder in which nodes test what the storage can do. It is created if it is missing.
     /// Clients neither see nor reach it.
-    async fn trial_folder(&self, by: Issuer) -> VfsResult<DirRef>;
+    async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 
     /// Compares this host's mount with what several hosts need to see the volume alike.
-    async fn inspect_mount(&self, _by: Issuer) -> VfsResult<MountReport> {
+    async fn inspect_mount(&self, _issuer: IoIssuer) -> VfsResult<MountReport> {
         Ok(MountReport::default())
     }
 
     /// Takes the lock that keeps other nodes away while a node changes a file or directory in
     /// several steps. Only tests of the storage call this. Fails with [`VfsError::Locked`] if
     /// another process holds the lock.
-    async fn lock(&self, by: Issuer, object: &DirRef) -> VfsResult<StorageLock>;
+    async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock>;
 
     /// Creation times of the snapshots of the volume, the newest first.
-    async fn snapshots(&self, _by: Issuer) -> VfsResult<Vec<FileTime>> {
+    async fn snapshots(&self, _issuer: IoIssuer) -> VfsResult<Vec<FileTime>> {
         Ok(Vec::new())
     }
 
     /// The directory that a share exports, as it was in the snapshot of the time `at`. Its tree is
     /// read-only. Objects in it have keys of their own, so that they are never taken for the current ones.
-    async fn root_at(
+    async fn snapshot_share_root(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         _share_path: &VolumePath,
-        _at: FileTime,
+        _time: FileTime,
     ) -> VfsResult<DirRef> {
         Err(VfsError::PathNotFound)
     }
 
     /// True if files can share blocks. [`VfsFile::copy_from`] then copies no data for whole blocks.
-    fn shares_blocks(&self) -> bool {
+    fn supports_block_cloning(&self) -> bool {
         false
     }
 
     /// Tests whether this node reaches the storage. [`VfsError::Unavailable`] means that it has not answered. Any other
     /// error means that the mount is dead: all other calls then fail with [`VfsError::Unavailable`], for good.
-    async fn probe(&self, by: Issuer, _depth: ProbeDepth) -> VfsResult<()> {
-        self.statistics(by).await.map(drop)
+    async fn probe(&self, issuer: IoIssuer, _depth: ProbeDepth) -> VfsResult<()> {
+        self.statistics(issuer).await.map(drop)
     }
 
     /// Sizes of the volume.
-    async fn statistics(&self, by: Issuer) -> VfsResult<VolumeStatistics>;
+    async fn statistics(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics>;
 
     /// Sizes of the file system that contains the directory `path`. Another file system may be mounted there.
-    async fn statistics_at(&self, by: Issuer, _path: &VolumePath) -> VfsResult<VolumeStatistics> {
-        self.statistics(by).await
+    async fn statistics_at(
+        &self,
+        issuer: IoIssuer,
+        _path: &VolumePath,
+    ) -> VfsResult<VolumeStatistics> {
+        self.statistics(issuer).await
     }
 }

@@ -19,7 +19,7 @@ pub enum LockHolder {
 }
 
 /// Finds out which sort of process may hold a lock for which an operation waits.
-pub trait LockHolders: Send + Sync + fmt::Debug {
+pub trait LockHolderSource: Send + Sync + fmt::Debug {
     /// `waited` is the time that the operation has waited so far.
     fn holder(&self, waited: Duration) -> LockHolder;
 }

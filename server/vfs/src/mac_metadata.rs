@@ -9,63 +9,64 @@ use bytes::Bytes;
 
 use super::apple_double::AppleDouble;
 use super::{
-    DirRef, Entry, FileKind, Issuer, Named, OpenAccess, Vfs, VfsError, VfsFile, VfsResult,
-    VolumePath, foreign_names,
+    DirEntry, DirRef, EntryRef, FileKind, IoIssuer, OpenAccess, Vfs, VfsError, VfsFile, VfsResult,
+    VolumePath,
 };
+use crate::name_translation;
 
-const ATTRIBUTE: &str = "org.netatalk.Metadata";
-const BESIDE: &str = "._";
-const FINDER: &str = ":AFP_AfpInfo";
-const RESOURCE_FORK: &str = ":AFP_Resource";
+const NETATALK_ATTRIBUTE: &str = "org.netatalk.Metadata";
+const SIDECAR_PREFIX: &str = "._";
+const FINDER_INFO_STREAM: &str = ":AFP_AfpInfo";
+const RESOURCE_FORK_STREAM: &str = ":AFP_Resource";
 
 /// Number of directory entries that are read at once.
-const BATCH: usize = 256;
+const LISTING_BATCH_SIZE: usize = 256;
 /// Longest header of a file `._name`, in bytes. Only this much is parsed.
 const HEADER_MAX: u32 = 1 << 20;
 /// Number of bytes of a resource fork that are copied at once.
-const PIECE: u64 = 1 << 20;
+const COPY_CHUNK_SIZE: u64 = 1 << 20;
 
 /// Result of a search for metadata of Macs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Report {
+pub struct MacMetadataReport {
     /// Number of files and folders that were examined.
-    pub looked_at: u64,
+    pub examined: u64,
     /// Number of files and folders with metadata that Macs do not find.
     pub found: u64,
     /// The first file or folder with metadata that Macs do not find.
-    pub first: Option<VolumePath>,
+    pub first_found: Option<VolumePath>,
     /// Files whose metadata could not be converted, and why.
     pub failed: Vec<(VolumePath, VfsError)>,
 }
 
-/// Examines everything in a directory and below it, but at most `most` files and folders. With
-/// `change`, converts the metadata that it finds.
-pub async fn go_through(
+/// Examines everything in a directory and below it, but at most `entries_max` files and folders. With
+/// `convert`, converts the metadata that it finds.
+pub async fn scan(
     vfs: &dyn Vfs,
-    by: Issuer,
+    issuer: IoIssuer,
     root: DirRef,
-    change: bool,
-    most: u64,
-) -> VfsResult<Report> {
-    let work = Work { vfs, by, change };
-    let mut report = Report::default();
+    convert: bool,
+    entries_max: u64,
+) -> VfsResult<MacMetadataReport> {
+    let converter = MetadataConverter { vfs, issuer, convert };
+    let mut report = MacMetadataReport::default();
     let mut dirs = vec![root];
     while let Some(dir) = dirs.pop() {
-        let opened = vfs.open(by, &dir.place(), OpenAccess::METADATA).await?;
+        let opened = vfs.open(issuer, &dir.file_ref(), OpenAccess::METADATA).await?;
         let mut after: Option<String> = None;
         loop {
-            let listing = opened.list(after.as_deref(), BATCH).await?;
+            let listing = opened.list(after.as_deref(), LISTING_BATCH_SIZE).await?;
             for entry in &listing.entries {
-                if report.looked_at == most {
+                if report.examined == entries_max {
                     return Ok(report);
                 }
-                report.looked_at += 1;
+                report.examined += 1;
                 let path = dir.path.join(&entry.name);
-                match work.take_over(&dir, &*opened, entry).await {
+                match converter.convert_entry(&dir, &*opened, entry).await {
                     Ok(false) => {}
                     Ok(true) => {
                         report.found += 1;
-                        report.first.get_or_insert(path);
+                        report.first_found.get_or_insert(path);
                     }
                     Err(error) => report.failed.push((path, error)),
                 }
@@ -74,7 +75,7 @@ pub async fn go_through(
                 }
             }
             after = listing.entries.last().map(|entry| entry.name.clone());
-            if listing.end || after.is_none() {
+            if listing.is_at_end || after.is_none() {
                 break;
             }
         }
@@ -82,108 +83,129 @@ pub async fn go_through(
     Ok(report)
 }
 
-struct Work<'a> {
+struct MetadataConverter<'a> {
     vfs: &'a dyn Vfs,
-    by: Issuer,
-    change: bool,
+    issuer: IoIssuer,
+    convert: bool,
 }
 
-impl Work<'_> {
+impl MetadataConverter<'_> {
     /// Converts the metadata of one entry. Returns true if there was any.
-    async fn take_over(
+    async fn convert_entry(
         &self,
         dir: &DirRef,
         opened: &dyn VfsFile,
-        entry: &Entry,
+        entry: &DirEntry,
     ) -> VfsResult<bool> {
-        if entry.stat.kind.is_only_named() {
+        if entry.stat.kind.is_link_or_special() {
             return Ok(false);
         }
-        let of = match entry.name.strip_prefix(BESIDE) {
+        let main_file = match entry.name.strip_prefix(SIDECAR_PREFIX) {
             Some(name) if entry.stat.kind == FileKind::File => {
-                opened.find(&foreign_names::told(name)).await?
+                opened.find(&name_translation::to_client_name(name)).await?
             }
             _ => None,
         };
-        match of {
-            Some(of) => self.take_from_beside(dir, entry, &of).await,
-            None => self.take_from_attribute(dir, entry).await,
+        match main_file {
+            Some(main_file) => self.convert_sidecar(dir, entry, &main_file).await,
+            None => self.convert_attribute(dir, entry).await,
         }
     }
 
-    async fn take_from_attribute(&self, dir: &DirRef, entry: &Entry) -> VfsResult<bool> {
-        let place = dir.child(&entry.name, entry.stat.key);
-        let file = self.vfs.open(self.by, &place, OpenAccess::METADATA).await?;
-        let kept = match file.extended_attribute(ATTRIBUTE).await {
+    async fn convert_attribute(&self, dir: &DirRef, entry: &DirEntry) -> VfsResult<bool> {
+        let location = dir.child(&entry.name, entry.stat.key);
+        let file = self.vfs.open(self.issuer, &location, OpenAccess::METADATA).await?;
+        let stored = match file.extended_attribute(NETATALK_ATTRIBUTE).await {
             Err(VfsError::NoSuchAttribute) => return Ok(false),
-            kept => kept?,
+            stored => stored?,
         };
-        let info = AppleDouble::parse(&kept).and_then(|kept| kept.afp_info());
+        let info = AppleDouble::parse(&stored).and_then(|stored| stored.afp_info());
         let owner = dir.child_dir(&entry.name, entry.stat.key);
         match info {
-            Some(info) => self.make(&owner, FINDER, info).await,
+            Some(info) => self.write_stream_if_empty(&owner, FINDER_INFO_STREAM, info).await,
             None => Ok(false),
         }
     }
 
-    /// Converts the metadata of the file `of` that the file `beside` contains.
-    async fn take_from_beside(&self, dir: &DirRef, beside: &Entry, of: &Entry) -> VfsResult<bool> {
-        let place = dir.child(&beside.name, beside.stat.key);
-        let file = self.vfs.open(self.by, &place, OpenAccess::READ).await?;
-        let Some(kept) = AppleDouble::parse(&file.read_at(0, HEADER_MAX).await?) else {
+    /// Converts the metadata of the file `main_file` that the file `sidecar` contains.
+    async fn convert_sidecar(
+        &self,
+        dir: &DirRef,
+        sidecar: &DirEntry,
+        main_file: &DirEntry,
+    ) -> VfsResult<bool> {
+        let location = dir.child(&sidecar.name, sidecar.stat.key);
+        let file = self.vfs.open(self.issuer, &location, OpenAccess::READ).await?;
+        let Some(metadata) = AppleDouble::parse(&file.read_at(0, HEADER_MAX).await?) else {
             // An ordinary file whose name begins with `._`.
             return Ok(false);
         };
-        if !self.change {
+        if !self.convert {
             return Ok(true);
         }
-        let owner = dir.child_dir(&of.name, of.stat.key);
-        if let Some(info) = kept.afp_info() {
-            self.make(&owner, FINDER, info).await?;
+        let owner = dir.child_dir(&main_file.name, main_file.stat.key);
+        if let Some(info) = metadata.afp_info() {
+            self.write_stream_if_empty(&owner, FINDER_INFO_STREAM, info).await?;
         }
-        for (name, value) in &kept.attributes {
-            self.make(&owner, &format!(":{}", foreign_names::told(name)), value.clone()).await?;
+        for (name, value) in &metadata.attributes {
+            self.write_stream_if_empty(
+                &owner,
+                &format!(":{}", name_translation::to_client_name(name)),
+                value.clone(),
+            )
+            .await?;
         }
-        if !kept.resource_fork.is_empty()
-            && let Some(stream) = self.new_stream(&owner, RESOURCE_FORK).await?
+        if !metadata.resource_fork.is_empty()
+            && let Some(stream) = self.open_empty_stream(&owner, RESOURCE_FORK_STREAM).await?
         {
-            let mut at = kept.resource_fork.start;
-            while at < kept.resource_fork.end {
-                let len = PIECE.min(kept.resource_fork.end - at) as u32;
-                let piece = file.read_at(at, len).await?;
-                if piece.is_empty() {
+            let mut offset = metadata.resource_fork.start;
+            while offset < metadata.resource_fork.end {
+                let len = COPY_CHUNK_SIZE.min(metadata.resource_fork.end - offset) as u32;
+                let chunk = file.read_at(offset, len).await?;
+                if chunk.is_empty() {
                     break;
                 }
-                let to = at - kept.resource_fork.start;
-                at += piece.len() as u64;
-                stream.write_at(to, piece, true).await?;
+                let stream_offset = offset - metadata.resource_fork.start;
+                offset += chunk.len() as u64;
+                stream.write_at(stream_offset, chunk, true).await?;
             }
         }
         drop(file);
-        let gone = Named { dir, name: &beside.name, key: beside.stat.key };
-        self.vfs.remove(self.by, gone).await?;
+        let sidecar_entry = EntryRef { dir, name: &sidecar.name, key: sidecar.stat.key };
+        self.vfs.remove(self.issuer, sidecar_entry).await?;
         Ok(true)
     }
 
     /// Writes `content` to a stream, unless the stream has content already. Returns true if it was
-    /// written. Without `change`, nothing is written, and the result tells whether the stream is missing.
-    async fn make(&self, owner: &DirRef, name: &str, content: Bytes) -> VfsResult<bool> {
-        if !self.change {
-            return Ok(self.vfs.lookup(self.by, owner, name).await?.is_none());
+    /// written. Without `convert`, nothing is written, and the result tells whether the stream is missing.
+    async fn write_stream_if_empty(
+        &self,
+        owner: &DirRef,
+        name: &str,
+        content: Bytes,
+    ) -> VfsResult<bool> {
+        if !self.convert {
+            return Ok(self.vfs.lookup(self.issuer, owner, name).await?.is_none());
         }
-        let Some(stream) = self.new_stream(owner, name).await? else { return Ok(false) };
+        let Some(stream) = self.open_empty_stream(owner, name).await? else { return Ok(false) };
         stream.write_at(0, content, true).await?;
         Ok(true)
     }
 
     /// Opens a stream for writing, and creates it if it is missing. `None` if the stream has content.
-    async fn new_stream(&self, owner: &DirRef, name: &str) -> VfsResult<Option<Arc<dyn VfsFile>>> {
-        let place = match self.vfs.lookup(self.by, owner, name).await? {
+    async fn open_empty_stream(
+        &self,
+        owner: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<Arc<dyn VfsFile>>> {
+        let location = match self.vfs.lookup(self.issuer, owner, name).await? {
             Some(found) if found.stat.len > 0 => return Ok(None),
             Some(found) => owner.child(&found.name, found.stat.key),
-            None => owner.child(name, self.vfs.create_stream(self.by, owner, name, None).await?),
+            None => {
+                owner.child(name, self.vfs.create_stream(self.issuer, owner, name, None).await?)
+            }
         };
-        self.vfs.open(self.by, &place, OpenAccess::READ_WRITE).await.map(Some)
+        self.vfs.open(self.issuer, &location, OpenAccess::READ_WRITE).await.map(Some)
     }
 }
 
@@ -193,45 +215,46 @@ mod tests {
 
     use super::*;
     use crate::apple_double;
-    use crate::conformance::{BY, Bench};
+    use crate::conformance::{ISSUER, TestVolume};
     use crate::memory::MemoryVolume;
 
     #[tokio::test]
     async fn marks_and_resource_forks_become_streams() {
-        let bench = Bench::new(Arc::new(MemoryVolume::new(VolumeId(7)))).await;
+        let fixture = TestVolume::new(Arc::new(MemoryVolume::new(VolumeId(7)))).await;
         let double = Bytes::from(apple_double::tests::file());
-        let [marked, forked, beside, plain] =
+        let [marked, forked, sidecar, plain] =
             [("marked", ""), ("forked", ""), ("._forked", ""), ("._plain", "text")];
         let mut keys = Vec::new();
-        for (name, content) in [marked, forked, beside, plain, ("plain", "")] {
-            keys.push(bench.file(&bench.root, name, content).await);
+        for (name, content) in [marked, forked, sidecar, plain, ("plain", "")] {
+            keys.push(fixture.create_file(&fixture.root, name, content).await);
         }
-        let open = |name: &str, key| bench.root.child(name, key);
-        bench
+        let open = |name: &str, key| fixture.root.child(name, key);
+        fixture
             .open(&open("._forked", keys[2]))
             .await
             .write_at(0, double.clone(), false)
             .await
             .unwrap();
-        let marked = bench.open(&open("marked", keys[0])).await;
-        marked.set_extended_attribute(ATTRIBUTE, double).await.unwrap();
+        let marked = fixture.open(&open("marked", keys[0])).await;
+        marked.set_extended_attribute(NETATALK_ATTRIBUTE, double).await.unwrap();
 
-        let go = |change| go_through(&*bench.vfs, BY, bench.root.clone(), change, u64::MAX);
-        let report = go(false).await.unwrap();
-        assert_eq!((report.looked_at, report.found), (5, 2));
-        assert_eq!(report.first.unwrap().as_str(), "._forked");
-        assert_eq!(go(true).await.unwrap().found, 2);
+        let run_scan =
+            |convert| scan(&*fixture.vfs, ISSUER, fixture.root.clone(), convert, u64::MAX);
+        let report = run_scan(false).await.unwrap();
+        assert_eq!((report.examined, report.found), (5, 2));
+        assert_eq!(report.first_found.unwrap().as_str(), "._forked");
+        assert_eq!(run_scan(true).await.unwrap().found, 2);
         let streams = async |name, key| {
-            let streams = bench.open(&open(name, key)).await.streams().await.unwrap();
+            let streams = fixture.open(&open(name, key)).await.streams().await.unwrap();
             streams.into_iter().map(|stream| (stream.name, stream.len)).collect::<Vec<_>>()
         };
         let own = (":".to_owned(), 0);
-        let info = (FINDER.to_owned(), 60);
+        let info = (FINDER_INFO_STREAM.to_owned(), 60);
         assert_eq!(streams("marked", keys[0]).await, [own.clone(), info.clone()]);
         let attribute = (":org.a\u{f022}b".to_owned(), 5);
-        let fork = (RESOURCE_FORK.to_owned(), 4);
+        let fork = (RESOURCE_FORK_STREAM.to_owned(), 4);
         assert_eq!(streams("forked", keys[1]).await, [own, info, fork, attribute]);
-        assert_eq!(bench.names(&bench.root).await, ["._plain", "forked", "marked", "plain"]);
-        assert_eq!(go(true).await.unwrap().found, 0);
+        assert_eq!(fixture.names(&fixture.root).await, ["._plain", "forked", "marked", "plain"]);
+        assert_eq!(run_scan(true).await.unwrap().found, 0);
     }
 }

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 /// A mount, as described in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mount {
+pub struct MountInfo {
     /// The mount point.
-    pub point: PathBuf,
+    pub mount_point: PathBuf,
     /// Type of the file system, such as "ext4", "nfs4" or "fuse.sshfs".
-    pub kind: String,
+    pub fs_type: String,
     /// What is mounted: a device, a server's path.
     pub source: String,
     /// Options of the mount and of the file system.
@@ -17,7 +17,7 @@ pub struct Mount {
     pub device: (u32, u32),
 }
 
-impl Mount {
+impl MountInfo {
     /// True if the mount or its file system has this option, such as "ro" or "vers=4.2".
     pub fn has_option(&self, option: &str) -> bool {
         self.options.iter().any(|own| own == option)
@@ -34,15 +34,15 @@ pub struct MountReport {
 }
 
 /// The mount that contains `path`, which has to be absolute and without links.
-pub fn mount_of(mountinfo: &str, path: &Path) -> Option<Mount> {
+pub fn mount_of(mountinfo: &str, path: &Path) -> Option<MountInfo> {
     let mounts = mountinfo.lines().filter_map(parse);
     // Of two mounts at one point, the later one hides the earlier.
     mounts
-        .filter(|mount| path.starts_with(&mount.point))
-        .max_by_key(|mount| mount.point.as_os_str().len())
+        .filter(|mount| path.starts_with(&mount.mount_point))
+        .max_by_key(|mount| mount.mount_point.as_os_str().len())
 }
 
-fn parse(line: &str) -> Option<Mount> {
+fn parse(line: &str) -> Option<MountInfo> {
     let (mount, filesystem) = line.split_once(" - ")?;
     let fields: Vec<&str> = mount.split(' ').collect();
     let (major, minor) = fields.get(2)?.split_once(':')?;
@@ -50,17 +50,17 @@ fn parse(line: &str) -> Option<Mount> {
     let kind = rest.next()?;
     let source = rest.next()?;
     let options = fields.get(5)?.split(',').chain(rest.next().unwrap_or_default().split(','));
-    Some(Mount {
-        point: PathBuf::from(unescaped(fields.get(4)?)),
-        kind: kind.to_owned(),
-        source: unescaped(source),
+    Some(MountInfo {
+        mount_point: PathBuf::from(unescape(fields.get(4)?)),
+        fs_type: kind.to_owned(),
+        source: unescape(source),
         options: options.filter(|option| !option.is_empty()).map(str::to_owned).collect(),
         device: (major.parse().ok()?, minor.parse().ok()?),
     })
 }
 
 /// Decodes characters such as spaces, which are written as three octal digits.
-fn unescaped(text: &str) -> String {
+fn unescape(text: &str) -> String {
     let mut plain = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {

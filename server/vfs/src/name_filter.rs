@@ -7,8 +7,8 @@
 
 use holdfast_proto::types::fold_char;
 
-use super::foreign_names;
 use super::short_names::short_name;
+use crate::name_translation;
 
 /// The wildcards of [MS-FSA] 2.1.4.4.
 const WILDCARDS: [char; 5] = ['*', '?', '<', '>', '"'];
@@ -30,14 +30,15 @@ pub struct NameFilter {
 
 impl NameFilter {
     /// The filter for a search pattern of a client.
-    pub fn of_pattern(pattern: &str) -> NameFilter {
+    pub fn from_pattern(pattern: &str) -> NameFilter {
         // This pattern also matches names without a dot.
         if pattern == "*.*" {
             return NameFilter::default();
         }
         // The replacement of a trailing dot or space matches two characters, so it is no literal.
-        let is_variable = |c| WILDCARDS.contains(&c) || foreign_names::is_replacement_at_end(c);
-        let mut literals = pattern.split(is_variable).map(folded);
+        let is_variable =
+            |c| WILDCARDS.contains(&c) || name_translation::is_trailing_replacement(c);
+        let mut literals = pattern.split(is_variable).map(fold_case);
         NameFilter {
             prefix: literals.next().unwrap_or_default(),
             suffix: literals.next_back().unwrap_or_default(),
@@ -52,17 +53,18 @@ impl NameFilter {
         if *self == NameFilter::default() {
             return true;
         }
-        let client_name = foreign_names::told(name);
-        self.fits(name)
-            || client_name != name && self.fits(&client_name)
-            || self.includes_short_names && short_name(name).is_some_and(|short| self.fits(&short))
+        let client_name = name_translation::to_client_name(name);
+        self.matches_literals(name)
+            || client_name != name && self.matches_literals(&client_name)
+            || self.includes_short_names
+                && short_name(name).is_some_and(|short| self.matches_literals(&short))
     }
 
-    fn fits(&self, name: &str) -> bool {
-        if self.length_max.is_some_and(|most| name.chars().count() > most) {
+    fn matches_literals(&self, name: &str) -> bool {
+        if self.length_max.is_some_and(|length_max| name.chars().count() > length_max) {
             return false;
         }
-        let name = folded(name);
+        let name = fold_case(name);
         let middle =
             name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(&self.suffix));
         let Some(middle) = middle else { return false };
@@ -71,7 +73,7 @@ impl NameFilter {
     }
 }
 
-fn folded(text: &str) -> String {
+fn fold_case(text: &str) -> String {
     match text.is_ascii() {
         true => text.to_ascii_uppercase(),
         false => text.chars().map(fold_char).collect(),
@@ -93,7 +95,7 @@ mod tests {
             ("äö*", "ÄÖÜ", "AOU"),
             ("12\u{F022}*", "12:30", "12-30"),
         ] {
-            let filter = NameFilter::of_pattern(pattern);
+            let filter = NameFilter::from_pattern(pattern);
             assert!(filter.accepts(accepted), "{pattern} {accepted}");
             assert!(!filter.accepts(rejected), "{pattern} {rejected}");
         }

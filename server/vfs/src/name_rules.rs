@@ -1,12 +1,12 @@
 //! Rules for the names of files, streams and extended attributes ([MS-FSCC] 2.1.5).
 //!
 //! These rules also decide which names of the storage clients see. A name that clients could not use,
-//! even with the replacements of [`super::foreign_names`], is hidden.
+//! even with the replacements of [`crate::name_translation`], is hidden.
 
 use thiserror::Error;
 
-use super::byte_names::{bytes_of, is_text_of_a_name};
-use super::foreign_names;
+use super::byte_names::{encode_name, is_canonical_name};
+use crate::name_translation;
 
 /// The longest component, in UTF-16 units ([MS-FSCC] 2.1.5).
 pub const MAX_NAME_UNITS: usize = 255;
@@ -17,29 +17,30 @@ pub const MAX_NAME_BYTES: usize = 255;
 
 /// The folder at the root of a volume in which objects are created before they get their names. It
 /// is hidden, and cannot be reached by name.
-pub const STAGING_FOLDER: &str = ".holdfast";
+pub const STAGING_DIRECTORY: &str = ".holdfast";
 
 /// Prefix of files in the staging folder that lost their own name while clients have them open. The
 /// number of the step that removed the name completes each.
-pub const NAMELESS: &str = "nameless-";
+pub const ORPHAN_PREFIX: &str = "nameless-";
 
 /// The folder at the root of a volume in which nodes test what the storage can do. It is hidden,
 /// and cannot be reached by name.
-pub const TRIAL_FOLDER: &str = ".holdfast-doctor";
+pub const DOCTOR_DIRECTORY: &str = ".holdfast-doctor";
 
 /// The folder at the root of a volume for streams that are too large for an attribute of their
 /// file. It is hidden, and cannot be reached by name.
-pub const STREAMS_FOLDER: &str = ".holdfast-streams";
+pub const STREAMS_DIRECTORY: &str = ".holdfast-streams";
 
 /// All folders that the server has at the root of a volume.
-pub const OWN_FOLDERS: [&str; 3] = [STAGING_FOLDER, TRIAL_FOLDER, STREAMS_FOLDER];
+pub const INTERNAL_DIRECTORIES: [&str; 3] =
+    [STAGING_DIRECTORY, DOCTOR_DIRECTORY, STREAMS_DIRECTORY];
 
 /// The longest name of a stream in bytes of UTF-8. Linux has no room for more in the name of an attribute.
 pub const MAX_STREAM_NAME: usize = 229;
 
 /// Why a component cannot be a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum NameRefusal {
+pub enum NameError {
     /// Nothing between two separators.
     #[error("it is empty")]
     Empty,
@@ -59,19 +60,19 @@ pub enum NameRefusal {
 }
 
 /// Checks whether `name` can name a file. Wildcards are refused, too, because a search pattern is no name.
-pub fn check_name(name: &str) -> Result<(), NameRefusal> {
+pub fn check_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() {
-        return Err(NameRefusal::Empty);
+        return Err(NameError::Empty);
     }
     if name == "." || name == ".." {
-        return Err(NameRefusal::DotName);
+        return Err(NameError::DotName);
     }
-    let is_long = name.len() > MAX_NAME_BYTES && bytes_of(name).len() > MAX_NAME_BYTES;
+    let is_long = name.len() > MAX_NAME_BYTES && encode_name(name).len() > MAX_NAME_BYTES;
     if is_long || name.encode_utf16().count() > MAX_NAME_UNITS {
-        return Err(NameRefusal::TooLong);
+        return Err(NameError::TooLong);
     }
-    if name.chars().any(is_reserved) || !is_text_of_a_name(name) {
-        return Err(NameRefusal::ReservedCharacter);
+    if name.chars().any(is_reserved_char) || !is_canonical_name(name) {
+        return Err(NameError::ReservedCharacter);
     }
     Ok(())
 }
@@ -82,29 +83,29 @@ pub fn is_stream(name: &str) -> bool {
 }
 
 /// Checks whether `name`, with its colon, can name a stream ([MS-FSCC] 2.1.5.3).
-pub fn check_stream_name(name: &str) -> Result<(), NameRefusal> {
-    let name = name.strip_prefix(':').ok_or(NameRefusal::ReservedCharacter)?;
+pub fn check_stream_name(name: &str) -> Result<(), NameError> {
+    let name = name.strip_prefix(':').ok_or(NameError::ReservedCharacter)?;
     if name.is_empty() {
-        return Err(NameRefusal::Empty);
+        return Err(NameError::Empty);
     }
     if name.len() > MAX_STREAM_NAME {
-        return Err(NameRefusal::TooLong);
+        return Err(NameError::TooLong);
     }
     match name.contains(['\\', '/', ':', '\0']) {
-        true => Err(NameRefusal::ReservedCharacter),
+        true => Err(NameError::ReservedCharacter),
         false => Ok(()),
     }
 }
 
 /// True if clients can use `name`, perhaps with replaced characters. Listings show only such names.
-pub fn is_sayable(name: &str) -> bool {
-    !is_stream(name) && check_name(&foreign_names::told(name)).is_ok()
+pub fn is_listable(name: &str) -> bool {
+    !is_stream(name) && check_name(&name_translation::to_client_name(name)).is_ok()
 }
 
 /// True for the names of the server's own folders, regardless of case. Only ASCII folds to ASCII.
 /// The names are reserved only at the root of a volume.
-pub fn is_own_folder(name: &str) -> bool {
-    OWN_FOLDERS.iter().any(|own| name.eq_ignore_ascii_case(own))
+pub fn is_internal_directory(name: &str) -> bool {
+    INTERNAL_DIRECTORIES.iter().any(|internal| name.eq_ignore_ascii_case(internal))
 }
 
 /// The longest name of an extended attribute: the limit of Linux without the prefix `user.`.
@@ -112,33 +113,34 @@ pub const MAX_ATTRIBUTE_NAME: usize = 250;
 
 /// Checks whether `name` can name an extended attribute of a client ([MS-FSCC] 2.4.16). Linux clients send names
 /// in UTF-8.
-pub fn check_attribute_name(name: &str) -> Result<(), NameRefusal> {
+pub fn check_attribute_name(name: &str) -> Result<(), NameError> {
     if name.is_empty() {
-        return Err(NameRefusal::Empty);
+        return Err(NameError::Empty);
     }
     if name.len() > MAX_ATTRIBUTE_NAME {
-        return Err(NameRefusal::TooLong);
+        return Err(NameError::TooLong);
     }
-    let reserved = |c: char| is_reserved(c) || matches!(c, '+' | ',' | ';' | '=' | '[' | ']');
+    let reserved = |c: char| is_reserved_char(c) || matches!(c, '+' | ',' | ';' | '=' | '[' | ']');
     if name.chars().any(reserved) {
-        return Err(NameRefusal::ReservedCharacter);
+        return Err(NameError::ReservedCharacter);
     }
-    if is_own_attribute(name) {
-        return Err(NameRefusal::Reserved);
+    if is_internal_attribute(name) {
+        return Err(NameError::Reserved);
     }
     Ok(())
 }
 
 /// True for extended attributes in which servers store their own data: Holdfast, and a Samba that
 /// served the tree before.
-pub fn is_own_attribute(name: &str) -> bool {
-    const OURS: [&str; 5] = ["HOLDFAST.", "DOSATTRIB", "DOSSTREAM.", "SAMBA_PAI", "SMBREPARSE"];
+pub fn is_internal_attribute(name: &str) -> bool {
+    const INTERNAL_PREFIXES: [&str; 5] =
+        ["HOLDFAST.", "DOSATTRIB", "DOSSTREAM.", "SAMBA_PAI", "SMBREPARSE"];
     let upper = name.to_ascii_uppercase();
-    OURS.iter().any(|own| upper.starts_with(own))
+    INTERNAL_PREFIXES.iter().any(|internal| upper.starts_with(internal))
 }
 
 /// Characters that no component may hold: the controls and `"*/:<>?\|`.
-pub(super) fn is_reserved(c: char) -> bool {
+pub(super) fn is_reserved_char(c: char) -> bool {
     matches!(c, '\0'..='\x1f' | '"' | '*' | '/' | ':' | '<' | '>' | '?' | '\\' | '|')
 }
 
@@ -161,19 +163,19 @@ mod tests {
         for name in [":a", ":\x05Stream\n One", ":?D*a", ":con.", ":Zone.Identifier"] {
             assert!(is_stream(name));
             assert_eq!(check_stream_name(name), Ok(()), "{name:?}");
-            assert_eq!(check_name(name), Err(NameRefusal::ReservedCharacter));
+            assert_eq!(check_name(name), Err(NameError::ReservedCharacter));
         }
         for name in [":a:b", ":a/b", ":a\\b", ":a\0", "a"] {
-            assert_eq!(check_stream_name(name), Err(NameRefusal::ReservedCharacter), "{name:?}");
+            assert_eq!(check_stream_name(name), Err(NameError::ReservedCharacter), "{name:?}");
         }
-        assert_eq!(check_stream_name(":"), Err(NameRefusal::Empty));
-        assert_eq!(check_stream_name(&format!(":{}", "x".repeat(235))), Err(NameRefusal::TooLong));
+        assert_eq!(check_stream_name(":"), Err(NameError::Empty));
+        assert_eq!(check_stream_name(&format!(":{}", "x".repeat(235))), Err(NameError::TooLong));
     }
 
     #[test]
     fn invalid_names_are_refused() {
-        use NameRefusal::*;
-        for (name, why) in [
+        use NameError::*;
+        for (name, expected) in [
             ("", Empty),
             (".", DotName),
             ("..", DotName),
@@ -189,7 +191,7 @@ mod tests {
             (">", ReservedCharacter),
             ("|", ReservedCharacter),
         ] {
-            assert_eq!(check_name(name), Err(why), "{name:?}");
+            assert_eq!(check_name(name), Err(expected), "{name:?}");
         }
         assert_eq!(check_name(&"x".repeat(256)), Err(TooLong));
         // 100 characters, 300 bytes: valid for clients, but too long for Linux file systems.

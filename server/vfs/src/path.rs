@@ -31,8 +31,8 @@ impl VolumePath {
         if trimmed.is_empty() {
             return Ok(VolumePath::root());
         }
-        let bad = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
-        if trimmed.split('/').any(bad) {
+        let is_invalid = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
+        if trimmed.split('/').any(is_invalid) {
             return Err(VfsError::InvalidPath);
         }
         if trimmed.split('/').count() > MAX_DEPTH {
@@ -79,7 +79,7 @@ impl VolumePath {
             return None;
         }
         Some(match self.0.rsplit_once('/') {
-            Some((above, name)) => (VolumePath(above.to_owned()), name),
+            Some((parent, name)) => (VolumePath(parent.to_owned()), name),
             None => (VolumePath::root(), &self.0),
         })
     }
@@ -135,7 +135,7 @@ impl DirRef {
     }
 
     /// Path and key of the directory, for opening it.
-    pub fn place(&self) -> FileRef {
+    pub fn file_ref(&self) -> FileRef {
         FileRef { path: self.path.clone(), key: self.key }
     }
 

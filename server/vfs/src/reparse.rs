@@ -4,7 +4,7 @@ use holdfast_proto::fsctl::{ReparsePoint, SymbolicLink};
 
 /// The reparse point that clients see for a symbolic link to `target`. Absolute targets have a
 /// meaning only on this host, and are not disclosed to clients.
-pub fn link_to(target: &str) -> Option<ReparsePoint> {
+pub fn symlink_reparse_point(target: &str) -> Option<ReparsePoint> {
     if target.is_empty() || target.starts_with('/') || target.contains('\\') {
         return None;
     }
@@ -20,9 +20,11 @@ mod tests {
     #[test]
     fn absolute_link_targets_are_not_shown_to_clients() {
         for target in ["/etc/passwd", "", "a\\b"] {
-            assert_eq!(link_to(target), None, "{target:?}");
+            assert_eq!(symlink_reparse_point(target), None, "{target:?}");
         }
-        let told = link_to("../b/c").and_then(|point| point.as_symbolic_link()).expect("a link");
-        assert_eq!((told.substitute_name.as_str(), told.relative), ("..\\b\\c", true));
+        let link = symlink_reparse_point("../b/c")
+            .and_then(|point| point.as_symbolic_link())
+            .expect("a link");
+        assert_eq!((link.substitute_name.as_str(), link.relative), ("..\\b\\c", true));
     }
 }

@@ -2,90 +2,92 @@
 
 use holdfast_proto::types::FoldedName;
 
+use super::is_stream;
 use super::short_names::{is_short_name_of, may_be_short_name};
-use super::{foreign_names, is_stream};
+use crate::name_translation;
 
-/// True if a client that asks for `asked` may mean the storage's `name`.
-pub fn may_mean(asked: &str, name: &str) -> bool {
-    let mut search = Search::new(asked);
-    search.see(name);
-    search.found().is_some()
+/// True if a client that asks for `requested` may mean the storage's `name`.
+pub fn name_matches(requested: &str, name: &str) -> bool {
+    let mut search = NameSearch::new(requested);
+    search.consider(name);
+    search.into_match().is_some()
 }
 
 /// A search for one name. It is given every name of the directory. Its result does not depend on their order.
 #[derive(Debug)]
-pub(super) struct Search<'a> {
-    asked: &'a str,
+pub(super) struct NameSearch<'a> {
+    requested: &'a str,
     is_ascii: bool,
     /// The name without case.
     folded: FoldedName,
-    /// The folded name of the storage for which `asked` may stand ([`foreign_names`]).
-    foreign: Option<FoldedName>,
+    /// The folded name of the storage for which `requested` may stand ([`foreign_names`]).
+    folded_storage_name: Option<FoldedName>,
     may_be_short: bool,
-    spelt: Option<String>,
-    spelt_foreign: Option<String>,
-    short: Option<String>,
-    /// Several names have `asked` as their short name, so that it denotes none of them.
+    case_match: Option<String>,
+    translated_match: Option<String>,
+    short_name_match: Option<String>,
+    /// Several names have `requested` as their short name, so that it denotes none of them.
     is_ambiguous: bool,
 }
 
-impl<'a> Search<'a> {
-    pub(super) fn new(asked: &'a str) -> Search<'a> {
-        Search {
-            asked,
-            is_ascii: asked.is_ascii(),
-            folded: FoldedName::new(asked),
-            foreign: foreign_names::meant(asked).map(|meant| FoldedName::new(&meant)),
-            may_be_short: may_be_short_name(asked),
-            spelt: None,
-            spelt_foreign: None,
-            short: None,
+impl<'a> NameSearch<'a> {
+    pub(super) fn new(requested: &'a str) -> NameSearch<'a> {
+        NameSearch {
+            requested,
+            is_ascii: requested.is_ascii(),
+            folded: FoldedName::new(requested),
+            folded_storage_name: name_translation::to_storage_name(requested)
+                .map(|storage_name| FoldedName::new(&storage_name)),
+            may_be_short: may_be_short_name(requested),
+            case_match: None,
+            translated_match: None,
+            short_name_match: None,
             is_ambiguous: false,
         }
     }
 
     /// The folded names that match, the preferred one first.
     pub(super) fn folded(&self) -> impl Iterator<Item = &FoldedName> {
-        [Some(&self.folded), self.foreign.as_ref()].into_iter().flatten()
+        [Some(&self.folded), self.folded_storage_name.as_ref()].into_iter().flatten()
     }
 
-    /// True if `asked` may be a short name. Only all names of the directory can then show that none matches.
+    /// True if `requested` may be a short name. Only all names of the directory can then show that none matches.
     pub(super) fn may_be_short(&self) -> bool {
         self.may_be_short
     }
 
     /// Compares one name of the directory.
-    pub(super) fn see(&mut self, name: &str) {
+    pub(super) fn consider(&mut self, name: &str) {
         // Fast path: ASCII names need no folding.
         if self.is_ascii && name.is_ascii() {
-            if name.eq_ignore_ascii_case(self.asked) {
-                keep_first(&mut self.spelt, name);
+            if name.eq_ignore_ascii_case(self.requested) {
+                keep_smallest(&mut self.case_match, name);
             }
         } else {
             let folded = FoldedName::new(name);
             if folded == self.folded {
-                keep_first(&mut self.spelt, name);
-            } else if self.foreign.as_ref() == Some(&folded) {
-                keep_first(&mut self.spelt_foreign, name);
+                keep_smallest(&mut self.case_match, name);
+            } else if self.folded_storage_name.as_ref() == Some(&folded) {
+                keep_smallest(&mut self.translated_match, name);
             }
         }
-        if self.may_be_short && !is_stream(name) && is_short_name_of(self.asked, name) {
-            self.is_ambiguous |= self.short.is_some();
-            self.short = Some(name.to_owned());
+        if self.may_be_short && !is_stream(name) && is_short_name_of(self.requested, name) {
+            self.is_ambiguous |= self.short_name_match.is_some();
+            self.short_name_match = Some(name.to_owned());
         }
     }
 
     /// The name that matches. A name that differs by case alone comes first, then one with replaced
     /// characters, then one with this short name.
-    pub(super) fn found(self) -> Option<String> {
-        let short = self.short.filter(|_| !self.is_ambiguous);
-        self.spelt.or(self.spelt_foreign).or(short)
+    pub(super) fn into_match(self) -> Option<String> {
+        let short = self.short_name_match.filter(|_| !self.is_ambiguous);
+        self.case_match.or(self.translated_match).or(short)
     }
 }
 
 /// Of several names that differ by case alone, keeps the first in order, so that all nodes choose
 /// the same. Only programs other than Holdfast can create such names.
-fn keep_first(found: &mut Option<String>, name: &str) {
+fn keep_smallest(found: &mut Option<String>, name: &str) {
     if found.as_deref().is_none_or(|other| name < other) {
         *found = Some(name.to_owned());
     }
@@ -96,10 +98,10 @@ mod tests {
     use super::*;
     use crate::short_names::short_name;
 
-    fn find(asked: &str, names: &[&str]) -> Option<String> {
-        let mut search = Search::new(asked);
-        names.iter().for_each(|name| search.see(name));
-        search.found()
+    fn find(requested: &str, names: &[&str]) -> Option<String> {
+        let mut search = NameSearch::new(requested);
+        names.iter().for_each(|name| search.consider(name));
+        search.into_match()
     }
 
     #[test]

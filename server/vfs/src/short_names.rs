@@ -6,9 +6,9 @@
 use holdfast_proto::types::fold_char;
 
 /// Position of the tilde in every short name.
-const TILDE: usize = 6;
+const TILDE_INDEX: usize = 6;
 /// Number of digits that tell names apart: five before the tilde and one after it.
-const DIGITS: usize = 6;
+const HASH_DIGITS: usize = 6;
 /// Longest extension, in characters.
 const EXTENSION_MAX: usize = 3;
 
@@ -19,7 +19,7 @@ const NUMBERED_DEVICES: [&str; 2] = ["COM", "LPT"];
 
 /// The short name of a file. `None` if its own name has the form of a short name.
 pub fn short_name(name: &str) -> Option<String> {
-    if is_short(name) || matches!(name, "." | "..") {
+    if is_8_3_name(name) || matches!(name, "." | "..") {
         return None;
     }
     let (base, extension) = match name.rfind('.') {
@@ -27,17 +27,17 @@ pub fn short_name(name: &str) -> Option<String> {
         _ => (name, ""),
     };
     let mut hash = hash(name);
-    let mut digits = [0; DIGITS];
+    let mut digits = [0; HASH_DIGITS];
     for digit in &mut digits {
         *digit = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"[(hash % 36) as usize];
         hash /= 36;
     }
-    let mut short = String::with_capacity(TILDE + 2 + 1 + EXTENSION_MAX);
-    short.push(initial(base));
+    let mut short = String::with_capacity(TILDE_INDEX + 2 + 1 + EXTENSION_MAX);
+    short.push(first_char(base));
     short.extend(digits[1..].iter().copied().map(char::from));
     short.push('~');
     short.push(char::from(digits[0]));
-    let plain = extension.chars().filter(|c| is_plain(*c)).take(EXTENSION_MAX);
+    let plain = extension.chars().filter(|c| is_8_3_char(*c)).take(EXTENSION_MAX);
     let extension: String = plain.map(|c| c.to_ascii_uppercase()).collect();
     if !extension.is_empty() {
         short.push('.');
@@ -47,36 +47,39 @@ pub fn short_name(name: &str) -> Option<String> {
 }
 
 /// True for a name in 8.3 form: up to eight characters, and up to three after one dot.
-pub fn is_short(name: &str) -> bool {
+pub fn is_8_3_name(name: &str) -> bool {
     let (base, extension) = name.split_once('.').unwrap_or((name, ""));
     (1..=8).contains(&base.len())
         && extension.len() <= EXTENSION_MAX
         && !name.ends_with('.')
-        && base.chars().all(is_plain)
-        && extension.chars().all(is_plain)
+        && base.chars().all(is_8_3_char)
+        && extension.chars().all(is_8_3_char)
         && !is_device(base)
 }
 
-/// True if `asked` has the form of the names that [`short_name`] makes. For other names, no search
+/// True if `requested` has the form of the names that [`short_name`] makes. For other names, no search
 /// for short names is needed.
-pub fn may_be_short_name(asked: &str) -> bool {
-    let bytes = asked.as_bytes();
-    (TILDE + 2..=TILDE + 3 + EXTENSION_MAX).contains(&bytes.len())
-        && bytes[TILDE] == b'~'
+pub fn may_be_short_name(requested: &str) -> bool {
+    let bytes = requested.as_bytes();
+    (TILDE_INDEX + 2..=TILDE_INDEX + 3 + EXTENSION_MAX).contains(&bytes.len())
+        && bytes[TILDE_INDEX] == b'~'
         && (bytes[0] == b'_' || bytes[0].is_ascii_alphanumeric())
-        && bytes[1..TILDE].iter().chain([&bytes[TILDE + 1]]).all(u8::is_ascii_alphanumeric)
-        && matches!(bytes[TILDE + 2..], [] | [b'.', _, ..])
+        && bytes[1..TILDE_INDEX]
+            .iter()
+            .chain([&bytes[TILDE_INDEX + 1]])
+            .all(u8::is_ascii_alphanumeric)
+        && matches!(bytes[TILDE_INDEX + 2..], [] | [b'.', _, ..])
 }
 
-/// True if `asked` is the short name of `name`.
-pub fn is_short_name_of(asked: &str, name: &str) -> bool {
+/// True if `requested` is the short name of `name`.
+pub fn is_short_name_of(requested: &str, name: &str) -> bool {
     // Fast path: most names differ in the first character.
-    asked.starts_with(|first: char| first.eq_ignore_ascii_case(&initial(name)))
-        && short_name(name).is_some_and(|short| short.eq_ignore_ascii_case(asked))
+    requested.starts_with(|first: char| first.eq_ignore_ascii_case(&first_char(name)))
+        && short_name(name).is_some_and(|short| short.eq_ignore_ascii_case(requested))
 }
 
 /// First character of the short name.
-fn initial(name: &str) -> char {
+fn first_char(name: &str) -> char {
     let first = name.chars().next().filter(char::is_ascii_alphanumeric);
     first.map_or('_', |first| first.to_ascii_uppercase())
 }
@@ -91,14 +94,15 @@ fn hash(name: &str) -> u64 {
     hash ^ hash >> 32
 }
 
-fn is_plain(c: char) -> bool {
+fn is_8_3_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "!#$%&'()-@^_`{}~".contains(c)
 }
 
 fn is_device(base: &str) -> bool {
-    let is = |devices: &[&str], name: &str| devices.iter().any(|d| d.eq_ignore_ascii_case(name));
+    let is_one_of =
+        |devices: &[&str], name: &str| devices.iter().any(|d| d.eq_ignore_ascii_case(name));
     let numbered = base.strip_suffix(|last: char| last.is_ascii_digit() && last != '0');
-    is(&DEVICES, base) || numbered.is_some_and(|name| is(&NUMBERED_DEVICES, name))
+    is_one_of(&DEVICES, base) || numbered.is_some_and(|name| is_one_of(&NUMBERED_DEVICES, name))
 }
 
 #[cfg(test)]
@@ -110,7 +114,7 @@ mod tests {
     #[test]
     fn a_name_in_short_form_has_no_other_short_name() {
         for name in ["a", "README.TXT", "readme.md", "~$x.doc", "12345678.123", "COM0", "console"] {
-            assert!(is_short(name), "{name}");
+            assert!(is_8_3_name(name), "{name}");
             assert_eq!(short_name(name), None);
         }
     }
@@ -132,7 +136,7 @@ mod tests {
             ("12:30", "1", ""),
         ] {
             let short = short_name(name).expect("a short name");
-            assert!(is_short(&short) && may_be_short_name(&short), "{name}: {short}");
+            assert!(is_8_3_name(&short) && may_be_short_name(&short), "{name}: {short}");
             assert!(short.starts_with(begins) && short[8..] == *ends, "{name}: {short}");
             assert!(is_short_name_of(&short.to_lowercase(), name), "{name}: {short}");
             assert_eq!(short_name(&name.to_uppercase()), Some(short), "{name}");

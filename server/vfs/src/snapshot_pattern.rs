@@ -11,22 +11,22 @@ use super::VolumePath;
 pub struct SnapshotPattern {
     text: String,
     /// The folder that contains the snapshots.
-    folder: VolumePath,
+    directory: VolumePath,
     /// Format of the snapshots' names.
-    name: Vec<Part>,
+    name_format: Vec<PatternPart>,
     /// Path of the volume's root within a snapshot.
-    below: VolumePath,
+    root_in_snapshot: VolumePath,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
+enum PatternPart {
     Text(String),
     Field(char),
 }
 
 /// Reason why a text is no valid pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum PatternError {
+pub enum SnapshotPatternError {
     /// The text is no path below the root, or does not begin with a folder for snapshots alone.
     #[error(
         "write a path below the volume's root that begins with a folder that holds only snapshots"
@@ -42,24 +42,24 @@ pub enum PatternError {
 
 impl SnapshotPattern {
     /// Parses a pattern.
-    pub fn parse(text: &str) -> Result<SnapshotPattern, PatternError> {
+    pub fn parse(text: &str) -> Result<SnapshotPattern, SnapshotPatternError> {
         let components: Vec<&str> = text.split('/').collect();
         let path = |part: &[&str]| match part {
             [] => Ok(VolumePath::root()),
-            part if part.contains(&"") => Err(PatternError::Path),
-            part => VolumePath::parse(&part.join("/")).map_err(|_| PatternError::Path),
+            part if part.contains(&"") => Err(SnapshotPatternError::Path),
+            part => VolumePath::parse(&part.join("/")).map_err(|_| SnapshotPatternError::Path),
         };
-        let timed: Vec<usize> =
-            (0..components.len()).filter(|at| components[*at].contains('%')).collect();
-        let [at] = timed[..] else { return Err(PatternError::Time) };
-        if at == 0 {
-            return Err(PatternError::Path);
+        let time_components: Vec<usize> =
+            (0..components.len()).filter(|index| components[*index].contains('%')).collect();
+        let [index] = time_components[..] else { return Err(SnapshotPatternError::Time) };
+        if index == 0 {
+            return Err(SnapshotPatternError::Path);
         }
         Ok(SnapshotPattern {
             text: text.to_owned(),
-            folder: path(&components[..at])?,
-            name: parts(components[at])?,
-            below: path(&components[at + 1..])?,
+            directory: path(&components[..index])?,
+            name_format: parts(components[index])?,
+            root_in_snapshot: path(&components[index + 1..])?,
         })
     }
 
@@ -69,46 +69,46 @@ impl SnapshotPattern {
     }
 
     /// The folder that contains the snapshots.
-    pub fn folder(&self) -> &VolumePath {
-        &self.folder
+    pub fn directory(&self) -> &VolumePath {
+        &self.directory
     }
 
     /// First component of the path. This folder is hidden from clients.
-    pub fn own_folder(&self) -> &str {
-        self.folder.components().next().unwrap_or_default()
+    pub fn hidden_directory(&self) -> &str {
+        self.directory.components().next().unwrap_or_default()
     }
 
     /// Number of components from the volume's root to the copy of that root in a snapshot.
     pub fn depth(&self) -> usize {
-        self.folder.components().count() + 1 + self.below.components().count()
+        self.directory.components().count() + 1 + self.root_in_snapshot.components().count()
     }
 
     /// Time of the snapshot with this name. `None` if the name does not match the pattern.
     pub fn time_of(&self, name: &str) -> Option<FileTime> {
         let mut rest = name;
-        let mut at = DateTime::default();
-        for part in &self.name {
+        let mut date_time = DateTime::default();
+        for part in &self.name_format {
             match part {
-                Part::Text(text) => rest = rest.strip_prefix(text.as_str())?,
-                Part::Field(field) => {
+                PatternPart::Text(text) => rest = rest.strip_prefix(text.as_str())?,
+                PatternPart::Field(field) => {
                     let digits = rest.get(..width(*field))?;
                     rest = &rest[digits.len()..];
                     digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
-                    *value(&mut at, *field) = digits.parse().ok()?;
+                    *value(&mut date_time, *field) = digits.parse().ok()?;
                 }
             }
         }
-        rest.is_empty().then(|| at.to_file_time())?
+        rest.is_empty().then(|| date_time.to_file_time())?
     }
 
     /// Path of the volume's root in the snapshot of this time. `None` if no name of a snapshot has the time.
-    pub fn root_at(&self, at: FileTime) -> Option<VolumePath> {
-        let mut fields = DateTime::of(at);
+    pub fn root_at(&self, time: FileTime) -> Option<VolumePath> {
+        let mut fields = DateTime::of(time);
         let mut name = String::new();
-        for part in &self.name {
+        for part in &self.name_format {
             match part {
-                Part::Text(text) => name += text,
-                Part::Field(field) => {
+                PatternPart::Text(text) => name += text,
+                PatternPart::Field(field) => {
                     let value = *value(&mut fields, *field);
                     let width = width(*field);
                     name += &format!("{value:0width$}");
@@ -116,14 +116,14 @@ impl SnapshotPattern {
             }
         }
         // Fields of the time that the name does not contain must be zero.
-        let made = self.time_of(&name)?;
-        (DateTime::of(made) == DateTime::of(at)).then_some(())?;
-        let root = self.folder.join(&name);
-        Some(self.below.components().fold(root, |path, name| path.join(name)))
+        let parsed = self.time_of(&name)?;
+        (DateTime::of(parsed) == DateTime::of(time)).then_some(())?;
+        let root = self.directory.join(&name);
+        Some(self.root_in_snapshot.components().fold(root, |path, name| path.join(name)))
     }
 }
 
-fn parts(name: &str) -> Result<Vec<Part>, PatternError> {
+fn parts(name: &str) -> Result<Vec<PatternPart>, SnapshotPatternError> {
     let mut parts = Vec::new();
     let mut text = String::new();
     let mut characters = name.chars();
@@ -133,21 +133,21 @@ fn parts(name: &str) -> Result<Vec<Part>, PatternError> {
             continue;
         }
         let field = characters.next().filter(|field| "YmdHMS".contains(*field));
-        let field = Part::Field(field.ok_or(PatternError::Field)?);
+        let field = PatternPart::Field(field.ok_or(SnapshotPatternError::Field)?);
         if parts.contains(&field) {
-            return Err(PatternError::Field);
+            return Err(SnapshotPatternError::Field);
         }
         if !text.is_empty() {
-            parts.push(Part::Text(std::mem::take(&mut text)));
+            parts.push(PatternPart::Text(std::mem::take(&mut text)));
         }
         parts.push(field);
     }
     if !text.is_empty() {
-        parts.push(Part::Text(text));
+        parts.push(PatternPart::Text(text));
     }
-    match ['Y', 'm', 'd'].iter().all(|field| parts.contains(&Part::Field(*field))) {
+    match ['Y', 'm', 'd'].iter().all(|field| parts.contains(&PatternPart::Field(*field))) {
         true => Ok(parts),
-        false => Err(PatternError::Time),
+        false => Err(SnapshotPatternError::Time),
     }
 }
 
@@ -155,14 +155,14 @@ fn width(field: char) -> usize {
     if field == 'Y' { 4 } else { 2 }
 }
 
-fn value(at: &mut DateTime, field: char) -> &mut u64 {
+fn value(date_time: &mut DateTime, field: char) -> &mut u64 {
     match field {
-        'Y' => &mut at.year,
-        'm' => &mut at.month,
-        'd' => &mut at.day,
-        'H' => &mut at.hour,
-        'M' => &mut at.minute,
-        _ => &mut at.second,
+        'Y' => &mut date_time.year,
+        'm' => &mut date_time.month,
+        'd' => &mut date_time.day,
+        'H' => &mut date_time.hour,
+        'M' => &mut date_time.minute,
+        _ => &mut date_time.second,
     }
 }
 
@@ -208,8 +208,8 @@ mod tests {
 
     #[test]
     fn invalid_snapshot_patterns_are_refused() {
-        use PatternError::*;
-        for (text, why) in [
+        use SnapshotPatternError::*;
+        for (text, expected) in [
             ("", Time),
             (".snapshots/daily", Time),
             ("%Y/%m-%d", Time),
@@ -223,7 +223,7 @@ mod tests {
             (".snapshots/%Y-%m-%d-%Y", Field),
             (".snapshots/%Y-%m-%d%", Field),
         ] {
-            assert_eq!(SnapshotPattern::parse(text), Err(why), "{text}");
+            assert_eq!(SnapshotPattern::parse(text), Err(expected), "{text}");
         }
     }
 }

@@ -26,10 +26,10 @@ const STICKY: u32 = 0o1000;
 const DERIVED: SecurityControl = SecurityControl::DACL_DEFAULTED;
 /// Control bits of a descriptor that grants access to administrators alone, because the server's
 /// own account has closed the file.
-const OWN_AND_CLOSED: SecurityControl =
+const PRIVATE_TO_SERVER: SecurityControl =
     SecurityControl(DERIVED.0 | SecurityControl::OWNER_DEFAULTED.0);
 /// Control bit of a directory of the server's own account in which, by its mode, only that account may delete.
-const KEEPS_FOREIGN: SecurityControl = SecurityControl::GROUP_DEFAULTED;
+const PROTECTS_FOREIGN_FILES: SecurityControl = SecurityControl::GROUP_DEFAULTED;
 
 /// The users to which an entry of a POSIX ACL applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -52,7 +52,7 @@ pub struct AclEntry {
 
 /// A Unix account: its user and its primary group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Account {
+pub struct UnixAccount {
     pub user: u32,
     pub group: u32,
 }
@@ -60,44 +60,45 @@ pub struct Account {
 /// Owner, mode and POSIX ACLs of a file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnixRights {
-    pub owner: Account,
+    pub owner: UnixAccount,
     /// `st_mode`, with the bits for the kind of file.
     pub mode: u32,
-    pub directory: bool,
+    pub is_directory: bool,
     /// The access ACL. Without one: the three entries that the mode stands for.
-    pub access: Vec<AclEntry>,
+    pub access_acl: Vec<AclEntry>,
     /// The default ACL of a directory; empty if it has none.
-    pub default: Vec<AclEntry>,
+    pub default_acl: Vec<AclEntry>,
 }
 
 impl UnixRights {
     /// The three entries that a mode stands for.
-    pub fn entries_of(mode: u32) -> Vec<AclEntry> {
+    pub fn acl_from_mode(mode: u32) -> Vec<AclEntry> {
         let entry = |tag, shift: u32| AclEntry { tag, permissions: (mode >> shift & 7) as u8 };
         vec![entry(AclTag::Owner, 6), entry(AclTag::OwningGroup, 3), entry(AclTag::Other, 0)]
     }
 
     /// True if every user may pass through the directory.
-    pub fn lets_everybody_pass(&self) -> bool {
-        self.access.iter().all(|entry| entry.permissions & EXECUTE != 0)
+    pub fn is_traversable_by_all(&self) -> bool {
+        self.access_acl.iter().all(|entry| entry.permissions & EXECUTE != 0)
     }
 
-    /// The self-relative descriptor. `own` is the account under which the server runs.
-    pub fn descriptor(&self, own: Account) -> Bytes {
-        if self.is_unassigned(own) {
-            let other = self.of(AclTag::Other);
+    /// The self-relative descriptor. `server_account` is the account under which the server runs.
+    pub fn descriptor(&self, server_account: UnixAccount) -> Bytes {
+        if self.is_unassigned(server_account) {
+            let other = self.permissions_of(AclTag::Other);
             return match other & READ != 0 {
-                true => {
-                    for_everybody(self.directory, other & WRITE != 0 && self.mode & STICKY == 0)
-                }
-                false => closed(self),
+                true => full_access_descriptor(
+                    self.is_directory,
+                    other & WRITE != 0 && self.mode & STICKY == 0,
+                ),
+                false => private_descriptor(self),
             }
             .to_bytes();
         }
         let dacl = Acl::new(self.aces());
         // If the list is too long for a descriptor, only administrators get access.
         let dacl =
-            if dacl.encoded_len() > Acl::MAX { Acl::new(self.administrators()) } else { dacl };
+            if dacl.encoded_len() > Acl::MAX { Acl::new(self.administrator_aces()) } else { dacl };
         SecurityDescriptor {
             control: SecurityControl::DACL_AUTO_INHERITED | DERIVED,
             owner: Some(Sid::unix_user(self.owner.user)),
@@ -110,45 +111,49 @@ impl UnixRights {
 
     /// True if the server's own account owns the object, and no other user or group is treated
     /// differently from all others.
-    fn is_unassigned(&self, own: Account) -> bool {
-        let group =
-            self.owner.group == own.group || self.of(AclTag::OwningGroup) == self.of(AclTag::Other);
-        self.owner.user == own.user && group && self.access.len() == 3 && self.default.is_empty()
+    fn is_unassigned(&self, server_account: UnixAccount) -> bool {
+        let group = self.owner.group == server_account.group
+            || self.permissions_of(AclTag::OwningGroup) == self.permissions_of(AclTag::Other);
+        self.owner.user == server_account.user
+            && group
+            && self.access_acl.len() == 3
+            && self.default_acl.is_empty()
     }
 
-    fn of(&self, tag: AclTag) -> u8 {
-        let entry = self.access.iter().find(|entry| entry.tag == tag);
+    fn permissions_of(&self, tag: AclTag) -> u8 {
+        let entry = self.access_acl.iter().find(|entry| entry.tag == tag);
         entry.map_or(0, |entry| entry.permissions)
     }
 
-    fn administrators(&self) -> Vec<Ace> {
-        let flags = if self.directory { INHERITED } else { AceFlags::NONE };
+    fn administrator_aces(&self) -> Vec<Ace> {
+        let flags = if self.is_directory { INHERITABLE } else { AceFlags::NONE };
         vec![Ace { flags, ..Ace::allow(Sid::administrators(), AccessMask::FILE_ALL) }]
     }
 
     fn aces(&self) -> Vec<Ace> {
-        let mut aces = self.administrators();
+        let mut aces = self.administrator_aces();
         let owner = Sid::unix_user(self.owner.user);
-        if !self.directory {
-            aces.extend(self.entries(&self.access, &owner, AceFlags::NONE));
+        if !self.is_directory {
+            aces.extend(self.acl_to_aces(&self.access_acl, &owner, AceFlags::NONE));
             return aces;
         }
-        let heirs = INHERITED | AceFlags::INHERIT_ONLY;
-        if self.default.is_empty() {
+        let inherit_only = INHERITABLE | AceFlags::INHERIT_ONLY;
+        if self.default_acl.is_empty() {
             // New objects inherit the rights of the directory, and belong to the user who creates them.
             let creator = Ace::allow(Sid::creator_owner(), AccessMask::FILE_ALL);
-            aces.push(Ace { flags: heirs, ..creator });
-            aces.extend(self.entries(&self.access, &owner, INHERITED));
+            aces.push(Ace { flags: inherit_only, ..creator });
+            aces.extend(self.acl_to_aces(&self.access_acl, &owner, INHERITABLE));
         } else {
-            aces.extend(self.entries(&self.access, &owner, AceFlags::NONE));
+            aces.extend(self.acl_to_aces(&self.access_acl, &owner, AceFlags::NONE));
             // Default ACLs are mostly written for files, which need no execute permission. In a
-            // directory, `granted` requires it for writing.
-            let writing = |entry: &AclEntry| {
-                let runs = if entry.permissions & WRITE == 0 { 0 } else { EXECUTE };
-                AclEntry { permissions: entry.permissions | runs, ..*entry }
+            // directory, `access_mask` requires it for writing.
+            let with_execute_if_writable = |entry: &AclEntry| {
+                let execute = if entry.permissions & WRITE == 0 { 0 } else { EXECUTE };
+                AclEntry { permissions: entry.permissions | execute, ..*entry }
             };
-            let default: Vec<AclEntry> = self.default.iter().map(writing).collect();
-            aces.extend(self.entries(&default, &Sid::creator_owner(), heirs));
+            let default: Vec<AclEntry> =
+                self.default_acl.iter().map(with_execute_if_writable).collect();
+            aces.extend(self.acl_to_aces(&default, &Sid::creator_owner(), inherit_only));
         }
         aces
     }
@@ -156,39 +161,39 @@ impl UnixRights {
     /// Converts the entries of one ACL. The kernel applies only the first class that matches a
     /// user: the owner, then named users, then groups, then all others. Each class is therefore
     /// denied what only a later one has.
-    fn entries(&self, acl: &[AclEntry], owner: &Sid, flags: AceFlags) -> Vec<Ace> {
+    fn acl_to_aces(&self, acl: &[AclEntry], owner: &Sid, flags: AceFlags) -> Vec<Ace> {
         let mask = acl.iter().find(|entry| entry.tag == AclTag::Mask);
         let mask = mask.map_or(READ | WRITE | EXECUTE, |entry| entry.permissions);
         let mut users = Vec::new();
         let mut groups = Vec::new();
         let mut other = AccessMask::NONE;
-        let mut of_owner = AccessMask::NONE;
+        let mut owner_mask = AccessMask::NONE;
         for AclEntry { tag, permissions } in acl {
             match tag {
-                AclTag::Owner => of_owner = self.of_owner(*permissions),
+                AclTag::Owner => owner_mask = self.owner_access_mask(*permissions),
                 AclTag::User(id) => {
-                    users.push((Sid::unix_user(*id), self.granted(permissions & mask)));
+                    users.push((Sid::unix_user(*id), self.access_mask(permissions & mask)));
                 }
                 AclTag::OwningGroup => {
                     let group = Sid::unix_group(self.owner.group);
-                    groups.push((group, self.granted(permissions & mask)));
+                    groups.push((group, self.access_mask(permissions & mask)));
                 }
                 AclTag::Group(id) => {
-                    groups.push((Sid::unix_group(*id), self.granted(permissions & mask)));
+                    groups.push((Sid::unix_group(*id), self.access_mask(permissions & mask)));
                 }
                 AclTag::Mask => {}
-                AclTag::Other => other = self.granted(*permissions),
+                AclTag::Other => other = self.access_mask(*permissions),
             }
         }
         let all =
             |of: &[(Sid, AccessMask)]| of.iter().fold(AccessMask::NONE, |all, (_, m)| all | *m);
-        let of_groups = all(&groups) | other;
-        let of_users = all(&users) | of_groups;
-        let mut aces = vec![Ace::allow(owner.clone(), of_owner)];
-        aces.push(Ace::deny(owner.clone(), of_users.without(of_owner)));
+        let groups_mask = all(&groups) | other;
+        let users_mask = all(&users) | groups_mask;
+        let mut aces = vec![Ace::allow(owner.clone(), owner_mask)];
+        aces.push(Ace::deny(owner.clone(), users_mask.without(owner_mask)));
         for (sid, granted) in users {
             aces.push(Ace::allow(sid.clone(), granted));
-            aces.push(Ace::deny(sid, of_groups.without(granted)));
+            aces.push(Ace::deny(sid, groups_mask.without(granted)));
         }
         aces.extend(groups.iter().map(|(sid, granted)| Ace::allow(sid.clone(), *granted)));
         aces.extend(
@@ -205,16 +210,16 @@ impl UnixRights {
     /// Permission to read a file includes running it, because Windows needs that. Permission to
     /// write to a file includes deleting it. Permission to write to a directory includes deleting
     /// its entries, unless the directory is sticky.
-    fn granted(&self, permissions: u8) -> AccessMask {
+    fn access_mask(&self, permissions: u8) -> AccessMask {
         let has = |bits| permissions & bits == bits;
         let mut granted = AccessMask::NONE;
         if has(READ) {
             granted |= AccessMask::FILE_GENERIC_READ;
         }
-        if has(EXECUTE) || has(READ) && !self.directory {
+        if has(EXECUTE) || has(READ) && !self.is_directory {
             granted |= AccessMask::FILE_GENERIC_EXECUTE;
         }
-        match self.directory {
+        match self.is_directory {
             false if has(WRITE) => {
                 granted |= AccessMask::FILE_GENERIC_WRITE | AccessMask::DELETE;
             }
@@ -230,12 +235,12 @@ impl UnixRights {
     }
 
     /// Access rights of the owner, who can change permissions and times whatever the mode is.
-    fn of_owner(&self, permissions: u8) -> AccessMask {
-        let all = if self.directory { READ | WRITE | EXECUTE } else { READ | WRITE };
+    fn owner_access_mask(&self, permissions: u8) -> AccessMask {
+        let all = if self.is_directory { READ | WRITE | EXECUTE } else { READ | WRITE };
         match permissions & all == all {
             true => AccessMask::FILE_ALL,
             false => {
-                self.granted(permissions)
+                self.access_mask(permissions)
                     | AccessMask::READ_ATTRIBUTES
                     | AccessMask::WRITE_ATTRIBUTES
                     | AccessMask::READ_CONTROL
@@ -246,23 +251,33 @@ impl UnixRights {
 }
 
 /// Flags of an entry that files and directories below inherit.
-const INHERITED: AceFlags = AceFlags(AceFlags::OBJECT_INHERIT.0 | AceFlags::CONTAINER_INHERIT.0);
+const INHERITABLE: AceFlags = AceFlags(AceFlags::OBJECT_INHERIT.0 | AceFlags::CONTAINER_INHERIT.0);
 
-/// Grants full access to everybody. Without `deletes`, the files of Unix users in a directory
+/// Grants full access to everybody. Without `may_delete_foreign_files`, the files of Unix users in a directory
 /// cannot be deleted by others.
-fn for_everybody(directory: bool, deletes: bool) -> SecurityDescriptor {
-    let flags = if directory { INHERITED } else { AceFlags::NONE };
+fn full_access_descriptor(
+    is_directory: bool,
+    may_delete_foreign_files: bool,
+) -> SecurityDescriptor {
+    let flags = if is_directory { INHERITABLE } else { AceFlags::NONE };
     let everybody = Ace { flags, ..Ace::allow(Sid::everyone(), AccessMask::FILE_ALL) };
-    let keeps = if directory && !deletes { KEEPS_FOREIGN } else { SecurityControl::NONE };
-    of_administrators(SecurityControl::DACL_AUTO_INHERITED | keeps, vec![everybody])
+    let protection = if is_directory && !may_delete_foreign_files {
+        PROTECTS_FOREIGN_FILES
+    } else {
+        SecurityControl::NONE
+    };
+    administrators_descriptor(SecurityControl::DACL_AUTO_INHERITED | protection, vec![everybody])
 }
 
 /// Grants access to administrators, and to users of the host who are the server's own account.
-fn closed(rights: &UnixRights) -> SecurityDescriptor {
-    of_administrators(SecurityControl::DACL_AUTO_INHERITED | OWN_AND_CLOSED, rights.aces())
+fn private_descriptor(rights: &UnixRights) -> SecurityDescriptor {
+    administrators_descriptor(
+        SecurityControl::DACL_AUTO_INHERITED | PRIVATE_TO_SERVER,
+        rights.aces(),
+    )
 }
 
-fn of_administrators(control: SecurityControl, aces: Vec<Ace>) -> SecurityDescriptor {
+fn administrators_descriptor(control: SecurityControl, aces: Vec<Ace>) -> SecurityDescriptor {
     SecurityDescriptor {
         control,
         owner: Some(Sid::administrators()),
@@ -274,10 +289,10 @@ fn of_administrators(control: SecurityControl, aces: Vec<Ace>) -> SecurityDescri
 
 /// The descriptor that applies to the directory that a share exports. `found` is the directory's own
 /// one. Sharing a folder of the server's own account opens it, even if it was made with a strict umask.
-pub fn security_of_share(found: Option<Bytes>) -> Option<Bytes> {
+pub fn share_root_descriptor(found: Option<Bytes>) -> Option<Bytes> {
     match found {
-        Some(bytes) if control(&bytes).contains(OWN_AND_CLOSED) => {
-            Some(for_everybody(true, false).to_bytes())
+        Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => {
+            Some(full_access_descriptor(true, false).to_bytes())
         }
         found => found,
     }
@@ -286,9 +301,9 @@ pub fn security_of_share(found: Option<Bytes>) -> Option<Bytes> {
 /// The descriptor of a directory as it applies to the object `file` in it. `parent` is the
 /// directory's own one. A user with full access to a directory of the server's own account may
 /// still not delete what belongs to a Unix user.
-pub fn security_above(parent: Option<Bytes>, file: Option<&Bytes>) -> Option<Bytes> {
+pub fn parent_descriptor_for(parent: Option<Bytes>, file: Option<&Bytes>) -> Option<Bytes> {
     let protects = |parent: &Bytes| {
-        control(parent).contains(KEEPS_FOREIGN)
+        control(parent).contains(PROTECTS_FOREIGN_FILES)
             && file.is_some_and(|file| control(file).contains(DERIVED))
     };
     if !parent.as_ref().is_some_and(protects) {
@@ -299,7 +314,7 @@ pub fn security_above(parent: Option<Bytes>, file: Option<&Bytes>) -> Option<Byt
         Ace::allow(Sid::administrators(), AccessMask::FILE_ALL),
         Ace::allow(Sid::everyone(), everybody),
     ];
-    Some(of_administrators(SecurityControl::NONE, aces).to_bytes())
+    Some(administrators_descriptor(SecurityControl::NONE, aces).to_bytes())
 }
 
 /// Control of a descriptor in self-relative form ([MS-DTYP] 2.4.6).
@@ -312,11 +327,17 @@ fn control(descriptor: &Bytes) -> SecurityControl {
 mod tests {
     use super::*;
 
-    const ROOT: Account = Account { user: 0, group: 0 };
+    const ROOT: UnixAccount = UnixAccount { user: 0, group: 0 };
 
-    fn directory(owner: Account, mode: u32) -> UnixRights {
-        let access = UnixRights::entries_of(mode);
-        UnixRights { owner, mode: 0o40_000 | mode, directory: true, access, default: Vec::new() }
+    fn directory(owner: UnixAccount, mode: u32) -> UnixRights {
+        let access_acl = UnixRights::acl_from_mode(mode);
+        UnixRights {
+            owner,
+            mode: 0o40_000 | mode,
+            is_directory: true,
+            access_acl,
+            default_acl: Vec::new(),
+        }
     }
 
     fn entries(rights: &UnixRights) -> Vec<(Sid, AccessMask, AceFlags)> {
@@ -339,16 +360,16 @@ mod tests {
 
     #[test]
     fn directories_of_root_are_open_to_everyone_and_protect_private_files() {
-        let private = directory(Account { user: 1001, group: 1001 }, 0o700).descriptor(ROOT);
+        let private = directory(UnixAccount { user: 1001, group: 1001 }, 0o700).descriptor(ROOT);
         let made_by_clients = Bytes::from_static(&[1, 0, 4, 0x80]);
         for (mode, protects) in [(0o755, true), (0o777, false), (0o1777, true)] {
             let folder = directory(ROOT, mode);
             assert_eq!(of(&folder, &Sid::everyone()), AccessMask::FILE_ALL, "{mode:o}");
             let found = Some(folder.descriptor(ROOT));
-            assert_eq!(security_above(found.clone(), None), found);
-            assert_eq!(security_above(found.clone(), Some(&made_by_clients)), found);
+            assert_eq!(parent_descriptor_for(found.clone(), None), found);
+            assert_eq!(parent_descriptor_for(found.clone(), Some(&made_by_clients)), found);
             assert_eq!(
-                security_above(found.clone(), Some(&private)) != found,
+                parent_descriptor_for(found.clone(), Some(&private)) != found,
                 protects,
                 "{mode:o}"
             );
@@ -357,26 +378,29 @@ mod tests {
 
     #[test]
     fn group_permissions_of_a_directory_of_root_apply() {
-        let staff = directory(Account { user: 0, group: 50 }, 0o2770);
+        let staff = directory(UnixAccount { user: 0, group: 50 }, 0o2770);
         assert_eq!(of(&staff, &Sid::everyone()), AccessMask::NONE);
         assert!(of(&staff, &Sid::unix_group(50)).contains(AccessMask::WRITE_DATA));
-        assert_eq!(security_of_share(Some(staff.descriptor(ROOT))), Some(staff.descriptor(ROOT)));
+        assert_eq!(
+            share_root_descriptor(Some(staff.descriptor(ROOT))),
+            Some(staff.descriptor(ROOT))
+        );
     }
 
     #[test]
     fn a_closed_directory_of_root_is_open_only_as_a_share() {
         let strict = directory(ROOT, 0o700);
         assert_eq!(of(&strict, &Sid::everyone()), AccessMask::NONE);
-        let shared = security_of_share(Some(strict.descriptor(ROOT)));
+        let shared = share_root_descriptor(Some(strict.descriptor(ROOT)));
         assert_eq!(shared, Some(directory(ROOT, 0o755).descriptor(ROOT)));
-        let private = directory(Account { user: 1001, group: 1001 }, 0o700).descriptor(ROOT);
-        assert_eq!(security_of_share(Some(private.clone())), Some(private));
-        assert_eq!(security_of_share(None), None);
+        let private = directory(UnixAccount { user: 1001, group: 1001 }, 0o700).descriptor(ROOT);
+        assert_eq!(share_root_descriptor(Some(private.clone())), Some(private));
+        assert_eq!(share_root_descriptor(None), None);
     }
 
     #[test]
     fn a_class_is_denied_rights_that_only_a_later_class_has() {
-        let odd = directory(Account { user: 1001, group: 100 }, 0o705);
+        let odd = directory(UnixAccount { user: 1001, group: 100 }, 0o705);
         let group = entries(&odd).into_iter().filter(|(sid, _, _)| *sid == Sid::unix_group(100));
         let denied: Vec<AccessMask> = group.map(|(_, mask, _)| mask).collect();
         assert_eq!(denied, [of(&odd, &Sid::everyone())]);
@@ -384,9 +408,9 @@ mod tests {
 
     #[test]
     fn a_too_long_acl_admits_only_administrators() {
-        let mut rights = directory(Account { user: 1001, group: 100 }, 0o755);
+        let mut rights = directory(UnixAccount { user: 1001, group: 100 }, 0o755);
         rights
-            .access
+            .access_acl
             .extend((0..8000).map(|id| AclEntry { tag: AclTag::User(id), permissions: 5 }));
         let entries = entries(&rights);
         assert_eq!(entries.len(), 1);

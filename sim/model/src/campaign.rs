@@ -6,39 +6,46 @@ use std::time::Duration;
 use holdfast_proto::NtStatus;
 use tokio::time::{Instant, sleep};
 
-use crate::deviation::Tolerances;
-use crate::history::{Features, History, Topology};
-use crate::player::{Outcome, Target, Verdict, Violation, Workspace, WorkspaceError, play};
+use crate::deviation::ModelTolerances;
+use crate::history::{History, ServerFeatures, ServerTopology};
+use crate::player::{
+    DirectorySession, HistoryOutcome, HistoryVerdict, HistoryViolation, TargetServer,
+    WorkspaceError, play,
+};
 use crate::shrink::shrink;
 
 /// The pause before work on a directory is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Histories on one server. Several can be played at once.
-pub struct Campaign {
-    pub target: Target,
-    pub tolerances: Tolerances,
+pub struct HistoryCampaign {
+    pub target: TargetServer,
+    pub tolerances: ModelTolerances,
     /// The directory that holds those of the histories, from the root of the share.
     directory: String,
-    histories_begun: AtomicUsize,
+    histories_started: AtomicUsize,
 }
 
 /// What is done with a directory.
 #[derive(Clone, Copy)]
-enum Chore {
+enum DirectoryAction {
     Create,
     Remove,
 }
 
-impl Campaign {
+impl HistoryCampaign {
     /// A campaign in `directory`, which [`Self::create_directory`] creates.
-    pub fn new(target: Target, tolerances: Tolerances, directory: String) -> Campaign {
-        Campaign { target, tolerances, directory, histories_begun: AtomicUsize::new(0) }
+    pub fn new(
+        target: TargetServer,
+        tolerances: ModelTolerances,
+        directory: String,
+    ) -> HistoryCampaign {
+        HistoryCampaign { target, tolerances, directory, histories_started: AtomicUsize::new(0) }
     }
 
-    pub fn topology(&self, features: Features) -> Topology {
+    pub fn topology(&self, features: ServerFeatures) -> ServerTopology {
         let shares = self.target.shares.iter().map(|share| share.continuously_available);
-        Topology { nodes: self.target.nodes.len() as u8, shares: shares.collect(), features }
+        ServerTopology { nodes: self.target.nodes.len() as u8, shares: shares.collect(), features }
     }
 
     pub fn directory(&self) -> &str {
@@ -49,10 +56,10 @@ impl Campaign {
     ///
     /// # Errors
     /// A node refuses, or cannot be reached.
-    pub async fn probe(&self) -> Result<Topology, WorkspaceError> {
+    pub async fn probe(&self) -> Result<ServerTopology, WorkspaceError> {
         for node in 0..self.target.nodes.len() {
             for share in 0..self.target.shares.len() {
-                match Workspace::connect(&self.target, node, share)
+                match DirectorySession::connect(&self.target, node, share)
                     .await?
                     .list(&self.directory)
                     .await
@@ -70,8 +77,9 @@ impl Campaign {
                 };
             }
         }
-        Ok(self
-            .topology(Workspace::connect(&self.target, 0, 0).await?.probe(&self.directory).await?))
+        Ok(self.topology(
+            DirectorySession::connect(&self.target, 0, 0).await?.probe(&self.directory).await?,
+        ))
     }
 
     /// Creates the directory of the campaign.
@@ -79,7 +87,7 @@ impl Campaign {
     /// # Errors
     /// The server refuses, or cannot be reached.
     pub async fn create_directory(&self) -> Result<(), WorkspaceError> {
-        self.persist(Chore::Create, &self.directory, 0).await
+        self.retry_on_nodes(DirectoryAction::Create, &self.directory, 0).await
     }
 
     /// Removes the directory of the campaign with everything in it.
@@ -87,28 +95,30 @@ impl Campaign {
     /// # Errors
     /// The server refuses, or cannot be reached.
     pub async fn remove_directory(&self) -> Result<(), WorkspaceError> {
-        self.persist(Chore::Remove, &self.directory, 0).await
+        self.retry_on_nodes(DirectoryAction::Remove, &self.directory, 0).await
     }
 
     /// Plays a history in a new directory, and removes that.
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub async fn play(&self, history: &History) -> Result<Outcome, WorkspaceError> {
-        let number = self.histories_begun.fetch_add(1, Ordering::Relaxed);
+    pub async fn play(&self, history: &History) -> Result<HistoryOutcome, WorkspaceError> {
+        let number = self.histories_started.fetch_add(1, Ordering::Relaxed);
         let directory = format!("{}\\{number}", self.directory);
-        self.persist(Chore::Create, &directory, number).await?;
+        self.retry_on_nodes(DirectoryAction::Create, &directory, number).await?;
         let outcome = play(history, &self.target, &directory, &self.tolerances).await;
         // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the campaign.
-        let _ = self.attempt(Chore::Remove, &directory, number).await;
+        let _ = self.try_on_node(DirectoryAction::Remove, &directory, number).await;
         Ok(outcome)
     }
 
     /// The shortest violation that is found in `attempts` further histories.
-    pub async fn shrink(&self, violation: Violation, attempts: usize) -> Violation {
+    pub async fn shrink(&self, violation: HistoryViolation, attempts: usize) -> HistoryViolation {
         let play = |history| async move {
             match self.play(&history).await {
-                Ok(Outcome { verdict: Verdict::Violated(violation), .. }) => Some(violation),
+                Ok(HistoryOutcome { verdict: HistoryVerdict::Violated(violation), .. }) => {
+                    Some(violation)
+                }
                 // The longer history stays.
                 Ok(_) | Err(_) => None,
             }
@@ -116,39 +126,45 @@ impl Campaign {
         shrink(violation, attempts, play).await
     }
 
-    async fn attempt(&self, chore: Chore, path: &str, node: usize) -> Result<(), WorkspaceError> {
-        let workspace = Workspace::connect(&self.target, node, 0).await?;
-        match chore {
-            Chore::Create => workspace.create_directory(path).await,
-            Chore::Remove => workspace.remove_tree(path).await,
+    async fn try_on_node(
+        &self,
+        action: DirectoryAction,
+        path: &str,
+        node: usize,
+    ) -> Result<(), WorkspaceError> {
+        let workspace = DirectorySession::connect(&self.target, node, 0).await?;
+        match action {
+            DirectoryAction::Create => workspace.create_directory(path).await,
+            DirectoryAction::Remove => workspace.remove_tree(path).await,
         }
     }
 
     /// Does a chore through the node `first_node`. It tries the others too if nodes may fail, or if opens must time out.
-    async fn persist(
+    async fn retry_on_nodes(
         &self,
-        chore: Chore,
+        action: DirectoryAction,
         path: &str,
         first_node: usize,
     ) -> Result<(), WorkspaceError> {
         let deadline =
-            Instant::now() + self.target.limits.handle_timeout() + self.target.limits.response;
+            Instant::now() + self.target.timeouts.handle_timeout() + self.target.timeouts.response;
         let mut node = first_node;
         loop {
-            let error = match self.attempt(chore, path, node).await {
+            let error = match self.try_on_node(action, path, node).await {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
-            let done_by_earlier_attempt = match chore {
-                Chore::Create => NtStatus::OBJECT_NAME_COLLISION,
-                Chore::Remove => NtStatus::OBJECT_NAME_NOT_FOUND,
+            let done_by_earlier_attempt = match action {
+                DirectoryAction::Create => NtStatus::OBJECT_NAME_COLLISION,
+                DirectoryAction::Remove => NtStatus::OBJECT_NAME_NOT_FOUND,
             };
             if node != first_node
                 && matches!(&error, WorkspaceError::Refused(at, status) if at == path && *status == done_by_earlier_attempt)
             {
                 return Ok(());
             }
-            let is_in_use = matches!((chore, &error), (Chore::Remove, WorkspaceError::Refused(..)));
+            let is_in_use =
+                matches!((action, &error), (DirectoryAction::Remove, WorkspaceError::Refused(..)));
             if !(self.tolerances.failures || is_in_use) || Instant::now() > deadline {
                 return Err(error);
             }

@@ -119,7 +119,7 @@ impl FromStr for Deviation {
 
 /// What the model tolerates beyond the specification.
 #[derive(Clone, Debug, Default)]
-pub struct Tolerances {
+pub struct ModelTolerances {
     pub deviations: BTreeSet<Deviation>,
     /// The server is known to have its deviations, so that it must also replace open files, for example.
     pub deviations_are_certain: bool,
@@ -129,10 +129,10 @@ pub struct Tolerances {
     pub volatile_writes: bool,
 }
 
-impl Tolerances {
+impl ModelTolerances {
     /// For a Holdfast cluster in which nothing fails.
-    pub fn of_holdfast() -> Tolerances {
-        Tolerances {
+    pub fn of_holdfast() -> ModelTolerances {
+        ModelTolerances {
             deviations: Deviation::OF_HOLDFAST.iter().copied().collect(),
             deviations_are_certain: true,
             failures: false,

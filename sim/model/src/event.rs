@@ -3,23 +3,25 @@
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, LeaseState};
 
-use crate::operation::{ClientId, Durability, FileKind, HandleId, LeaseId, Operation};
-use crate::path::{Name, Path};
+use crate::operation::{
+    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
+};
+use crate::path::{ModelPath, NameLetter};
 
 /// The number of a request in its history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct RequestId(pub u32);
+pub struct HistoryRequestId(pub u32);
 
 /// A value of a reply. The model leaves it open where the specification does.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Value<T> {
+pub enum ModelValue<T> {
     Any,
     Is(T),
 }
 
-impl<T: PartialEq> Value<T> {
-    fn admits(&self, observed: &Value<T>) -> bool {
-        *self == Value::Any || self == observed
+impl<T: PartialEq> ModelValue<T> {
+    fn admits(&self, observed: &ModelValue<T>) -> bool {
+        *self == ModelValue::Any || self == observed
     }
 }
 
@@ -27,68 +29,71 @@ impl<T: PartialEq> Value<T> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CacheGrant {
     pub state: LeaseState,
-    pub epoch: Value<u16>,
-    pub is_breaking: Value<bool>,
+    pub epoch: ModelValue<u16>,
+    pub is_breaking: ModelValue<bool>,
 }
 
 impl CacheGrant {
-    pub const NONE: CacheGrant =
-        CacheGrant { state: LeaseState::NONE, epoch: Value::Any, is_breaking: Value::Any };
+    pub const NONE: CacheGrant = CacheGrant {
+        state: LeaseState::NONE,
+        epoch: ModelValue::Any,
+        is_breaking: ModelValue::Any,
+    };
 }
 
 /// The response to a CREATE.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Grant {
-    pub action: Value<CreateAction>,
-    pub size: Value<usize>,
+pub struct CreateGrant {
+    pub action: ModelValue<CreateAction>,
+    pub size: ModelValue<usize>,
     pub caching: CacheGrant,
-    pub durability: Value<Durability>,
+    pub durability: ModelValue<ModelDurability>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct FileInfo {
-    pub size: Value<usize>,
-    pub links: Value<u32>,
-    pub delete_pending: Value<bool>,
+pub struct ModelFileInfo {
+    pub size: ModelValue<usize>,
+    pub links: ModelValue<u32>,
+    pub delete_pending: ModelValue<bool>,
     /// The value of the last touch.
-    pub creation_time: Value<u8>,
+    pub creation_time: ModelValue<u8>,
 }
 
 /// A file in a directory, or a named stream of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Entry {
-    pub name: Name,
-    pub kind: FileKind,
-    pub size: Value<usize>,
+pub struct ListingEntry {
+    pub name: NameLetter,
+    pub kind: ModelFileKind,
+    pub size: ModelValue<usize>,
 }
 
 /// A change notification. A rename is a removal and an addition. Paths are folded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NameChange {
-    Added(Path),
-    Removed(Path),
+    Added(ModelPath),
+    Removed(ModelPath),
 }
 
 /// What a response says.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Reply {
+pub enum ModelResponse {
     Status(NtStatus),
-    Opened(Grant),
+    Opened(CreateGrant),
     /// The value of each block.
     Data(Vec<u8>),
-    Info(FileInfo),
+    Info(ModelFileInfo),
     /// Sorted by name.
-    Entries(Vec<Entry>),
-    Changes(Value<Vec<NameChange>>),
+    Entries(Vec<ListingEntry>),
+    Changes(ModelValue<Vec<NameChange>>),
 }
 
-impl Reply {
-    pub const SUCCESS: Reply = Reply::Status(NtStatus::SUCCESS);
+impl ModelResponse {
+    pub const SUCCESS: ModelResponse = ModelResponse::Status(NtStatus::SUCCESS);
 
     /// True if a server may send `observed` where the model has this reply.
-    pub fn admits(&self, observed: &Reply) -> bool {
+    pub fn admits(&self, observed: &ModelResponse) -> bool {
         match (self, observed) {
-            (Reply::Opened(model), Reply::Opened(server)) => {
+            (ModelResponse::Opened(model), ModelResponse::Opened(server)) => {
                 model.action.admits(&server.action)
                     && model.size.admits(&server.size)
                     && model.caching.state == server.caching.state
@@ -96,21 +101,21 @@ impl Reply {
                     && model.caching.is_breaking.admits(&server.caching.is_breaking)
                     && model.durability.admits(&server.durability)
             }
-            (Reply::Info(model), Reply::Info(server)) => {
+            (ModelResponse::Info(model), ModelResponse::Info(server)) => {
                 model.size.admits(&server.size)
                     && model.links.admits(&server.links)
                     && model.delete_pending.admits(&server.delete_pending)
                     && model.creation_time.admits(&server.creation_time)
             }
-            (Reply::Entries(model), Reply::Entries(server)) => {
-                let admits = |(model, server): (&Entry, &Entry)| {
+            (ModelResponse::Entries(model), ModelResponse::Entries(server)) => {
+                let admits = |(model, server): (&ListingEntry, &ListingEntry)| {
                     model.name == server.name
                         && model.kind == server.kind
                         && model.size.admits(&server.size)
                 };
                 model.len() == server.len() && model.iter().zip(server).all(admits)
             }
-            (Reply::Changes(model), Reply::Changes(server)) => model.admits(server),
+            (ModelResponse::Changes(model), ModelResponse::Changes(server)) => model.admits(server),
             _ => self == observed,
         }
     }
@@ -118,8 +123,8 @@ impl Reply {
 
 /// The notification of a lease or oplock break.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Break {
-    pub lease: LeaseId,
+pub struct BreakNotification {
+    pub lease: ModelLeaseId,
     pub from: LeaseState,
     pub to: LeaseState,
     /// 0 for an oplock.
@@ -129,21 +134,22 @@ pub struct Break {
 
 /// A message of the server.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Message {
-    Response(RequestId, Reply),
-    Break(Break),
+pub enum ServerMessage {
+    Response(HistoryRequestId, ModelResponse),
+    BreakNotification(BreakNotification),
 }
 
-impl Message {
+impl ServerMessage {
     /// True if a server may send `observed` where the model has this message.
-    pub fn admits(&self, observed: &Message) -> bool {
+    pub fn admits(&self, observed: &ServerMessage) -> bool {
         match (self, observed) {
-            (Message::Response(request, reply), Message::Response(answered, observed)) => {
-                request == answered && reply.admits(observed)
-            }
+            (
+                ServerMessage::Response(request, response),
+                ServerMessage::Response(answered, observed),
+            ) => request == answered && response.admits(observed),
             // The notification of an oplock break has only the new level.
-            (Message::Break(model), Message::Break(server))
-                if matches!(model.lease, LeaseId::Oplock(_)) =>
+            (ServerMessage::BreakNotification(model), ServerMessage::BreakNotification(server))
+                if matches!(model.lease, ModelLeaseId::Oplock(_)) =>
             {
                 model.lease == server.lease && model.to == server.to
             }
@@ -153,14 +159,14 @@ impl Message {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event {
-    Sent(ClientId, RequestId, Operation),
-    Cancelled(ClientId, RequestId),
-    Received(ClientId, Message),
+pub enum HistoryEvent {
+    Sent(HistoryClientId, HistoryRequestId, ClientOperation),
+    Cancelled(HistoryClientId, HistoryRequestId),
+    Received(HistoryClientId, ServerMessage),
     /// The interim response to a CHANGE_NOTIFY. From now on, changes must be reported.
-    Watching(ClientId, HandleId),
+    Watching(HistoryClientId, HistoryHandleId),
     /// The server may end the client's session from now on. A client learns only later that its node has failed.
-    Endangered(ClientId),
+    SessionAtRisk(HistoryClientId),
     /// The client has lost or left its connection. Each request that it has sent may or may not take effect.
-    Disconnected(ClientId),
+    Disconnected(HistoryClientId),
 }

@@ -4,15 +4,15 @@
 
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
-use crate::path::Path;
+use crate::path::ModelPath;
 
 /// A client has one ClientGuid, and at most one connection at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct ClientId(pub u8);
+pub struct HistoryClientId(pub u8);
 
 /// The name of an open in a history. It also stands for the CreateGuid.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct HandleId(pub u16);
+pub struct HistoryHandleId(pub u16);
 
 /// A lease key of one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -20,19 +20,19 @@ pub struct LeaseNumber(pub u16);
 
 /// A lease or an oplock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum LeaseId {
-    Key(ClientId, LeaseNumber),
-    Oplock(HandleId),
+pub enum ModelLeaseId {
+    Key(HistoryClientId, LeaseNumber),
+    Oplock(HistoryHandleId),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum FileKind {
+pub enum ModelFileKind {
     File,
     Directory,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Durability {
+pub enum ModelDurability {
     Volatile,
     Durable,
     Persistent,
@@ -40,7 +40,7 @@ pub enum Durability {
 
 /// What a CREATE asks to cache. The oplock levels II, exclusive and batch are the states R, RW and RWH.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Caching {
+pub enum CachingRequest {
     None,
     Oplock(LeaseState),
     Lease { key: LeaseNumber, state: LeaseState, parent: Option<LeaseNumber> },
@@ -48,51 +48,55 @@ pub enum Caching {
 
 /// The parameters of a CREATE.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct OpenRequest {
-    pub path: Path,
-    pub kind: FileKind,
+pub struct OpenParameters {
+    pub path: ModelPath,
+    pub kind: ModelFileKind,
     pub disposition: CreateDisposition,
     /// Access besides reading and writing attributes, which every open has.
     pub access: AccessMask,
     pub share: ShareAccess,
-    pub caching: Caching,
-    pub durability: Durability,
+    pub caching: CachingRequest,
+    pub durability: ModelDurability,
     pub delete_on_close: bool,
 }
 
-impl OpenRequest {
+impl OpenParameters {
     /// An open of an existing file that shares everything and caches nothing.
-    pub fn plain(path: Path, kind: FileKind, access: AccessMask) -> OpenRequest {
-        OpenRequest {
+    pub fn plain(path: ModelPath, kind: ModelFileKind, access: AccessMask) -> OpenParameters {
+        OpenParameters {
             path,
             kind,
             disposition: CreateDisposition::OPEN,
             access,
             share: ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE,
-            caching: Caching::None,
-            durability: Durability::Volatile,
+            caching: CachingRequest::None,
+            durability: ModelDurability::Volatile,
             delete_on_close: false,
         }
     }
 
     /// The lease or oplock that the open asks for.
-    pub fn lease_id(&self, client: ClientId, handle: HandleId) -> Option<LeaseId> {
+    pub fn lease_id(
+        &self,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+    ) -> Option<ModelLeaseId> {
         match self.caching {
-            Caching::None => None,
-            Caching::Oplock(_) => Some(LeaseId::Oplock(handle)),
-            Caching::Lease { key, .. } => Some(LeaseId::Key(client, key)),
+            CachingRequest::None => None,
+            CachingRequest::Oplock(_) => Some(ModelLeaseId::Oplock(handle)),
+            CachingRequest::Lease { key, .. } => Some(ModelLeaseId::Key(client, key)),
         }
     }
 }
 
 /// At least one block.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Range {
+pub struct BlockRange {
     pub offset: u16,
     pub length: u16,
 }
 
-impl Range {
+impl BlockRange {
     pub fn start(self) -> usize {
         usize::from(self.offset)
     }
@@ -101,14 +105,14 @@ impl Range {
         self.start() + usize::from(self.length)
     }
 
-    pub fn overlaps(self, other: Range) -> bool {
+    pub fn overlaps(self, other: BlockRange) -> bool {
         self.start() < other.end() && other.start() < self.end()
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct LockRequest {
-    pub range: Range,
+pub struct RangeLockRequest {
+    pub range: BlockRange,
     pub exclusive: bool,
     /// Wait for a conflicting lock to end, instead of failing.
     pub wait: bool,
@@ -118,19 +122,19 @@ pub struct LockRequest {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum HandleOperation {
     Close,
-    Read(Range),
-    Write(Range, u8),
+    Read(BlockRange),
+    Write(BlockRange, u8),
     /// FSCTL_SET_ZERO_DATA.
-    Zero(Range),
+    Zero(BlockRange),
     Resize(u16),
     Flush,
-    Lock(LockRequest),
-    Unlock(Range),
+    Lock(RangeLockRequest),
+    Unlock(BlockRange),
     Rename {
-        to: Path,
+        to: ModelPath,
         replace: bool,
     },
-    Link(Path),
+    Link(ModelPath),
     SetDeletePending(bool),
     /// Sets the creation time to one of 256 values.
     Touch(u8),
@@ -146,7 +150,7 @@ pub enum HandleOperation {
 
 /// One request, or one compound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Operation {
+pub enum ClientOperation {
     /// A new connection and session that names the last one as its previous session, and a tree connect.
     LogOn {
         continuously_available: bool,
@@ -154,39 +158,45 @@ pub enum Operation {
     LogOff,
     DisconnectTree,
     Echo,
-    Open(HandleId, OpenRequest),
+    Open(HistoryHandleId, OpenParameters),
     /// A CREATE that is sent again because its response was lost.
-    Replay(HandleId, OpenRequest),
-    Reconnect(HandleId, Path),
+    Replay(HistoryHandleId, OpenParameters),
+    Reconnect(HistoryHandleId, ModelPath),
     /// A compound that opens a file or directory for its attributes, queries them and closes it.
-    Stat(HandleId, Path),
-    Acknowledge(LeaseId, LeaseState),
-    OnHandle(HandleId, HandleOperation),
+    Stat(HistoryHandleId, ModelPath),
+    Acknowledge(ModelLeaseId, LeaseState),
+    OnHandle(HistoryHandleId, HandleOperation),
 }
 
-impl Operation {
+impl ClientOperation {
     /// True if the operation never changes anything.
     pub fn is_query(&self) -> bool {
         use HandleOperation::{Flush, List, ListStreams, Query, Read};
         matches!(
             self,
-            Operation::Echo | Operation::OnHandle(_, Read(_) | Flush | Query | ListStreams | List)
+            ClientOperation::Echo
+                | ClientOperation::OnHandle(_, Read(_) | Flush | Query | ListStreams | List)
         )
     }
 
     /// True if the client leaves its session with this operation.
     pub fn concerns_session(&self) -> bool {
-        matches!(self, Operation::LogOn { .. } | Operation::LogOff | Operation::DisconnectTree)
+        matches!(
+            self,
+            ClientOperation::LogOn { .. }
+                | ClientOperation::LogOff
+                | ClientOperation::DisconnectTree
+        )
     }
 
     /// The open that the operation makes or uses.
-    pub fn handle(&self) -> Option<HandleId> {
+    pub fn handle(&self) -> Option<HistoryHandleId> {
         match self {
-            Operation::Open(handle, _)
-            | Operation::Replay(handle, _)
-            | Operation::Reconnect(handle, _)
-            | Operation::Stat(handle, _)
-            | Operation::OnHandle(handle, _) => Some(*handle),
+            ClientOperation::Open(handle, _)
+            | ClientOperation::Replay(handle, _)
+            | ClientOperation::Reconnect(handle, _)
+            | ClientOperation::Stat(handle, _)
+            | ClientOperation::OnHandle(handle, _) => Some(*handle),
             _ => None,
         }
     }

@@ -2,16 +2,16 @@
 
 use holdfast_proto::types::ShareAccess;
 
-use crate::history::{Command, History, Pace, Step};
-use crate::operation::{Caching, Durability, OpenRequest};
-use crate::player::Violation;
+use crate::history::{ClientCommand, History, HistoryStep, StepPacing};
+use crate::operation::{CachingRequest, ModelDurability, OpenParameters};
+use crate::player::HistoryViolation;
 
 /// The violation of the shortest history that was found in `attempts` calls of `play`.
-pub async fn shrink<F: Future<Output = Option<Violation>>>(
-    mut violation: Violation,
+pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
+    mut violation: HistoryViolation,
     mut attempts: usize,
     mut play: impl FnMut(History) -> F,
-) -> Violation {
+) -> HistoryViolation {
     let mut chunk = violation.history.steps.len().div_ceil(4);
     while chunk > 0 {
         let mut has_shrunk = false;
@@ -22,8 +22,9 @@ pub async fn shrink<F: Future<Output = Option<Violation>>>(
             let mut shorter = violation.history.clone();
             shorter.steps.drain(start..end);
             attempts -= 1;
-            let is_shorter =
-                |found: &Violation| found.history.steps.len() < violation.history.steps.len();
+            let is_shorter = |found: &HistoryViolation| {
+                found.history.steps.len() < violation.history.steps.len()
+            };
             if let Some(found) = play(shorter).await.filter(is_shorter) {
                 violation = found;
                 has_shrunk = true;
@@ -37,13 +38,14 @@ pub async fn shrink<F: Future<Output = Option<Violation>>>(
     for index in 0..violation.history.steps.len() {
         for simplify in SIMPLIFICATIONS {
             let mut simpler = violation.history.clone();
-            if let Some(Step::Act(_, command, pace)) = simpler.steps.get_mut(index) {
+            if let Some(HistoryStep::Act(_, command, pace)) = simpler.steps.get_mut(index) {
                 simplify(command, pace);
             }
             if attempts > 0 && simpler != violation.history {
                 attempts -= 1;
-                let is_no_longer =
-                    |found: &Violation| found.history.steps.len() <= violation.history.steps.len();
+                let is_no_longer = |found: &HistoryViolation| {
+                    found.history.steps.len() <= violation.history.steps.len()
+                };
                 if let Some(found) = play(simpler).await.filter(is_no_longer) {
                     violation = found;
                 }
@@ -53,10 +55,10 @@ pub async fn shrink<F: Future<Output = Option<Violation>>>(
     violation
 }
 
-const SIMPLIFICATIONS: [fn(&mut Command, &mut Pace); 5] = [
-    |_, pace| *pace = Pace::Settle,
-    |command, _| change_open(command, |open| open.durability = Durability::Volatile),
-    |command, _| change_open(command, |open| open.caching = Caching::None),
+const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 5] = [
+    |_, pace| *pace = StepPacing::Settle,
+    |command, _| change_open(command, |open| open.durability = ModelDurability::Volatile),
+    |command, _| change_open(command, |open| open.caching = CachingRequest::None),
     |command, _| change_open(command, |open| open.delete_on_close = false),
     |command, _| {
         change_open(command, |open| {
@@ -65,8 +67,8 @@ const SIMPLIFICATIONS: [fn(&mut Command, &mut Pace); 5] = [
     },
 ];
 
-fn change_open(command: &mut Command, change: fn(&mut OpenRequest)) {
-    if let Command::Open(_, open) = command {
+fn change_open(command: &mut ClientCommand, change: fn(&mut OpenParameters)) {
+    if let ClientCommand::Open(_, open) = command {
         change(open);
     }
 }

@@ -4,263 +4,317 @@ use fastrand::Rng;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, LeaseState};
 
-use crate::deviation::{Deviation, Tolerances};
-use crate::event::{Break, CacheGrant, Event, Grant, Message, Reply, RequestId, Value};
-use crate::history::{
-    Clients, Command, Features, History, Mode, Step, SyntaxError, Topology, generate,
+use crate::deviation::{Deviation, ModelTolerances};
+use crate::event::{
+    BreakNotification, CacheGrant, CreateGrant, HistoryEvent, HistoryRequestId, ModelResponse,
+    ModelValue, ServerMessage,
 };
-use crate::judge::{Judge, Rejection};
-use crate::model::Model;
-use crate::operation::{ClientId, Durability, LeaseId, LeaseNumber, Operation};
+use crate::history::{
+    ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
+    ServerFeatures, ServerTopology, generate,
+};
+use crate::judge::{JudgeRejection, LinearizabilityJudge};
+use crate::model::ServerModel;
+use crate::operation::{
+    ClientOperation, HistoryClientId, LeaseNumber, ModelDurability, ModelLeaseId,
+};
 
-const SHARING_VIOLATION: Reply = Reply::Status(NtStatus::SHARING_VIOLATION);
+const SHARING_VIOLATION: ModelResponse = ModelResponse::Status(NtStatus::SHARING_VIOLATION);
 
 /// Events as a server under test might produce them.
 #[derive(Clone, Default)]
-struct Dialogue {
-    events: Vec<Event>,
-    clients: Clients,
+struct TestDialogue {
+    events: Vec<HistoryEvent>,
+    clients: ClientTracker,
 }
 
-impl Dialogue {
+impl TestDialogue {
     /// Two clients have logged on to a continuously available share.
-    fn new() -> Dialogue {
-        let mut dialogue = Dialogue::default();
+    fn new() -> TestDialogue {
+        let mut dialogue = TestDialogue::default();
         dialogue.log_on(0).log_on(1);
         dialogue
     }
 
-    fn add(&mut self, event: Event) -> &mut Dialogue {
+    fn add(&mut self, event: HistoryEvent) -> &mut TestDialogue {
         self.clients.observe(&event);
         self.events.push(event);
         self
     }
 
-    fn log_on(&mut self, client: u8) -> &mut Dialogue {
-        let id = self.submit(ClientId(client), Operation::LogOn { continuously_available: true });
-        self.answer(id, Reply::SUCCESS)
+    fn log_on(&mut self, client: u8) -> &mut TestDialogue {
+        let id = self.submit(
+            HistoryClientId(client),
+            ClientOperation::LogOn { continuously_available: true },
+        );
+        self.respond(id, ModelResponse::SUCCESS)
     }
 
-    fn submit(&mut self, client: ClientId, operation: Operation) -> RequestId {
-        let id = RequestId(self.events.len() as u32);
-        self.add(Event::Sent(client, id, operation));
+    fn submit(&mut self, client: HistoryClientId, operation: ClientOperation) -> HistoryRequestId {
+        let id = HistoryRequestId(self.events.len() as u32);
+        self.add(HistoryEvent::Sent(client, id, operation));
         id
     }
 
-    fn send(&mut self, line: &str) -> RequestId {
+    fn send(&mut self, line: &str) -> HistoryRequestId {
         let history: History = line.parse().unwrap();
-        let Step::Act(client, command, _) = &history.steps[0] else { panic!("{line}") };
-        let operation = self.clients.operation(*client, command, &Model::default()).unwrap();
+        let HistoryStep::Act(client, command, _) = &history.steps[0] else { panic!("{line}") };
+        let operation =
+            self.clients.operation_for(*client, command, &ServerModel::default()).unwrap();
         self.submit(*client, operation)
     }
 
-    fn answer(&mut self, id: RequestId, reply: Reply) -> &mut Dialogue {
+    fn respond(&mut self, id: HistoryRequestId, response: ModelResponse) -> &mut TestDialogue {
         let client = self.clients.requests[&id].0;
-        self.add(Event::Received(client, Message::Response(id, reply)))
+        self.add(HistoryEvent::Received(client, ServerMessage::Response(id, response)))
     }
 
-    fn ask(&mut self, line: &str, reply: Reply) -> &mut Dialogue {
+    fn exchange(&mut self, line: &str, response: ModelResponse) -> &mut TestDialogue {
         let id = self.send(line);
-        self.answer(id, reply)
+        self.respond(id, response)
     }
 
-    fn is_right_with(&self, tolerances: Tolerances) -> bool {
-        let judged = Judge::with_hindsight(tolerances, &self.events, 1_000);
-        assert_ne!(judged.as_ref().err(), Some(&Rejection::TooManyStates));
-        judged.is_ok()
+    fn is_accepted_with(&self, tolerances: ModelTolerances) -> bool {
+        let result = LinearizabilityJudge::search_exhaustively(tolerances, &self.events, 1_000);
+        assert_ne!(result.as_ref().err(), Some(&JudgeRejection::TooManyStates));
+        result.is_ok()
     }
 
-    fn is_right(&self) -> bool {
-        self.is_right_with(Tolerances::of_holdfast())
+    fn is_accepted(&self) -> bool {
+        self.is_accepted_with(ModelTolerances::of_holdfast())
     }
 }
 
-fn grant(action: CreateAction) -> Grant {
-    Grant {
-        action: Value::Is(action),
-        size: Value::Is(0),
+fn grant(action: CreateAction) -> CreateGrant {
+    CreateGrant {
+        action: ModelValue::Is(action),
+        size: ModelValue::Is(0),
         caching: CacheGrant::NONE,
-        durability: Value::Is(Durability::Volatile),
+        durability: ModelValue::Is(ModelDurability::Volatile),
     }
 }
 
-fn created() -> Reply {
-    Reply::Opened(grant(CreateAction::Created))
+fn created() -> ModelResponse {
+    ModelResponse::Opened(grant(CreateAction::Created))
 }
 
-fn opened() -> Reply {
-    Reply::Opened(grant(CreateAction::Opened))
+fn opened() -> ModelResponse {
+    ModelResponse::Opened(grant(CreateAction::Opened))
 }
 
-fn created_with(state: LeaseState, durability: Durability) -> Reply {
-    let caching = CacheGrant { state, epoch: Value::Is(1), is_breaking: Value::Is(false) };
-    Reply::Opened(Grant {
+fn created_with(state: LeaseState, durability: ModelDurability) -> ModelResponse {
+    let caching =
+        CacheGrant { state, epoch: ModelValue::Is(1), is_breaking: ModelValue::Is(false) };
+    ModelResponse::Opened(CreateGrant {
         caching,
-        durability: Value::Is(durability),
+        durability: ModelValue::Is(durability),
         ..grant(CreateAction::Created)
     })
 }
 
-fn break_of_first_lease(from: LeaseState, to: LeaseState) -> Event {
-    let lease = LeaseId::Key(ClientId(0), LeaseNumber(1));
-    Event::Received(
-        ClientId(0),
-        Message::Break(Break { lease, from, to, epoch: 2, needs_acknowledgement: true }),
+fn break_of_first_lease(from: LeaseState, to: LeaseState) -> HistoryEvent {
+    let lease = ModelLeaseId::Key(HistoryClientId(0), LeaseNumber(1));
+    HistoryEvent::Received(
+        HistoryClientId(0),
+        ServerMessage::BreakNotification(BreakNotification {
+            lease,
+            from,
+            to,
+            epoch: 2,
+            needs_acknowledgement: true,
+        }),
     )
 }
 
 #[test]
 fn a_writer_stays_out_of_a_file_that_shares_only_reading() {
-    let mut dialogue = Dialogue::new();
-    dialogue.ask("c0 h1 create a access=r share=r", created());
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=r share=r", created());
     let writer = "c1 h2 open A access=w share=rwd";
-    assert!(dialogue.clone().ask(writer, SHARING_VIOLATION).is_right());
-    assert!(!dialogue.ask(writer, opened()).is_right());
+    assert!(dialogue.clone().exchange(writer, SHARING_VIOLATION).is_accepted());
+    assert!(!dialogue.exchange(writer, opened()).is_accepted());
 }
 
 #[test]
 fn a_read_sees_a_write_unless_they_overlap() {
-    let mut dialogue = Dialogue::new();
-    dialogue.ask("c0 h1 create a access=w share=rwd", created());
-    dialogue.ask("c1 h2 open a access=r share=rwd", opened());
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=w share=rwd", created());
+    dialogue.exchange("c1 h2 open a access=r share=rwd", opened());
     let write = dialogue.send("c0 h1 write 0..1 7");
     let read = "c1 h2 read 0..1";
-    let old = Reply::Status(NtStatus::END_OF_FILE);
-    let new = Reply::Data(vec![7]);
-    assert!(dialogue.clone().ask(read, old.clone()).answer(write, Reply::SUCCESS).is_right());
-    assert!(dialogue.clone().ask(read, new.clone()).answer(write, Reply::SUCCESS).is_right());
-    assert!(!dialogue.clone().answer(write, Reply::SUCCESS).ask(read, old.clone()).is_right());
-    assert!(!dialogue.ask(read, new).ask(read, old).answer(write, Reply::SUCCESS).is_right());
+    let old = ModelResponse::Status(NtStatus::END_OF_FILE);
+    let new = ModelResponse::Data(vec![7]);
+    assert!(
+        dialogue
+            .clone()
+            .exchange(read, old.clone())
+            .respond(write, ModelResponse::SUCCESS)
+            .is_accepted()
+    );
+    assert!(
+        dialogue
+            .clone()
+            .exchange(read, new.clone())
+            .respond(write, ModelResponse::SUCCESS)
+            .is_accepted()
+    );
+    assert!(
+        !dialogue
+            .clone()
+            .respond(write, ModelResponse::SUCCESS)
+            .exchange(read, old.clone())
+            .is_accepted()
+    );
+    assert!(
+        !dialogue
+            .exchange(read, new)
+            .exchange(read, old)
+            .respond(write, ModelResponse::SUCCESS)
+            .is_accepted()
+    );
 }
 
 #[test]
 fn of_two_concurrent_creates_exactly_one_succeeds() {
-    let mut dialogue = Dialogue::new();
+    let mut dialogue = TestDialogue::new();
     let first = dialogue.send("c0 h1 create a access=w share=rwd");
     let second = dialogue.send("c1 h2 create A access=w share=rwd");
-    let collision = Reply::Status(NtStatus::OBJECT_NAME_COLLISION);
-    assert!(dialogue.clone().answer(first, collision.clone()).answer(second, created()).is_right());
-    assert!(!dialogue.clone().answer(first, created()).answer(second, created()).is_right());
-    assert!(!dialogue.answer(first, collision.clone()).answer(second, collision).is_right());
+    let collision = ModelResponse::Status(NtStatus::OBJECT_NAME_COLLISION);
+    assert!(
+        dialogue.clone().respond(first, collision.clone()).respond(second, created()).is_accepted()
+    );
+    assert!(!dialogue.clone().respond(first, created()).respond(second, created()).is_accepted());
+    assert!(!dialogue.respond(first, collision.clone()).respond(second, collision).is_accepted());
 }
 
 #[test]
 fn an_open_waits_for_the_break_of_a_write_lease() {
-    let mut dialogue = Dialogue::new();
-    let lease = created_with(LeaseState::RWH, Durability::Volatile);
-    dialogue.ask("c0 h1 create a access=rw share=rwd lease=RWH key=1", lease);
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RWH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=rw share=rwd lease=RWH key=1", lease);
     let open = dialogue.send("c1 h2 open a access=r share=rwd");
-    assert!(!dialogue.is_right(), "the break is missing");
+    assert!(!dialogue.is_accepted(), "the break is missing");
     dialogue.add(break_of_first_lease(LeaseState::RWH, LeaseState::RH));
-    assert!(dialogue.is_right());
-    assert!(!dialogue.clone().answer(open, opened()).is_right());
-    dialogue.ask("c0 h1 acknowledge", Reply::SUCCESS);
-    assert!(!dialogue.is_right(), "the response is missing");
-    assert!(dialogue.answer(open, opened()).is_right());
+    assert!(dialogue.is_accepted());
+    assert!(!dialogue.clone().respond(open, opened()).is_accepted());
+    dialogue.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS);
+    assert!(!dialogue.is_accepted(), "the response is missing");
+    assert!(dialogue.respond(open, opened()).is_accepted());
 }
 
 #[test]
 fn a_rename_that_has_waited_sees_the_opens_that_came_meanwhile() {
-    let mut dialogue = Dialogue::new();
-    let lease = created_with(LeaseState::RH, Durability::Volatile);
-    dialogue.ask("c0 h1 create a access=r share=rwd lease=RH key=1", lease);
-    dialogue.ask("c1 h2 open a access=d share=rwd", opened());
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=r share=rwd lease=RH key=1", lease);
+    dialogue.exchange("c1 h2 open a access=d share=rwd", opened());
     let rename = dialogue.send("c1 h2 rename b replace");
     dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
-    dialogue.ask("c0 h3 create b access=w share=-", created());
-    dialogue.ask("c0 h1 acknowledge", Reply::SUCCESS);
-    assert!(dialogue.clone().answer(rename, SHARING_VIOLATION).is_right());
-    assert!(!dialogue.answer(rename, Reply::SUCCESS).is_right());
+    dialogue.exchange("c0 h3 create b access=w share=-", created());
+    dialogue.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS);
+    assert!(dialogue.clone().respond(rename, SHARING_VIOLATION).is_accepted());
+    assert!(!dialogue.respond(rename, ModelResponse::SUCCESS).is_accepted());
 }
 
 #[test]
 fn an_overwrite_that_has_waited_may_still_overwrite() {
-    let mut dialogue = Dialogue::new();
-    let lease = created_with(LeaseState::RWH, Durability::Volatile);
-    dialogue.ask("c0 h1 create a access=rw share=d lease=RWH key=1", lease);
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RWH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=rw share=d lease=RWH key=1", lease);
     let open = dialogue.send("c1 h2 open a access=r share=rwd");
     dialogue.add(break_of_first_lease(LeaseState::RWH, LeaseState::RW));
     let overwrite = dialogue.send("c1 h3 overwrite a access=r share=rwd");
     dialogue
-        .ask("c0 echo", Reply::SUCCESS)
-        .ask("c0 h1 close", Reply::SUCCESS)
-        .answer(open, opened());
-    assert!(dialogue.answer(overwrite, Reply::Opened(grant(CreateAction::Overwritten))).is_right());
+        .exchange("c0 echo", ModelResponse::SUCCESS)
+        .exchange("c0 h1 close", ModelResponse::SUCCESS)
+        .respond(open, opened());
+    assert!(
+        dialogue
+            .respond(overwrite, ModelResponse::Opened(grant(CreateAction::Overwritten)))
+            .is_accepted()
+    );
 }
 
 #[test]
 fn a_failure_may_take_a_durable_open_but_no_persistent_one() {
     for (word, durability) in
-        [("durable", Durability::Durable), ("persistent", Durability::Persistent)]
+        [("durable", ModelDurability::Durable), ("persistent", ModelDurability::Persistent)]
     {
-        let mut dialogue = Dialogue::new();
+        let mut dialogue = TestDialogue::new();
         let create = format!("c0 h1 create a access=w share=- lease=RH key=1 {word}");
-        dialogue.ask(&create, created_with(LeaseState::RH, durability));
-        dialogue.add(Event::Disconnected(ClientId(0))).log_on(0);
-        dialogue.ask("c0 h1 reclaim", Reply::Status(NtStatus::OBJECT_NAME_NOT_FOUND));
-        assert!(!dialogue.is_right());
-        let with_failures = Tolerances { failures: true, ..Tolerances::of_holdfast() };
-        assert_eq!(dialogue.is_right_with(with_failures), durability == Durability::Durable);
+        dialogue.exchange(&create, created_with(LeaseState::RH, durability));
+        dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0))).log_on(0);
+        dialogue.exchange("c0 h1 reclaim", ModelResponse::Status(NtStatus::OBJECT_NAME_NOT_FOUND));
+        assert!(!dialogue.is_accepted());
+        let with_failures = ModelTolerances { failures: true, ..ModelTolerances::of_holdfast() };
+        assert_eq!(
+            dialogue.is_accepted_with(with_failures),
+            durability == ModelDurability::Durable
+        );
     }
 }
 
 #[test]
 fn an_unanswered_write_takes_effect_before_the_next_logon_or_never() {
-    let mut dialogue = Dialogue::new();
-    dialogue.ask("c0 h1 create a access=w share=rwd", created());
-    dialogue.ask("c1 h2 open a access=r share=rwd", opened());
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=w share=rwd", created());
+    dialogue.exchange("c1 h2 open a access=r share=rwd", opened());
     dialogue.send("c0 h1 write 0..1 7");
-    dialogue.add(Event::Disconnected(ClientId(0))).log_on(0);
+    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0))).log_on(0);
     let read = "c1 h2 read 0..1";
-    assert!(dialogue.clone().ask(read, Reply::Data(vec![7])).is_right());
-    assert!(dialogue.ask(read, Reply::Status(NtStatus::END_OF_FILE)).is_right());
-    assert!(!dialogue.ask(read, Reply::Data(vec![7])).is_right());
+    assert!(dialogue.clone().exchange(read, ModelResponse::Data(vec![7])).is_accepted());
+    assert!(dialogue.exchange(read, ModelResponse::Status(NtStatus::END_OF_FILE)).is_accepted());
+    assert!(!dialogue.exchange(read, ModelResponse::Data(vec![7])).is_accepted());
 }
 
 #[test]
 fn a_failure_may_lose_an_unflushed_write_only_with_its_open() {
     let tolerances =
-        Tolerances { failures: true, volatile_writes: true, ..Tolerances::of_holdfast() };
-    let is_right = |continuously_available, is_flushed, is_reclaimed| {
-        let mut dialogue = Dialogue::new();
-        let writer = ClientId(2);
-        let log_on = Operation::LogOn { continuously_available };
+        ModelTolerances { failures: true, volatile_writes: true, ..ModelTolerances::of_holdfast() };
+    let is_accepted = |continuously_available, is_flushed, is_reclaimed| {
+        let mut dialogue = TestDialogue::new();
+        let writer = HistoryClientId(2);
+        let log_on = ClientOperation::LogOn { continuously_available };
         let id = dialogue.submit(writer, log_on.clone());
-        dialogue.answer(id, Reply::SUCCESS);
-        let durable = created_with(LeaseState::RH, Durability::Durable);
-        dialogue.ask("c2 h1 create a access=w share=rwd lease=RH key=1 durable", durable);
-        dialogue.ask("c2 h1 write 0..1 7", Reply::SUCCESS);
+        dialogue.respond(id, ModelResponse::SUCCESS);
+        let durable = created_with(LeaseState::RH, ModelDurability::Durable);
+        dialogue.exchange("c2 h1 create a access=w share=rwd lease=RH key=1 durable", durable);
+        dialogue.exchange("c2 h1 write 0..1 7", ModelResponse::SUCCESS);
         if is_flushed {
-            dialogue.ask("c2 h1 flush", Reply::SUCCESS);
+            dialogue.exchange("c2 h1 flush", ModelResponse::SUCCESS);
         }
-        dialogue.add(Event::Disconnected(writer));
+        dialogue.add(HistoryEvent::Disconnected(writer));
         let id = dialogue.submit(writer, log_on);
-        dialogue.answer(id, Reply::SUCCESS);
+        dialogue.respond(id, ModelResponse::SUCCESS);
         if is_reclaimed {
-            let Reply::Opened(grant) = created_with(LeaseState::RH, Durability::Durable) else {
+            let ModelResponse::Opened(grant) =
+                created_with(LeaseState::RH, ModelDurability::Durable)
+            else {
                 unreachable!()
             };
-            dialogue.ask("c2 h1 reclaim", Reply::Opened(grant));
+            dialogue.exchange("c2 h1 reclaim", ModelResponse::Opened(grant));
         }
         // The file is empty again.
-        dialogue.ask("c1 h2 open a access=r share=rwd", opened());
-        dialogue.is_right_with(tolerances.clone())
+        dialogue.exchange("c1 h2 open a access=r share=rwd", opened());
+        dialogue.is_accepted_with(tolerances.clone())
     };
-    assert!(is_right(false, false, false));
-    assert!(!is_right(true, false, false));
-    assert!(!is_right(false, true, false));
-    assert!(!is_right(false, false, true));
+    assert!(is_accepted(false, false, false));
+    assert!(!is_accepted(true, false, false));
+    assert!(!is_accepted(false, true, false));
+    assert!(!is_accepted(false, false, true));
 }
 
 #[test]
 fn a_deviation_is_tolerated_only_if_it_is_named() {
-    let mut dialogue = Dialogue::new();
-    dialogue.ask("c0 h1 create a access=d share=rwd", created());
-    dialogue.ask("c1 h2 create b access=r share=rwd", created());
-    dialogue.ask("c0 h1 rename b replace", Reply::SUCCESS);
-    assert!(!dialogue.is_right_with(Tolerances::default()));
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=d share=rwd", created());
+    dialogue.exchange("c1 h2 create b access=r share=rwd", created());
+    dialogue.exchange("c0 h1 rename b replace", ModelResponse::SUCCESS);
+    assert!(!dialogue.is_accepted_with(ModelTolerances::default()));
     let deviations = [Deviation::ReplaceOpenFile].into();
-    assert!(dialogue.is_right_with(Tolerances { deviations, ..Tolerances::default() }));
+    assert!(
+        dialogue.is_accepted_with(ModelTolerances { deviations, ..ModelTolerances::default() })
+    );
 }
 
 #[test]
@@ -273,8 +327,9 @@ fn the_guarantees_list_each_deviation_of_holdfast() {
 }
 
 fn history_of(seed: u64) -> History {
-    let topology = Topology { nodes: 3, shares: vec![true, false], features: Features::ALL };
-    generate(seed, Mode::of_seed(seed), &topology)
+    let topology =
+        ServerTopology { nodes: 3, shares: vec![true, false], features: ServerFeatures::ALL };
+    generate(seed, GenerationMode::of_seed(seed), &topology)
 }
 
 #[test]
@@ -299,13 +354,13 @@ fn a_line_that_is_no_step_is_refused_with_its_number() {
     ];
     for line in lines {
         let text = format!("c0 echo # fine\n\n{line}\n");
-        assert_eq!(text.parse::<History>(), Err(SyntaxError { line: 3 }), "{line}");
+        assert_eq!(text.parse::<History>(), Err(HistorySyntaxError { line: 3 }), "{line}");
     }
 }
 
 #[test]
 fn the_model_has_an_outcome_for_whatever_a_dialogue_says() {
-    let tolerances = Tolerances::of_holdfast();
+    let tolerances = ModelTolerances::of_holdfast();
     for seed in 0..60 {
         let mut random = Rng::with_seed(seed);
         let text = history_of(seed).to_string();
@@ -320,22 +375,28 @@ fn the_model_has_an_outcome_for_whatever_a_dialogue_says() {
             .iter()
             .filter_map(|line| line.parse::<History>().ok())
             .flat_map(|history| history.steps);
-        let mut model = Model::default();
-        let mut clients = Clients::default();
+        let mut model = ServerModel::default();
+        let mut clients = ClientTracker::default();
         for (step, number) in steps.zip(0..) {
-            let Step::Act(client, command, _) = step else { continue };
+            let HistoryStep::Act(client, command, _) = step else { continue };
             let operation = match command {
-                Command::LogOn { .. } => Some(Operation::LogOn { continuously_available: true }),
-                command => clients.operation(client, &command, &model),
+                ClientCommand::LogOn { .. } => {
+                    Some(ClientOperation::LogOn { continuously_available: true })
+                }
+                command => clients.operation_for(client, &command, &model),
             };
             let Some(operation) = operation else { continue };
-            clients.observe(&Event::Sent(client, RequestId(number), operation.clone()));
-            model.submit(client, RequestId(number), operation);
+            clients.observe(&HistoryEvent::Sent(
+                client,
+                HistoryRequestId(number),
+                operation.clone(),
+            ));
+            model.submit(client, HistoryRequestId(number), operation);
             while let Some(outcomes) = model.due_step(&tolerances) {
                 model = random.choice(outcomes).expect("each step has an outcome");
             }
             for (client, message) in model.take_outbox() {
-                clients.observe(&Event::Received(client, message));
+                clients.observe(&HistoryEvent::Received(client, message));
             }
         }
     }

@@ -11,149 +11,178 @@ use holdfast_proto::types::{LeaseKey, LeaseState, OpenId};
 
 use super::{BLOCK_SIZE, Checker};
 use crate::event::{
-    At, BreakEnd, By, ClientEvent, ClientId, Event, HandleId, OpNumber, StorageOp, WriteEnd,
+    BreakOutcome, ClientEvent, ClientWriteOutcome, OperationId, RecordedStorageOp, SimClientId,
+    SimEvent, SimHandleId, SimTime, StorageIssuer,
 };
 
 /// A lease as its client knows it.
-struct Held {
-    client: ClientId,
+struct CachingLease {
+    client: SimClientId,
     /// Since when the client may cache; none if it may not.
-    since: Option<At>,
+    caching_since: Option<SimTime>,
     /// The highest epoch of a notification that has ended the caching.
-    ended: Option<u16>,
+    revoked_epoch: Option<u16>,
     /// The first change of which the client was not notified when it was answered.
-    missed: Option<(At, String)>,
+    missed_change: Option<(SimTime, String)>,
 }
 
 /// A change that is under way.
-struct Change {
-    client: ClientId,
+struct PendingChange {
+    client: SimClientId,
     file: String,
     /// The storage has carried the change out by then, or had not before: whoever may cache since an earlier time may
     /// have read what was there before.
-    effect: At,
+    effective_at: SimTime,
 }
 
 #[derive(Default)]
-pub struct Caches {
-    leases: BTreeMap<LeaseKey, Held>,
+pub struct CacheCoherenceChecker {
+    leases: BTreeMap<LeaseKey, CachingLease>,
     /// The epoch of each lease's last break that timed out. A response from before it may still be on its way.
-    expired: BTreeMap<LeaseKey, u16>,
+    timed_out_epochs: BTreeMap<LeaseKey, u16>,
     /// File or directory of each handle with a lease.
-    handles: BTreeMap<HandleId, (String, LeaseKey)>,
-    opens: BTreeMap<OpenId, HandleId>,
+    handles: BTreeMap<SimHandleId, (String, LeaseKey)>,
+    opens: BTreeMap<OpenId, SimHandleId>,
     /// Writes, each with its handle and the number of its block.
-    writes: BTreeMap<OpNumber, (Change, HandleId, u32)>,
+    pending_writes: BTreeMap<OperationId, (PendingChange, SimHandleId, u32)>,
     /// Paths that are being created or removed, with the directory, and whether they will exist.
-    names: BTreeMap<String, (Change, bool)>,
+    pending_name_changes: BTreeMap<String, (PendingChange, bool)>,
 }
 
-impl Caches {
-    fn seen(&mut self, at: At, client: ClientId, key: LeaseKey, (state, epoch): (LeaseState, u16)) {
-        let new = Held { client, since: None, ended: None, missed: None };
-        let held = self.leases.entry(key).or_insert(new);
+impl CacheCoherenceChecker {
+    fn on_lease_granted(
+        &mut self,
+        at: SimTime,
+        client: SimClientId,
+        key: LeaseKey,
+        (state, epoch): (LeaseState, u16),
+    ) {
+        let new =
+            CachingLease { client, caching_since: None, revoked_epoch: None, missed_change: None };
+        let cache = self.leases.entry(key).or_insert(new);
         // Until a break is acknowledged, a response has the state before it.
-        let is_old = held.ended.is_some_and(|ended| epoch < ended)
-            || self.expired.get(&key).is_some_and(|expired| epoch <= *expired);
-        held.since = (state.contains(LeaseState::READ) && !is_old).then_some(at);
-        held.missed = None;
+        let is_stale = cache.revoked_epoch.is_some_and(|ended| epoch < ended)
+            || self.timed_out_epochs.get(&key).is_some_and(|expired| epoch <= *expired);
+        cache.caching_since = (state.contains(LeaseState::READ) && !is_stale).then_some(at);
+        cache.missed_change = None;
     }
 
-    fn notified(&mut self, client: ClientId, key: LeaseKey, (left, epoch): (LeaseState, u16)) {
-        if !left.contains(LeaseState::READ) {
+    fn on_break_notification(
+        &mut self,
+        client: SimClientId,
+        key: LeaseKey,
+        (remaining, epoch): (LeaseState, u16),
+    ) {
+        if !remaining.contains(LeaseState::READ) {
             // The notification may come before the response that tells of the lease.
-            let new = Held { client, since: None, ended: None, missed: None };
-            let held = self.leases.entry(key).or_insert(new);
-            held.since = None;
-            held.missed = None;
-            held.ended = held.ended.max(Some(epoch));
+            let new = CachingLease {
+                client,
+                caching_since: None,
+                revoked_epoch: None,
+                missed_change: None,
+            };
+            let cache = self.leases.entry(key).or_insert(new);
+            cache.caching_since = None;
+            cache.missed_change = None;
+            cache.revoked_epoch = cache.revoked_epoch.max(Some(epoch));
         }
     }
 
     /// Called when a break has ended without the client's acknowledgement. The lease has lost everything, and the client
     /// learns that from the answer to its late acknowledgement.
-    fn expired(&mut self, key: LeaseKey, epoch: u16) {
-        self.expired.insert(key, epoch);
-        if let Some(held) = self.leases.get_mut(&key) {
-            held.since = None;
-            held.missed = None;
+    fn timed_out_epochs(&mut self, key: LeaseKey, epoch: u16) {
+        self.timed_out_epochs.insert(key, epoch);
+        if let Some(cache) = self.leases.get_mut(&key) {
+            cache.caching_since = None;
+            cache.missed_change = None;
         }
     }
 
     /// Called when a change was answered.
-    fn answered(&mut self, at: At, change: &Change, what: &str) {
+    fn on_change_acknowledged(&mut self, at: SimTime, change: &PendingChange, what: &str) {
         for (file, key) in self.handles.values().filter(|(file, _)| *file == change.file) {
-            if let Some(held) = self.leases.get_mut(key)
-                && held.client != change.client
-                && held.since.is_some_and(|since| since < change.effect)
+            if let Some(cache) = self.leases.get_mut(key)
+                && cache.client != change.client
+                && cache.caching_since.is_some_and(|since| since < change.effective_at)
             {
                 let what = || (at, format!("{what} {file} by {:?}", change.client));
-                held.missed.get_or_insert_with(what);
+                cache.missed_change.get_or_insert_with(what);
             }
         }
     }
 
     /// Called when the storage has carried something out.
-    fn applied(&mut self, at: At, by: &By, op: &StorageOp) {
-        let mut named = |name: &str| {
-            let is_meant =
-                |path: &str| path.rsplit_once('\\').is_some_and(|(_, last)| last == name);
-            let meant = self.names.iter_mut().filter(|(path, _)| is_meant(path));
-            meant.for_each(|(_, (change, _))| change.effect = at);
+    fn on_storage_applied(&mut self, at: SimTime, by: &StorageIssuer, op: &RecordedStorageOp) {
+        let mut mark_name_applied = |name: &str| {
+            let matches = |path: &str| path.rsplit_once('\\').is_some_and(|(_, last)| last == name);
+            let matching = self.pending_name_changes.iter_mut().filter(|(path, _)| matches(path));
+            matching.for_each(|(_, (change, _))| change.effective_at = at);
         };
         match op {
-            StorageOp::Named { name, .. } | StorageOp::Removed { name, .. } => named(name),
-            StorageOp::Moved { from, to, .. } => {
-                named(&from.1);
-                named(&to.1);
+            RecordedStorageOp::Named { name, .. } | RecordedStorageOp::Removed { name, .. } => {
+                mark_name_applied(name)
             }
-            StorageOp::Write { offset, .. } => {
+            RecordedStorageOp::Moved { from, to, .. } => {
+                mark_name_applied(&from.1);
+                mark_name_applied(&to.1);
+            }
+            RecordedStorageOp::Write { offset, .. } => {
                 let handle = by.open.and_then(|(open, _)| self.opens.get(&open));
-                let is_meant = |of: &HandleId, index: u32| {
-                    Some(of) == handle && u64::from(index) * BLOCK_SIZE == *offset
+                let matches = |writer: &SimHandleId, index: u32| {
+                    Some(writer) == handle && u64::from(index) * BLOCK_SIZE == *offset
                 };
-                let meant = self.writes.values_mut().filter(|(_, of, index)| is_meant(of, *index));
-                meant.for_each(|(change, ..)| change.effect = at);
+                let matching = self
+                    .pending_writes
+                    .values_mut()
+                    .filter(|(_, writer, index)| matches(writer, *index));
+                matching.for_each(|(change, ..)| change.effective_at = at);
             }
             _ => {}
         }
     }
 
-    fn confirmed(&mut self, handle: HandleId, sent: At) -> Result<(), String> {
+    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> Result<(), String> {
         let Some((_, key)) = self.handles.get(&handle) else { return Ok(()) };
-        let Some(held) = self.leases.get_mut(key) else { return Ok(()) };
-        match held.missed.take_if(|(at, _)| *at < sent) {
+        let Some(cache) = self.leases.get_mut(key) else { return Ok(()) };
+        match cache.missed_change.take_if(|(at, _)| *at < sent) {
             Some((at, what)) => Err(format!(
                 "{:?} may cache under the lease {key} since {:?}, and was not notified of {what}, \
                  which was answered at {at:?}",
-                held.client,
-                held.since.unwrap_or_default()
+                cache.client,
+                cache.caching_since.unwrap_or_default()
             )),
             None => Ok(()),
         }
     }
 
-    fn changes(&mut self, at: At, client: ClientId, event: &ClientEvent) {
+    fn on_client_change(&mut self, at: SimTime, client: SimClientId, event: &ClientEvent) {
         match event {
             ClientEvent::WriteInvoked { op, handle, block, .. } => {
-                let change = Change { client, file: block.file.clone(), effect: at };
-                self.writes.insert(*op, (change, *handle, block.index));
+                let change = PendingChange { client, file: block.file.clone(), effective_at: at };
+                self.pending_writes.insert(*op, (change, *handle, block.index));
             }
             ClientEvent::WriteEnded { op, end } => {
-                let write = self.writes.remove(op).filter(|_| *end == WriteEnd::Acknowledged);
+                let write = self
+                    .pending_writes
+                    .remove(op)
+                    .filter(|_| *end == ClientWriteOutcome::Acknowledged);
                 if let Some((change, ..)) = write {
-                    self.answered(at, &change, "a write to");
+                    self.on_change_acknowledged(at, &change, "a write to");
                 }
             }
             ClientEvent::NameChanging { path, appears } => {
                 let file = path.rsplit_once('\\').map_or("", |(dir, _)| dir).to_owned();
-                self.names.insert(path.clone(), (Change { client, file, effect: at }, *appears));
+                self.pending_name_changes.insert(
+                    path.clone(),
+                    (PendingChange { client, file, effective_at: at }, *appears),
+                );
             }
             ClientEvent::NameChanged { path, there } => {
                 // A change that the server has refused leaves the name as it was.
-                let changed = self.names.remove(path).filter(|(_, appears)| appears == there);
+                let changed =
+                    self.pending_name_changes.remove(path).filter(|(_, appears)| appears == there);
                 if let Some((change, _)) = changed {
-                    self.answered(at, &change, "a change of names in");
+                    self.on_change_acknowledged(at, &change, "a change of names in");
                 }
             }
             _ => {}
@@ -161,41 +190,41 @@ impl Caches {
     }
 }
 
-impl Checker for Caches {
+impl Checker for CacheCoherenceChecker {
     fn name(&self) -> &'static str {
         "caches"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         let (client, event) = match event {
-            Event::Client { client, event } => (client, event),
-            Event::Applied { by, op, ok: true, .. } => {
-                self.applied(at, by, op);
+            SimEvent::Client { client, event } => (client, event),
+            SimEvent::Applied { by, op, ok: true, .. } => {
+                self.on_storage_applied(at, by, op);
                 return Ok(());
             }
-            Event::BreakEnded {
+            SimEvent::BreakEnded {
                 key: LeaseName::Key(key),
                 epoch,
-                how: BreakEnd::InTime { .. },
+                how: BreakOutcome::InTime { .. },
                 ..
             } => {
-                self.expired(*key, *epoch);
+                self.timed_out_epochs(*key, *epoch);
                 return Ok(());
             }
             _ => return Ok(()),
         };
         match event {
             ClientEvent::LeaseSeen { key, state, epoch } => {
-                self.seen(at, *client, *key, (*state, *epoch));
+                self.on_lease_granted(at, *client, *key, (*state, *epoch));
             }
             ClientEvent::BreakReceived { key, to, epoch, .. }
             | ClientEvent::BreakPutOff { key, to, epoch }
             | ClientEvent::Acknowledging { key, to, epoch } => {
-                self.notified(*client, *key, (*to, *epoch));
+                self.on_break_notification(*client, *key, (*to, *epoch));
             }
             ClientEvent::LeaseGone { key } => {
                 self.leases.remove(key);
-                self.expired.remove(key);
+                self.timed_out_epochs.remove(key);
             }
             ClientEvent::Opened { handle, open, file, lease, .. } => {
                 self.opens.insert(*open, *handle);
@@ -206,8 +235,10 @@ impl Checker for Caches {
             ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
                 self.handles.remove(handle);
             }
-            ClientEvent::Confirmed { handle, sent } => return self.confirmed(*handle, *sent),
-            event => self.changes(at, *client, event),
+            ClientEvent::Confirmed { handle, sent } => {
+                return self.on_handle_confirmed(*handle, *sent);
+            }
+            event => self.on_client_change(at, *client, event),
         }
         Ok(())
     }
@@ -222,75 +253,77 @@ mod tests {
 
     const KEY: LeaseKey = Guid([1; 16]);
 
-    fn seen(epoch: u16) -> Event {
+    fn seen(epoch: u16) -> SimEvent {
         client(2, ClientEvent::LeaseSeen { key: KEY, state: LeaseState::RH, epoch })
     }
 
-    fn opened(file: &str) -> Event {
-        let handle = HandleId(5);
+    fn opened(file: &str) -> SimEvent {
+        let handle = SimHandleId(5);
         let open = OpenId(5);
         let file = file.to_owned();
         client(2, ClientEvent::Opened { handle, open, file, timeout: None, lease: Some(KEY) })
     }
 
     fn opened_by_writer() -> ClientEvent {
-        let handle = HandleId(1);
+        let handle = SimHandleId(1);
         let open = OpenId(9);
         let file = "f".to_owned();
         ClientEvent::Opened { handle, open, file, timeout: None, lease: None }
     }
 
-    fn broken(epoch: u16) -> Event {
+    fn broken(epoch: u16) -> SimEvent {
         let from = LeaseState::RH;
         let to = LeaseState::NONE;
         client(2, ClientEvent::BreakReceived { key: KEY, from, to, epoch })
     }
 
-    fn confirmed(sent: u64) -> Event {
-        client(2, ClientEvent::Confirmed { handle: HandleId(5), sent: ms(sent) })
+    fn confirmed(sent: u64) -> SimEvent {
+        client(2, ClientEvent::Confirmed { handle: SimHandleId(5), sent: ms(sent) })
     }
 
-    fn judged(events: &[(u64, Event)]) -> Result<(), String> {
-        judge(&mut Caches::default(), events)
+    fn run(events: &[(u64, SimEvent)]) -> Result<(), String> {
+        check_events(&mut CacheCoherenceChecker::default(), events)
     }
 
     #[test]
     fn a_client_that_is_not_notified_of_a_write_is_detected() {
         let write = |from, to| {
-            [(from, write_invoked(1, 1, 7)), (to, write_ended(1, WriteEnd::Acknowledged))]
+            [(from, write_invoked(1, 1, 7)), (to, write_ended(1, ClientWriteOutcome::Acknowledged))]
         };
         let lease = [(1, seen(1)), (2, opened("f"))];
-        let verdict = |between: &[(u64, Event)], sent| {
+        let verdict = |between: &[(u64, SimEvent)], sent| {
             let before = [&lease[..], &write(3, 6), between].concat();
-            judged(&[&before[..], &[(sent + 1, confirmed(sent))]].concat())
+            run(&[&before[..], &[(sent + 1, confirmed(sent))]].concat())
         };
         assert!(verdict(&[], 7).is_err());
         assert!(verdict(&[], 5).is_ok(), "the notification may be under way");
         assert!(verdict(&[(7, broken(2))], 8).is_ok());
-        let how = BreakEnd::InTime { told: Some(ms(900)), enough: ms(500), away: false };
-        let late = Event::BreakEnded { key: KEY.into(), epoch: 2, persistent: true, how };
+        let how = BreakOutcome::InTime { told: Some(ms(900)), enough: ms(500), away: false };
+        let late = SimEvent::BreakEnded { key: KEY.into(), epoch: 2, persistent: true, how };
         assert!(verdict(&[(7, late.clone())], 8).is_ok(), "a break was not acknowledged in time");
         let granted_after_timeout = |epoch| {
             let granted = [(1, late.clone()), (2, seen(epoch)), (2, opened("f"))];
-            judged(&[&granted[..], &write(5, 6), &[(9, confirmed(8))]].concat())
+            run(&[&granted[..], &write(5, 6), &[(9, confirmed(8))]].concat())
         };
         assert!(granted_after_timeout(1).is_ok(), "the response was sent before the break");
         assert!(granted_after_timeout(4).is_err());
         // The response to a reconnect has the state before the break.
         let late = [&lease[..], &[(3, broken(2)), (4, seen(1))], &write(5, 6)].concat();
-        assert!(judged(&[&late[..], &[(9, confirmed(8))]].concat()).is_ok());
+        assert!(run(&[&late[..], &[(9, confirmed(8))]].concat()).is_ok());
         // Whether the lease was given before the write took effect, only the storage shows.
-        let verdict = |applied: &[(u64, Event)]| {
+        let verdict = |applied: &[(u64, SimEvent)]| {
             let writer = client(1, opened_by_writer());
-            let [begins, ends] = write(2, 6);
-            let before = [&[(1, writer), begins, (3, seen(1)), (4, opened("f"))], applied].concat();
-            judged(&[&before[..], &[ends, (9, confirmed(8))]].concat())
+            let [invoked, ends] = write(2, 6);
+            let before =
+                [&[(1, writer), invoked, (3, seen(1)), (4, opened("f"))], applied].concat();
+            run(&[&before[..], &[ends, (9, confirmed(8))]].concat())
         };
         assert!(verdict(&[]).is_ok());
         let number = 1;
         let op = write_op(0);
         assert!(
-            verdict(&[(5, Event::Applied { number, by: by(1, 1, 9, 1), op, ok: true })]).is_err()
+            verdict(&[(5, SimEvent::Applied { number, by: by(1, 1, 9, 1), op, ok: true })])
+                .is_err()
         );
     }
 
@@ -300,7 +333,7 @@ mod tests {
             let path = "d\\a".to_owned();
             let changing = ClientEvent::NameChanging { path: path.clone(), appears: true };
             let changed = ClientEvent::NameChanged { path, there };
-            judged(&[
+            run(&[
                 (1, seen(1)),
                 (2, opened("d")),
                 (3, client(1, changing)),

@@ -6,44 +6,67 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Block, ClientEvent, Event, HandleId};
+use crate::event::{BlockAddress, ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// A lock that a handle may hold.
-struct Asked {
-    handle: HandleId,
+struct PossibleLock {
+    handle: SimHandleId,
     /// When it was certain that the handle does not hold the lock any more.
-    until: Option<At>,
+    released_at: Option<SimTime>,
     /// The outcome of an earlier LOCK of the same handle is unknown, so that the handle may keep itself out.
-    twice: bool,
+    has_unknown_predecessor: bool,
 }
 
 #[derive(Default)]
-pub struct Conflicts {
-    asked: BTreeMap<Block, Vec<Asked>>,
-    opens: BTreeMap<OpenId, HandleId>,
+pub struct FalseConflictChecker {
+    possible_locks: BTreeMap<BlockAddress, Vec<PossibleLock>>,
+    opens: BTreeMap<OpenId, SimHandleId>,
 }
 
-impl Conflicts {
-    fn ask(&mut self, handle: HandleId, block: &Block) {
-        let asked = self.asked.entry(block.clone()).or_default();
-        match asked.iter_mut().find(|lock| lock.handle == handle && lock.until.is_none()) {
-            Some(lock) => lock.twice = true,
-            None => asked.push(Asked { handle, until: None, twice: false }),
+impl FalseConflictChecker {
+    fn on_lock_requested(&mut self, handle: SimHandleId, block: &BlockAddress) {
+        let possible_locks = self.possible_locks.entry(block.clone()).or_default();
+        match possible_locks
+            .iter_mut()
+            .find(|lock| lock.handle == handle && lock.released_at.is_none())
+        {
+            Some(lock) => lock.has_unknown_predecessor = true,
+            None => possible_locks.push(PossibleLock {
+                handle,
+                released_at: None,
+                has_unknown_predecessor: false,
+            }),
         }
     }
 
-    fn end(&mut self, at: At, is_over: impl Fn(&Block, &Asked) -> bool) {
-        for (block, asked) in &mut self.asked {
-            let ended = asked.iter_mut().filter(|lock| lock.until.is_none());
-            ended.filter(|lock| is_over(block, lock)).for_each(|lock| lock.until = Some(at));
+    fn release_where(
+        &mut self,
+        at: SimTime,
+        is_released: impl Fn(&BlockAddress, &PossibleLock) -> bool,
+    ) {
+        for (block, possible_locks) in &mut self.possible_locks {
+            let ended = possible_locks.iter_mut().filter(|lock| lock.released_at.is_none());
+            ended
+                .filter(|lock| is_released(block, lock))
+                .for_each(|lock| lock.released_at = Some(at));
         }
     }
 
-    fn kept_out(&self, handle: HandleId, block: &Block, sent: At) -> Result<(), String> {
-        let is_reason = |lock: &Asked| {
-            (lock.handle != handle || lock.twice) && lock.until.is_none_or(|until| until >= sent)
+    fn check_conflict_is_justified(
+        &self,
+        handle: SimHandleId,
+        block: &BlockAddress,
+        sent: SimTime,
+    ) -> Result<(), String> {
+        let justifies_conflict = |lock: &PossibleLock| {
+            (lock.handle != handle || lock.has_unknown_predecessor)
+                && lock.released_at.is_none_or(|released_at| released_at >= sent)
         };
-        match self.asked.get(block).is_some_and(|asked| asked.iter().any(is_reason)) {
+        match self
+            .possible_locks
+            .get(block)
+            .is_some_and(|possible_locks| possible_locks.iter().any(justifies_conflict))
+        {
             true => Ok(()),
             false => Err(format!(
                 "{handle:?} was kept out of {block:?}, asked for at {sent:?}, by a lock that nobody has"
@@ -52,30 +75,36 @@ impl Conflicts {
     }
 }
 
-impl Checker for Conflicts {
+impl Checker for FalseConflictChecker {
     fn name(&self) -> &'static str {
         "conflicts"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::OpensGone { opens } => {
-                let gone: Vec<HandleId> =
+            SimEvent::OpensGone { opens } => {
+                let gone: Vec<SimHandleId> =
                     opens.iter().filter_map(|open| self.opens.remove(open)).collect();
                 if !gone.is_empty() {
-                    self.end(at, |_, lock| gone.contains(&lock.handle));
+                    self.release_where(at, |_, lock| gone.contains(&lock.handle));
                 }
             }
-            Event::Client { event, .. } => match event {
+            SimEvent::Client { event, .. } => match event {
                 ClientEvent::Opened { handle, open, .. } => {
                     self.opens.insert(*open, *handle);
                 }
-                ClientEvent::LockInvoked { handle, block } => self.ask(*handle, block),
+                ClientEvent::LockInvoked { handle, block } => {
+                    self.on_lock_requested(*handle, block)
+                }
                 ClientEvent::NotLocked { handle, block } => {
-                    self.end(at, |of, lock| of == block && lock.handle == *handle && !lock.twice);
+                    self.release_where(at, |locked_block, lock| {
+                        locked_block == block
+                            && lock.handle == *handle
+                            && !lock.has_unknown_predecessor
+                    });
                 }
                 ClientEvent::KeptOut { handle, block, sent } => {
-                    return self.kept_out(*handle, block, *sent);
+                    return self.check_conflict_is_justified(*handle, block, *sent);
                 }
                 _ => {}
             },
@@ -93,24 +122,26 @@ mod tests {
     #[test]
     fn a_conflict_with_a_lock_that_nobody_holds_is_detected() {
         let lock = |handle| {
-            client(1, ClientEvent::LockInvoked { handle: HandleId(handle), block: block(0) })
+            client(1, ClientEvent::LockInvoked { handle: SimHandleId(handle), block: block(0) })
         };
         let kept_out = |sent| {
-            let handle = HandleId(2);
+            let handle = SimHandleId(2);
             let sent = ms(sent);
             client(2, ClientEvent::KeptOut { handle, block: block(0), sent })
         };
-        let unlocked = client(1, ClientEvent::NotLocked { handle: HandleId(1), block: block(0) });
-        let gone = Event::OpensGone { opens: vec![OpenId(9)] };
-        let verdict = |events: &[(u64, Event)]| judge(&mut Conflicts::default(), events);
+        let unlocked =
+            client(1, ClientEvent::NotLocked { handle: SimHandleId(1), block: block(0) });
+        let gone = SimEvent::OpensGone { opens: vec![OpenId(9)] };
+        let verdict =
+            |events: &[(u64, SimEvent)]| check_events(&mut FalseConflictChecker::default(), events);
         assert!(verdict(&[(1, lock(1)), (9, kept_out(5))]).is_ok());
         assert!(verdict(&[(9, kept_out(5))]).is_err());
         assert!(verdict(&[(1, lock(2)), (9, kept_out(5))]).is_err(), "its own lock is no reason");
         assert!(verdict(&[(1, lock(2)), (2, lock(2)), (9, kept_out(5))]).is_ok());
         for end in [unlocked, gone] {
-            let begun = [(1, opened(1, 1, 9, None)), (2, lock(1)), (6, end)];
-            assert!(verdict(&[&begun[..], &[(9, kept_out(5))]].concat()).is_ok());
-            assert!(verdict(&[&begun[..], &[(9, kept_out(7))]].concat()).is_err());
+            let prefix = [(1, opened(1, 1, 9, None)), (2, lock(1)), (6, end)];
+            assert!(verdict(&[&prefix[..], &[(9, kept_out(5))]].concat()).is_ok());
+            assert!(verdict(&[&prefix[..], &[(9, kept_out(7))]].concat()).is_err());
         }
     }
 }

@@ -6,25 +6,25 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::FileKey;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event, StorageOp};
+use crate::event::{ClientEvent, RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct CreateOnce {
+pub struct CreateOnceChecker {
     /// Names that were created and not removed since, with their directories and files.
-    named: BTreeMap<Name, Option<FileKey>>,
+    named: BTreeMap<DirectoryEntryName, Option<FileKey>>,
 }
 
-type Name = (FileKey, String);
+type DirectoryEntryName = (FileKey, String);
 
-impl CreateOnce {
-    fn named(&mut self, file: Option<FileKey>, name: Name) -> Result<(), String> {
+impl CreateOnceChecker {
+    fn named(&mut self, file: Option<FileKey>, name: DirectoryEntryName) -> Result<(), String> {
         match self.named.insert(name.clone(), file) {
             Some(_) => Err(format!("{} was put in place twice", name.1)),
             None => Ok(()),
         }
     }
 
-    fn moved(&mut self, file: FileKey, from: &Name, to: &Name) {
+    fn on_renamed(&mut self, file: FileKey, from: &DirectoryEntryName, to: &DirectoryEntryName) {
         // The file may have its new name already. Its old name may then belong to another file.
         if self.named.get(to) == Some(&Some(file)) {
             return;
@@ -34,43 +34,46 @@ impl CreateOnce {
     }
 
     /// Removes the streams of a file that was overwritten, except for those in use.
-    fn overwritten(&mut self, file: FileKey, streams_in_use: &[FileKey]) {
+    fn on_overwritten(&mut self, file: FileKey, streams_in_use: &[FileKey]) {
         let stays = |stream: Option<FileKey>| stream.is_some_and(|s| streams_in_use.contains(&s));
         self.named.retain(|(dir, _), stream| *dir != file || stays(*stream));
     }
 }
 
-impl Checker for CreateOnce {
+impl Checker for CreateOnceChecker {
     fn name(&self) -> &'static str {
         "create once"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Client { client, event: ClientEvent::NotCreated { handle, file, answer } } => {
-                Err(format!(
-                    "{handle:?} of {client:?} was to create {file}, which nobody else uses, and got \
+            SimEvent::Client {
+                client,
+                event: ClientEvent::NotCreated { handle, file, answer },
+            } => Err(format!(
+                "{handle:?} of {client:?} was to create {file}, which nobody else uses, and got \
                  {answer}"
-                ))
-            }
-            Event::Applied { op, ok: true, .. } => match op {
-                StorageOp::Named { file, dir, name } => self.named(*file, (*dir, name.clone())),
-                StorageOp::Moved { file, from, to } => {
-                    self.moved(*file, from, to);
+            )),
+            SimEvent::Applied { op, ok: true, .. } => match op {
+                RecordedStorageOp::Named { file, dir, name } => {
+                    self.named(*file, (*dir, name.clone()))
+                }
+                RecordedStorageOp::Moved { file, from, to } => {
+                    self.on_renamed(*file, from, to);
                     Ok(())
                 }
-                StorageOp::Removed { dir, name, .. } => {
+                RecordedStorageOp::Removed { dir, name, .. } => {
                     self.named.remove(&(*dir, name.clone()));
                     Ok(())
                 }
-                StorageOp::Overwrite { file, streams_in_use } => {
-                    self.overwritten(*file, streams_in_use);
+                RecordedStorageOp::Overwrite { file, streams_in_use } => {
+                    self.on_overwritten(*file, streams_in_use);
                     Ok(())
                 }
                 _ => Ok(()),
             },
             // An unsynced name may be gone and must then be created again.
-            Event::StoragePowerCut => {
+            SimEvent::StoragePowerCut => {
                 self.named.clear();
                 Ok(())
             }
@@ -83,39 +86,42 @@ impl Checker for CreateOnce {
 mod tests {
     use super::super::testing::*;
     use super::*;
-    use crate::event::HandleId;
+    use crate::event::SimHandleId;
 
     #[test]
     fn a_create_that_collides_with_its_own_file_is_detected() {
         let answer = "OBJECT_NAME_COLLISION".to_owned();
         let file = "new-1".to_owned();
-        let event = client(1, ClientEvent::NotCreated { handle: HandleId(1), file, answer });
-        assert!(judge(&mut CreateOnce::default(), &[(1, event)]).is_err());
+        let event = client(1, ClientEvent::NotCreated { handle: SimHandleId(1), file, answer });
+        assert!(check_events(&mut CreateOnceChecker::default(), &[(1, event)]).is_err());
     }
 
-    fn applied(op: StorageOp) -> (u64, Event) {
-        (1, Event::Applied { number: 1, by: by(1, 1, 1, 1), op, ok: true })
+    fn applied(op: RecordedStorageOp) -> (u64, SimEvent) {
+        (1, SimEvent::Applied { number: 1, by: by(1, 1, 1, 1), op, ok: true })
     }
 
-    fn named(name: &str) -> (u64, Event) {
-        applied(StorageOp::Named { file: None, dir: file(9), name: name.to_owned() })
+    fn named(name: &str) -> (u64, SimEvent) {
+        applied(RecordedStorageOp::Named { file: None, dir: file(9), name: name.to_owned() })
     }
 
     #[test]
     fn a_second_file_with_the_same_name_is_detected() {
-        let removed = StorageOp::Removed { file: file(1), dir: file(9), name: "a".to_owned() };
+        let removed =
+            RecordedStorageOp::Removed { file: file(1), dir: file(9), name: "a".to_owned() };
         let again = [named("a"), applied(removed), named("a")];
-        assert!(judge(&mut CreateOnce::default(), &again).is_ok());
-        assert!(judge(&mut CreateOnce::default(), &[named("a"), named("a")]).is_err());
+        assert!(check_events(&mut CreateOnceChecker::default(), &again).is_ok());
+        assert!(
+            check_events(&mut CreateOnceChecker::default(), &[named("a"), named("a")]).is_err()
+        );
     }
 
     #[test]
     fn a_rename_frees_only_the_old_name_of_its_file() {
-        let place = |name: &str| (file(9), name.to_owned());
+        let entry = |name: &str| (file(9), name.to_owned());
         let moved = |from, to| {
-            applied(StorageOp::Moved { file: file(1), from: place(from), to: place(to) })
+            applied(RecordedStorageOp::Moved { file: file(1), from: entry(from), to: entry(to) })
         };
-        let judge = |events: &[_]| judge(&mut CreateOnce::default(), events);
+        let judge = |events: &[_]| check_events(&mut CreateOnceChecker::default(), events);
         assert!(judge(&[named("a"), named("b"), moved("a", "c"), named("a")]).is_ok());
         assert!(judge(&[named("a"), named("b"), moved("a", "c"), named("b")]).is_err());
         assert!(judge(&[named("a"), named("b"), moved("a", "c"), named("c")]).is_err());

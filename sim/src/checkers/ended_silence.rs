@@ -7,23 +7,23 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Event, StorageOp};
+use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct EndedSilence {
-    ended: BTreeSet<(OpenId, u64)>,
+pub struct EndedOpenChecker {
+    ended_opens: BTreeSet<(OpenId, u64)>,
 }
 
-impl Checker for EndedSilence {
+impl Checker for EndedOpenChecker {
     fn name(&self) -> &'static str {
         "ended silence"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::OpensEnded { opens } => self.ended.extend(opens),
-            Event::Applied { number, by, op, .. } if *op != StorageOp::Look => {
-                if let Some(open) = by.open.filter(|open| self.ended.contains(open)) {
+            SimEvent::OpensEnded { opens } => self.ended_opens.extend(opens),
+            SimEvent::Applied { number, by, op, .. } if *op != RecordedStorageOp::Look => {
+                if let Some(open) = by.open.filter(|open| self.ended_opens.contains(open)) {
                     return Err(format!(
                         "operation {number} of {by:?} ({op:?}) was applied when {open:?} had ended"
                     ));
@@ -42,15 +42,17 @@ mod tests {
 
     #[test]
     fn storage_calls_after_the_end_of_an_open_are_detected() {
-        let applied = |generation| Event::Applied {
+        let applied = |generation| SimEvent::Applied {
             number: 1,
             by: by(1, 1, 5, generation),
             op: write_op(0),
             ok: true,
         };
-        let ended = Event::OpensEnded { opens: vec![(OpenId(5), 2)] };
-        let mut checker = EndedSilence::default();
-        assert!(judge(&mut checker, &[(1, applied(2)), (2, ended), (3, applied(3))]).is_ok());
-        assert!(judge(&mut checker, &[(4, applied(2))]).is_err());
+        let ended = SimEvent::OpensEnded { opens: vec![(OpenId(5), 2)] };
+        let mut checker = EndedOpenChecker::default();
+        assert!(
+            check_events(&mut checker, &[(1, applied(2)), (2, ended), (3, applied(3))]).is_ok()
+        );
+        assert!(check_events(&mut checker, &[(4, applied(2))]).is_err());
     }
 }

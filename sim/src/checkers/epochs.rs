@@ -8,54 +8,56 @@ use holdfast_cluster::command::LeaseName;
 use holdfast_proto::types::LeaseKey;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct Epochs {
+pub struct LeaseEpochChecker {
     /// The highest epoch of each lease, and whether a break notification had it.
-    seen: BTreeMap<LeaseKey, (u16, bool)>,
+    highest_epochs: BTreeMap<LeaseKey, (u16, bool)>,
     /// Leases that a response has granted. Of others, the client has only received breaks.
     granted: BTreeSet<LeaseKey>,
 }
 
-impl Epochs {
+impl LeaseEpochChecker {
     /// An open may expire before its client's repeated CREATE has reached the log. That CREATE then gets a new lease.
     fn forget_ungranted(&mut self, gone: &[LeaseName]) {
-        self.seen.retain(|key, _| self.granted.contains(key) || !gone.contains(&(*key).into()));
+        self.highest_epochs
+            .retain(|key, _| self.granted.contains(key) || !gone.contains(&(*key).into()));
     }
 }
 
-impl Checker for Epochs {
+impl Checker for LeaseEpochChecker {
     fn name(&self) -> &'static str {
         "epochs"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
-        if let Event::LeasesGone { keys } = event {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+        if let SimEvent::LeasesGone { keys } = event {
             self.forget_ungranted(keys);
         }
-        let Event::Client { event, .. } = event else { return Ok(()) };
-        let (key, epoch, broken) = match event {
+        let SimEvent::Client { event, .. } = event else { return Ok(()) };
+        let (key, epoch, is_break) = match event {
             ClientEvent::LeaseSeen { key, epoch, .. } => {
                 self.granted.insert(*key);
                 (key, *epoch, false)
             }
             ClientEvent::BreakReceived { key, epoch, .. } => (key, *epoch, true),
             ClientEvent::LeaseGone { key } => {
-                self.seen.remove(key);
+                self.highest_epochs.remove(key);
                 self.granted.remove(key);
                 return Ok(());
             }
             _ => return Ok(()),
         };
-        let (seen, by_break) = *self.seen.entry(*key).or_insert((epoch, broken));
-        if !broken && by_break && epoch + 1 == seen {
+        let (highest, highest_is_from_break) =
+            *self.highest_epochs.entry(*key).or_insert((epoch, is_break));
+        if !is_break && highest_is_from_break && epoch + 1 == highest {
             return Ok(());
         }
-        if epoch < seen {
-            return Err(format!("the lease {key} is told with epoch {epoch} after {seen}"));
+        if epoch < highest {
+            return Err(format!("the lease {key} is told with epoch {epoch} after {highest}"));
         }
-        self.seen.insert(*key, (epoch, broken));
+        self.highest_epochs.insert(*key, (epoch, is_break));
         Ok(())
     }
 }
@@ -73,8 +75,12 @@ mod tests {
             let state = LeaseState::RH;
             client(1, ClientEvent::LeaseSeen { key, state, epoch })
         };
-        assert!(judge(&mut Epochs::default(), &[(1, seen(2)), (2, seen(3))]).is_ok());
-        assert!(judge(&mut Epochs::default(), &[(1, seen(3)), (2, seen(2))]).is_err());
+        assert!(
+            check_events(&mut LeaseEpochChecker::default(), &[(1, seen(2)), (2, seen(3))]).is_ok()
+        );
+        assert!(
+            check_events(&mut LeaseEpochChecker::default(), &[(1, seen(3)), (2, seen(2))]).is_err()
+        );
         let broken = |epoch| {
             let key = Guid([1; 16]);
             let from = LeaseState::RH;
@@ -82,10 +88,18 @@ mod tests {
             client(1, ClientEvent::BreakReceived { key, from, to, epoch })
         };
         let events = [(1, seen(2)), (2, broken(3)), (3, seen(2)), (4, broken(3)), (5, seen(3))];
-        assert!(judge(&mut Epochs::default(), &events).is_ok());
-        assert!(judge(&mut Epochs::default(), &[(1, broken(4)), (2, seen(2))]).is_err());
-        let gone = || Event::LeasesGone { keys: vec![Guid([1; 16]).into()] };
-        let again = |first| judge(&mut Epochs::default(), &[(1, first), (2, gone()), (3, seen(1))]);
+        assert!(check_events(&mut LeaseEpochChecker::default(), &events).is_ok());
+        assert!(
+            check_events(&mut LeaseEpochChecker::default(), &[(1, broken(4)), (2, seen(2))])
+                .is_err()
+        );
+        let gone = || SimEvent::LeasesGone { keys: vec![Guid([1; 16]).into()] };
+        let again = |first| {
+            check_events(
+                &mut LeaseEpochChecker::default(),
+                &[(1, first), (2, gone()), (3, seen(1))],
+            )
+        };
         assert!(again(broken(3)).is_ok());
         assert!(again(seen(3)).is_err());
     }

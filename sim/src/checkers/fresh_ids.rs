@@ -8,20 +8,20 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct FreshIds {
+pub struct UniqueOpenIdChecker {
     used: BTreeSet<OpenId>,
 }
 
-impl Checker for FreshIds {
+impl Checker for UniqueOpenIdChecker {
     fn name(&self) -> &'static str {
         "fresh ids"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
-        let Event::OpenMade { open } = event else { return Ok(()) };
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::OpenMade { open } = event else { return Ok(()) };
         match self.used.insert(*open) {
             true => Ok(()),
             false => Err(format!("a new open has the id {open}, which another one had before")),
@@ -36,8 +36,14 @@ mod tests {
 
     #[test]
     fn a_reused_open_id_is_detected() {
-        let made = |open| Event::OpenMade { open: OpenId(open) };
-        assert!(judge(&mut FreshIds::default(), &[(1, made(3)), (2, made(1))]).is_ok());
-        assert!(judge(&mut FreshIds::default(), &[(1, made(3)), (2, made(3))]).is_err());
+        let created = |open| SimEvent::OpenMade { open: OpenId(open) };
+        assert!(
+            check_events(&mut UniqueOpenIdChecker::default(), &[(1, created(3)), (2, created(1))])
+                .is_ok()
+        );
+        assert!(
+            check_events(&mut UniqueOpenIdChecker::default(), &[(1, created(3)), (2, created(3))])
+                .is_err()
+        );
     }
 }

@@ -5,38 +5,42 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event, HandleId};
+use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// How much faster than simulated time a node's clock may run, in thousandths. A timeout may end earlier by as
 /// much.
-const CLOCKS_FAST_BY: u32 = 10;
+const CLOCK_SKEW_PER_MILLE: u32 = 10;
 
 #[derive(Default)]
-pub struct Handles {
-    promised: BTreeMap<HandleId, Duration>,
+pub struct HandleDurabilityChecker {
+    granted_timeouts: BTreeMap<SimHandleId, Duration>,
 }
 
-impl Checker for Handles {
+impl Checker for HandleDurabilityChecker {
     fn name(&self) -> &'static str {
         "handles"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
-        let Event::Client { client, event } = event else { return Ok(()) };
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::Client { client, event } = event else { return Ok(()) };
         match event {
             ClientEvent::Opened { handle, timeout: Some(timeout), .. } => {
-                self.promised.insert(*handle, *timeout);
+                self.granted_timeouts.insert(*handle, *timeout);
             }
             ClientEvent::CloseInvoked { handle } => {
-                self.promised.remove(handle);
+                self.granted_timeouts.remove(handle);
             }
             ClientEvent::Lost { handle, confirmed, answer } => {
-                let Some(promised) = self.promised.remove(handle) else { return Ok(()) };
-                let away = at.saturating_sub(*confirmed);
-                if away < promised - promised * CLOCKS_FAST_BY / 1000 {
+                let Some(granted_timeout) = self.granted_timeouts.remove(handle) else {
+                    return Ok(());
+                };
+                let disconnected_for = at.saturating_sub(*confirmed);
+                if disconnected_for
+                    < granted_timeout - granted_timeout * CLOCK_SKEW_PER_MILLE / 1000
+                {
                     return Err(format!(
-                        "{handle:?} of {client:?} is gone ({answer}) after {away:?} without its \
-                         client; {promised:?} were promised"
+                        "{handle:?} of {client:?} is gone ({answer}) after {disconnected_for:?} without its \
+                         client; {granted_timeout:?} were promised"
                     ));
                 }
             }
@@ -51,18 +55,21 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn lost(confirmed: u64) -> Event {
+    fn lost(confirmed: u64) -> SimEvent {
         let answer = "OBJECT_NAME_NOT_FOUND".to_owned();
-        client(1, ClientEvent::Lost { handle: HandleId(1), confirmed: ms(confirmed), answer })
+        client(1, ClientEvent::Lost { handle: SimHandleId(1), confirmed: ms(confirmed), answer })
     }
 
     #[test]
     fn a_handle_lost_before_its_timeout_is_detected() {
         let events = [(1, opened(1, 1, 9, Some(1000))), (2000, lost(1500))];
-        assert!(judge(&mut Handles::default(), &events).is_err());
+        assert!(check_events(&mut HandleDurabilityChecker::default(), &events).is_err());
         let events = [(1, opened(1, 1, 9, Some(1000))), (2600, lost(1500))];
-        assert!(judge(&mut Handles::default(), &events).is_ok());
+        assert!(check_events(&mut HandleDurabilityChecker::default(), &events).is_ok());
         let events = [(1, opened(1, 1, 9, None)), (1600, lost(1500))];
-        assert!(judge(&mut Handles::default(), &events).is_ok(), "nothing was promised");
+        assert!(
+            check_events(&mut HandleDurabilityChecker::default(), &events).is_ok(),
+            "nothing was promised"
+        );
     }
 }

@@ -1,18 +1,18 @@
 //! Every message of the server is well formed, signed as negotiated, and belongs to a request.
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
-pub struct HonestAnswers;
+pub struct ValidResponseChecker;
 
-impl Checker for HonestAnswers {
+impl Checker for ValidResponseChecker {
     fn name(&self) -> &'static str {
         "honest answers"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Client { client, event: ClientEvent::BadAnswer { what } } => {
+            SimEvent::Client { client, event: ClientEvent::BadAnswer { what } } => {
                 Err(format!("{client:?}: {what}"))
             }
             _ => Ok(()),
@@ -28,6 +28,6 @@ mod tests {
     #[test]
     fn a_wrong_response_is_detected() {
         let event = client(1, ClientEvent::BadAnswer { what: "wrong signature".to_owned() });
-        assert!(judge(&mut HonestAnswers, &[(1, event)]).is_err());
+        assert!(check_events(&mut ValidResponseChecker, &[(1, event)]).is_err());
     }
 }

@@ -7,79 +7,80 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::NodeId;
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
-struct Said {
-    voted_in: Option<u64>,
-    last: Option<u64>,
+struct DurabilityReports {
+    vote_term: Option<u64>,
+    last_index: Option<u64>,
     /// Entries from this index on, up to this term, were dropped. The report that some of them are durable may
     /// come later.
     dropped: Option<(u64, u64)>,
     /// Something that is not there any more, and the last entry that is.
-    forgot: Option<(String, Option<u64>)>,
+    lost: Option<(String, Option<u64>)>,
 }
 
 #[derive(Default)]
-pub struct KeptLogs {
-    said: BTreeMap<NodeId, Said>,
+pub struct LogDurabilityChecker {
+    reports: BTreeMap<NodeId, DurabilityReports>,
 }
 
-impl Said {
-    fn opened(&mut self, voted_in: Option<u64>, last: Option<u64>) {
-        let vote = self.voted_in;
-        let entry = self.last;
+impl DurabilityReports {
+    fn on_log_opened(&mut self, voted_in: Option<u64>, last: Option<u64>) {
+        let vote = self.vote_term;
+        let entry = self.last_index;
         self.dropped = None;
         if vote > voted_in {
             let what = format!("its vote in term {vote:?} and found one in {voted_in:?}");
-            self.forgot = Some((what, last));
+            self.lost = Some((what, last));
         } else if entry > last {
             let what = format!("entry {entry:?} and found {last:?} to be the last");
-            self.forgot = Some((what, last));
+            self.lost = Some((what, last));
         }
     }
 
-    fn saved(&mut self, term: u64, last: u64) {
+    fn on_entries_saved(&mut self, term: u64, last: u64) {
         let is_dropped = |(first, newest): (u64, u64)| last >= first && term <= newest;
         if !self.dropped.is_some_and(is_dropped) {
-            self.last = self.last.max(Some(last));
+            self.last_index = self.last_index.max(Some(last));
         }
     }
 
     fn dropped(&mut self, first: u64, term: u64) {
-        self.last = self.last.min(first.checked_sub(1));
+        self.last_index = self.last_index.min(first.checked_sub(1));
         self.dropped = Some((first, term));
     }
 }
 
-impl Checker for KeptLogs {
+impl Checker for LogDurabilityChecker {
     fn name(&self) -> &'static str {
         "kept logs"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::LogOpened { node, voted_in, last } => {
-                self.said.entry(*node).or_default().opened(*voted_in, *last);
+            SimEvent::LogOpened { node, voted_in, last } => {
+                self.reports.entry(*node).or_default().on_log_opened(*voted_in, *last);
             }
-            Event::LogDamaged { node, spoilt: false, why } => {
+            SimEvent::LogDamaged { node, spoilt: false, why } => {
                 return Err(format!("nothing happened to the disk of node {node}, but {why}"));
             }
-            Event::VoteSaved { node, term } => {
-                self.said.entry(*node).or_default().voted_in = Some(*term);
+            SimEvent::VoteSaved { node, term } => {
+                self.reports.entry(*node).or_default().vote_term = Some(*term);
             }
-            Event::EntriesSaved { node, term, last } => {
-                self.said.entry(*node).or_default().saved(*term, *last);
+            SimEvent::EntriesSaved { node, term, last } => {
+                self.reports.entry(*node).or_default().on_entries_saved(*term, *last);
             }
-            Event::EntriesDropped { node, first, term } => {
-                self.said.entry(*node).or_default().dropped(*first, *term);
+            SimEvent::EntriesDropped { node, first, term } => {
+                self.reports.entry(*node).or_default().dropped(*first, *term);
             }
-            Event::EntryApplied { node, index, .. } => {
+            SimEvent::EntryApplied { node, index, .. } => {
                 // What it had when it began it may apply by itself.
-                if let Some((forgot, had)) = self.said.get(node).and_then(|it| it.forgot.as_ref())
-                    && Some(*index) > *had
+                if let Some((lost, last_kept)) =
+                    self.reports.get(node).and_then(|it| it.lost.as_ref())
+                    && Some(*index) > *last_kept
                 {
-                    return Err(format!("node {node} takes part; it had saved {forgot}"));
+                    return Err(format!("node {node} takes part; it had saved {lost}"));
                 }
             }
             _ => {}
@@ -95,45 +96,46 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    fn opened(voted_in: u64, last: u64) -> Event {
-        Event::LogOpened { node: NODE, voted_in: Some(voted_in), last: Some(last) }
+    fn opened(voted_in: u64, last: u64) -> SimEvent {
+        SimEvent::LogOpened { node: NODE, voted_in: Some(voted_in), last: Some(last) }
     }
 
-    fn takes_part() -> Event {
+    fn takes_part() -> SimEvent {
         let node = NODE;
         let index = 9;
         let term = 1;
         let content = 1;
         let state = 1;
-        Event::EntryApplied { node, index, term, content, state, broken: None }
+        SimEvent::EntryApplied { node, index, term, content, state, broken: None }
     }
 
-    fn verdict(events: Vec<Event>) -> Result<(), String> {
+    fn verdict(events: Vec<SimEvent>) -> Result<(), String> {
         let events: Vec<_> = (1..).zip(events).collect();
-        judge(&mut KeptLogs::default(), &events)
+        check_events(&mut LogDurabilityChecker::default(), &events)
     }
 
     #[test]
     fn a_lost_entry_is_detected() {
-        let saved = |term, last| Event::EntriesSaved { node: NODE, term, last };
+        let saved = |term, last| SimEvent::EntriesSaved { node: NODE, term, last };
         assert!(verdict(vec![saved(1, 8), opened(1, 8), takes_part()]).is_ok());
         assert!(verdict(vec![saved(1, 8), opened(1, 7)]).is_ok(), "it takes no part");
         assert!(verdict(vec![saved(1, 8), opened(1, 7), takes_part()]).is_err());
-        let dropped = Event::EntriesDropped { node: NODE, first: 6, term: 1 };
+        let dropped = SimEvent::EntriesDropped { node: NODE, first: 6, term: 1 };
         let events = vec![saved(1, 7), dropped, saved(1, 8), opened(2, 5), takes_part()];
         assert!(verdict(events).is_ok(), "they had been given up");
     }
 
     #[test]
     fn log_damage_without_a_fault_is_detected() {
-        let damaged = |spoilt| Event::LogDamaged { node: NODE, spoilt, why: "damaged".to_owned() };
+        let damaged =
+            |spoilt| SimEvent::LogDamaged { node: NODE, spoilt, why: "damaged".to_owned() };
         assert!(verdict(vec![damaged(true)]).is_ok());
         assert!(verdict(vec![damaged(false)]).is_err());
     }
 
     #[test]
     fn a_lost_vote_is_detected() {
-        let saved = || Event::VoteSaved { node: NODE, term: 3 };
+        let saved = || SimEvent::VoteSaved { node: NODE, term: 3 };
         assert!(verdict(vec![saved(), opened(3, 7), takes_part()]).is_ok());
         assert!(verdict(vec![saved(), opened(4, 7), takes_part()]).is_ok());
         assert!(verdict(vec![saved(), opened(2, 7), takes_part()]).is_err());

@@ -2,18 +2,18 @@
 //! frozen between its check and the call: only the fence helps there.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct LeaseDiscipline;
+pub struct StorageLeaseChecker;
 
-impl Checker for LeaseDiscipline {
+impl Checker for StorageLeaseChecker {
     fn name(&self) -> &'static str {
         "lease discipline"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Submitted { number, by, op, lease_held: false, excused: false }
+            SimEvent::Submitted { number, by, op, lease_held: false, excused: false }
                 if op.changes_data() && by.open.is_some() =>
             {
                 Err(format!("operation {number} of {by:?} ({op:?}) was sent without a node lease"))
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_storage_call_without_a_node_lease_is_detected() {
-        let submitted = |lease_held, excused| Event::Submitted {
+        let submitted = |lease_held, excused| SimEvent::Submitted {
             number: 1,
             by: by(1, 1, 1, 1),
             op: write_op(0),
@@ -38,7 +38,7 @@ mod tests {
             excused,
         };
         let events = [(1, submitted(true, false)), (2, submitted(false, true))];
-        assert!(judge(&mut LeaseDiscipline, &events).is_ok());
-        assert!(judge(&mut LeaseDiscipline, &[(3, submitted(false, false))]).is_err());
+        assert!(check_events(&mut StorageLeaseChecker, &events).is_ok());
+        assert!(check_events(&mut StorageLeaseChecker, &[(3, submitted(false, false))]).is_err());
     }
 }

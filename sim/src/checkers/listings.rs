@@ -9,38 +9,39 @@
 use std::collections::BTreeMap;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct Listings {
+pub struct ListingChecker {
     /// Whether each path exists, and since when this is certain. None while the path changes.
-    known: BTreeMap<String, Option<(bool, At)>>,
+    path_states: BTreeMap<String, Option<(bool, SimTime)>>,
 }
 
-impl Checker for Listings {
+impl Checker for ListingChecker {
     fn name(&self) -> &'static str {
         "listings"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
-        let Event::Client { client, event } = event else { return Ok(()) };
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::Client { client, event } = event else { return Ok(()) };
         match event {
             ClientEvent::NameChanging { path, .. } => {
-                self.known.insert(path.clone(), None);
+                self.path_states.insert(path.clone(), None);
             }
             ClientEvent::NameChanged { path, there } => {
-                self.known.insert(path.clone(), Some((*there, at)));
+                self.path_states.insert(path.clone(), Some((*there, at)));
             }
             ClientEvent::Listed { dir, paths, invoked, cached } => {
-                let here = self.known.iter().filter(|(path, _)| path.starts_with(dir));
-                for (path, known) in here {
-                    if let Some((there, since)) = known
+                let in_directory =
+                    self.path_states.iter().filter(|(path, _)| path.starts_with(dir));
+                for (path, state) in in_directory {
+                    if let Some((there, since)) = state
                         && since < invoked
                         && paths.contains(path) != *there
                     {
-                        let is = if *there { "is there" } else { "is gone" };
+                        let actual = if *there { "is there" } else { "is gone" };
                         return Err(format!(
-                            "{path} {is} since {since:?}, and the listing that {client:?} asked for \
+                            "{path} {actual} since {since:?}, and the listing that {client:?} asked for \
                              at {invoked:?} (cached: {cached}) says otherwise"
                         ));
                     }
@@ -59,14 +60,14 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn listed(paths: &[&str], invoked: u64) -> Event {
+    fn listed(paths: &[&str], invoked: u64) -> SimEvent {
         let paths: BTreeSet<String> = paths.iter().map(|path| (*path).to_owned()).collect();
         let dir = "d\\".to_owned();
         let invoked = ms(invoked);
         client(2, ClientEvent::Listed { dir, paths, invoked, cached: false })
     }
 
-    fn changed(path: &str, there: bool) -> Event {
+    fn changed(path: &str, there: bool) -> SimEvent {
         client(1, ClientEvent::NameChanged { path: path.to_owned(), there })
     }
 
@@ -74,7 +75,7 @@ mod tests {
     fn missing_and_removed_names_in_a_listing_are_detected() {
         let verdict = |last| {
             let events = [(1, changed("d\\a", true)), (2, changed("d\\b", false)), (9, last)];
-            judge(&mut Listings::default(), &events)
+            check_events(&mut ListingChecker::default(), &events)
         };
         assert!(verdict(listed(&["d\\a", "d\\of-others"], 5)).is_ok());
         assert!(verdict(listed(&[], 5)).is_err());
@@ -86,6 +87,6 @@ mod tests {
     fn a_name_that_is_changing_may_be_listed_or_not() {
         let changing = ClientEvent::NameChanging { path: "d\\a".to_owned(), appears: false };
         let events = [(1, changed("d\\a", true)), (2, client(1, changing)), (9, listed(&[], 5))];
-        assert!(judge(&mut Listings::default(), &events).is_ok());
+        assert!(check_events(&mut ListingChecker::default(), &events).is_ok());
     }
 }

@@ -9,65 +9,83 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Block, ClientEvent, ClientId, Event, HandleId, StorageOp};
+use crate::event::{
+    BlockAddress, ClientEvent, RecordedStorageOp, SimClientId, SimEvent, SimHandleId, SimTime,
+};
 
 /// Size of a block in bytes. Locks cover whole blocks.
 pub const BLOCK_SIZE: u64 = 512;
 
-struct Held {
-    client: ClientId,
-    handle: HandleId,
-    since: At,
+struct GrantedLock {
+    client: SimClientId,
+    handle: SimHandleId,
+    since: SimTime,
     /// Contradictions, which are violations if the lock was held at their time.
-    suspects: Vec<(At, String)>,
+    possible_violations: Vec<(SimTime, String)>,
 }
 
 #[derive(Default)]
-pub struct Locks {
-    held: BTreeMap<Block, Vec<Held>>,
-    opens: BTreeMap<OpenId, (HandleId, String)>,
+pub struct LockExclusionChecker {
+    locks: BTreeMap<BlockAddress, Vec<GrantedLock>>,
+    opens: BTreeMap<OpenId, (SimHandleId, String)>,
 }
 
-impl Locks {
-    fn locked(&mut self, at: At, client: ClientId, block: &Block, handle: HandleId, invoked: At) {
-        let held = self.held.entry(block.clone()).or_default();
-        for other in held.iter_mut().filter(|other| other.handle != handle) {
+impl LockExclusionChecker {
+    fn on_lock_granted(
+        &mut self,
+        at: SimTime,
+        client: SimClientId,
+        block: &BlockAddress,
+        handle: SimHandleId,
+        invoked: SimTime,
+    ) {
+        let locks = self.locks.entry(block.clone()).or_default();
+        for other in locks.iter_mut().filter(|other| other.handle != handle) {
             // The lock was granted at some moment between request and response. Only a lock that was held all
             // that time excludes it.
             if other.since < invoked {
-                other.suspects.push((at, format!("{handle:?} was given the lock as well")));
+                other
+                    .possible_violations
+                    .push((at, format!("{handle:?} was given the lock as well")));
             }
         }
-        held.retain(|lock| lock.handle != handle);
-        held.push(Held { client, handle, since: at, suspects: Vec::new() });
+        locks.retain(|lock| lock.handle != handle);
+        locks.push(GrantedLock { client, handle, since: at, possible_violations: Vec::new() });
     }
 
-    fn written(&mut self, at: At, open: OpenId, offset: u64, length: u64) {
+    fn on_write_applied(&mut self, at: SimTime, open: OpenId, offset: u64, length: u64) {
         let Some((handle, file)) = self.opens.get(&open) else { return };
-        for (block, held) in &mut self.held {
+        for (block, locks) in &mut self.locks {
             let start = u64::from(block.index) * BLOCK_SIZE;
-            let apart = offset >= start + BLOCK_SIZE || offset + length <= start;
-            if block.file != *file || apart {
+            let is_disjoint = offset >= start + BLOCK_SIZE || offset + length <= start;
+            if block.file != *file || is_disjoint {
                 continue;
             }
-            for lock in held.iter_mut().filter(|lock| lock.handle != *handle) {
-                lock.suspects.push((at, format!("a write of {handle:?} was applied")));
+            for lock in locks.iter_mut().filter(|lock| lock.handle != *handle) {
+                lock.possible_violations.push((at, format!("a write of {handle:?} was applied")));
             }
         }
     }
 
     /// The opens of one client may share a cache, so that only other clients are judged.
-    fn read(&mut self, at: At, reader: ClientId, block: &Block, invoked: At) {
-        let held = self.held.get_mut(block).into_iter().flatten();
-        for lock in held.filter(|lock| lock.client != reader && lock.since < invoked) {
-            lock.suspects.push((at, format!("{reader:?} has read it")));
+    fn on_read(
+        &mut self,
+        at: SimTime,
+        reader: SimClientId,
+        block: &BlockAddress,
+        invoked: SimTime,
+    ) {
+        let locks = self.locks.get_mut(block).into_iter().flatten();
+        for lock in locks.filter(|lock| lock.client != reader && lock.since < invoked) {
+            lock.possible_violations.push((at, format!("{reader:?} has read it")));
         }
     }
 
-    fn confirmed(&mut self, handle: HandleId, sent: At) -> Result<(), String> {
-        for (block, held) in &mut self.held {
-            for lock in held.iter_mut().filter(|lock| lock.handle == handle) {
-                if let Some((at, what)) = lock.suspects.iter().find(|(at, _)| *at < sent) {
+    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> Result<(), String> {
+        for (block, locks) in &mut self.locks {
+            for lock in locks.iter_mut().filter(|lock| lock.handle == handle) {
+                if let Some((at, what)) = lock.possible_violations.iter().find(|(at, _)| *at < sent)
+                {
                     return Err(format!(
                         "{handle:?} holds {block:?} since {:?}, and at {at:?} {what}",
                         lock.since
@@ -78,45 +96,50 @@ impl Locks {
         Ok(())
     }
 
-    fn gone(&mut self, handle: HandleId) {
-        for held in self.held.values_mut() {
-            held.retain(|lock| lock.handle != handle);
+    fn on_handle_closed(&mut self, handle: SimHandleId) {
+        for locks in self.locks.values_mut() {
+            locks.retain(|lock| lock.handle != handle);
         }
     }
 }
 
-impl Checker for Locks {
+impl Checker for LockExclusionChecker {
     fn name(&self) -> &'static str {
         "locks"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Applied {
-                by, op: StorageOp::Write { offset, length, .. }, ok: true, ..
+            SimEvent::Applied {
+                by,
+                op: RecordedStorageOp::Write { offset, length, .. },
+                ok: true,
+                ..
             } => {
                 if let Some((open, _)) = by.open {
-                    self.written(at, open, *offset, *length);
+                    self.on_write_applied(at, open, *offset, *length);
                 }
             }
-            Event::Client { client, event } => match event {
+            SimEvent::Client { client, event } => match event {
                 ClientEvent::Opened { handle, open, file, .. } => {
                     self.opens.insert(*open, (*handle, file.clone()));
                 }
                 ClientEvent::Locked { handle, block, invoked } => {
-                    self.locked(at, *client, block, *handle, *invoked);
+                    self.on_lock_granted(at, *client, block, *handle, *invoked);
                 }
                 ClientEvent::ReadReturned { block, invoked, .. } => {
-                    self.read(at, *client, block, *invoked);
+                    self.on_read(at, *client, block, *invoked);
                 }
                 ClientEvent::UnlockInvoked { handle, block } => {
-                    let held = self.held.entry(block.clone()).or_default();
-                    held.retain(|lock| lock.handle != *handle);
+                    let locks = self.locks.entry(block.clone()).or_default();
+                    locks.retain(|lock| lock.handle != *handle);
                 }
                 ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
-                    self.gone(*handle);
+                    self.on_handle_closed(*handle);
                 }
-                ClientEvent::Confirmed { handle, sent } => return self.confirmed(*handle, *sent),
+                ClientEvent::Confirmed { handle, sent } => {
+                    return self.on_handle_confirmed(*handle, *sent);
+                }
                 _ => {}
             },
             _ => {}
@@ -130,22 +153,25 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn locked(number: u8, handle: u64, invoked: u64) -> Event {
-        let handle = HandleId(handle);
+    fn locked(number: u8, handle: u64, invoked: u64) -> SimEvent {
+        let handle = SimHandleId(handle);
         let invoked = ms(invoked);
         client(number, ClientEvent::Locked { handle, block: block(0), invoked })
     }
 
-    fn confirmed(handle: u64, sent: u64) -> Event {
-        client(1, ClientEvent::Confirmed { handle: HandleId(handle), sent: ms(sent) })
+    fn confirmed(handle: u64, sent: u64) -> SimEvent {
+        client(1, ClientEvent::Confirmed { handle: SimHandleId(handle), sent: ms(sent) })
     }
 
     #[test]
     fn two_holders_of_a_lock_are_detected() {
         let events = [(2, locked(1, 1, 1)), (6, locked(2, 2, 5)), (9, confirmed(1, 8))];
-        assert!(judge(&mut Locks::default(), &events).is_err());
+        assert!(check_events(&mut LockExclusionChecker::default(), &events).is_err());
         let events = [(2, locked(1, 1, 1)), (6, locked(2, 2, 1)), (9, confirmed(1, 5))];
-        assert!(judge(&mut Locks::default(), &events).is_ok(), "which came first is unknown");
+        assert!(
+            check_events(&mut LockExclusionChecker::default(), &events).is_ok(),
+            "which came first is unknown"
+        );
     }
 
     #[test]
@@ -153,7 +179,7 @@ mod tests {
         let verdict = |holder, invoked| {
             let events =
                 [(2, locked(holder, 1, 1)), (5, read(2, 0, invoked)), (9, confirmed(1, 8))];
-            judge(&mut Locks::default(), &events)
+            check_events(&mut LockExclusionChecker::default(), &events)
         };
         assert!(verdict(1, 3).is_err());
         assert!(verdict(1, 1).is_ok(), "the read may have come before the lock");
@@ -163,9 +189,9 @@ mod tests {
     #[test]
     fn a_write_into_the_lock_of_another_client_is_detected() {
         let written =
-            Event::Applied { number: 1, by: by(2, 1, 20, 1), op: write_op(100), ok: true };
+            SimEvent::Applied { number: 1, by: by(2, 1, 20, 1), op: write_op(100), ok: true };
         let events =
             [(1, opened(2, 2, 20, None)), (2, locked(1, 1, 1)), (5, written), (9, confirmed(1, 8))];
-        assert!(judge(&mut Locks::default(), &events).is_err());
+        assert!(check_events(&mut LockExclusionChecker::default(), &events).is_err());
     }
 }

@@ -3,45 +3,52 @@
 use std::time::Duration;
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
 /// How much faster than simulated time a node's clock may run, in thousandths.
-const CLOCKS_FAST_BY: u32 = 10;
+const CLOCK_SKEW_PER_MILLE: u32 = 10;
 
 /// An entry that waited for a disk makes the first comparison of both times late. Within this time, the least
 /// late comparison counts.
-const FIRST_LOOKS: Duration = Duration::from_millis(500);
+const CALIBRATION_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct LogTime {
-    begun: Option<At>,
+pub struct LogTimeChecker {
+    started_at: Option<SimTime>,
     /// Replicated and simulated time of the comparison that counts.
-    first: Option<(Duration, At)>,
-    last: Duration,
+    baseline: Option<(Duration, SimTime)>,
+    last_log_time: Duration,
 }
 
-impl Checker for LogTime {
+impl Checker for LogTimeChecker {
     fn name(&self) -> &'static str {
         "log time"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
-        let Event::TimePassed { log } = event else { return Ok(()) };
-        if *log < self.last {
-            return Err(format!("replicated time went back from {:?} to {log:?}", self.last));
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::TimePassed { log } = event else { return Ok(()) };
+        if *log < self.last_log_time {
+            return Err(format!(
+                "replicated time went back from {:?} to {log:?}",
+                self.last_log_time
+            ));
         }
-        self.last = *log;
-        let begun = *self.begun.get_or_insert(at);
-        let (first, since) = *self.first.get_or_insert((*log, at));
-        if at.saturating_sub(begun) <= FIRST_LOOKS && at + first < since + *log {
-            self.first = Some((*log, at));
+        self.last_log_time = *log;
+        let started_at = *self.started_at.get_or_insert(at);
+        let (baseline_log, baseline_at) = *self.baseline.get_or_insert((*log, at));
+        if at.saturating_sub(started_at) <= CALIBRATION_WINDOW
+            && at + baseline_log < baseline_at + *log
+        {
+            self.baseline = Some((*log, at));
             return Ok(());
         }
-        let real = at.saturating_sub(since);
+        let elapsed = at.saturating_sub(baseline_at);
         // The entry of the first comparison may have been under way for some time.
-        let most = real + real * CLOCKS_FAST_BY / 1000 + Duration::from_millis(500);
-        match *log - first > most {
-            true => Err(format!("{:?} passed in the log and {real:?} in truth", *log - first)),
+        let allowed = elapsed + elapsed * CLOCK_SKEW_PER_MILLE / 1000 + Duration::from_millis(500);
+        match *log - baseline_log > allowed {
+            true => {
+                Err(format!("{:?} passed in the log and {elapsed:?} in truth", *log - baseline_log))
+            }
             false => Ok(()),
         }
     }
@@ -54,8 +61,9 @@ mod tests {
 
     #[test]
     fn replicated_time_that_is_fast_or_goes_back_is_detected() {
-        let passed = |log| Event::TimePassed { log: ms(log) };
-        let verdict = |events: &[(u64, Event)]| judge(&mut LogTime::default(), events);
+        let passed = |log| SimEvent::TimePassed { log: ms(log) };
+        let verdict =
+            |events: &[(u64, SimEvent)]| check_events(&mut LogTimeChecker::default(), events);
         assert!(verdict(&[(1000, passed(10)), (9000, passed(7000))]).is_ok());
         assert!(verdict(&[(1000, passed(10)), (9000, passed(9000))]).is_err());
         assert!(verdict(&[(1000, passed(10)), (9000, passed(9))]).is_err());

@@ -6,28 +6,28 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::SessionId;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct Logons {
+pub struct PreviousSessionChecker {
     /// Sessions that a node serves, according to the log.
     served: BTreeSet<SessionId>,
 }
 
-impl Checker for Logons {
+impl Checker for PreviousSessionChecker {
     fn name(&self) -> &'static str {
         "logons"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::SessionServed { session, served: true } => {
+            SimEvent::SessionServed { session, served: true } => {
                 self.served.insert(*session);
             }
-            Event::SessionServed { session, served: false } => {
+            SimEvent::SessionServed { session, served: false } => {
                 self.served.remove(session);
             }
-            Event::Client { client, event: ClientEvent::LoggedOn { previous } }
+            SimEvent::Client { client, event: ClientEvent::LoggedOn { previous } }
                 if self.served.contains(previous) =>
             {
                 return Err(format!(
@@ -48,10 +48,12 @@ mod tests {
     #[test]
     fn a_session_that_outlives_its_replacement_is_detected() {
         let session = SessionId(7);
-        let served = |served| Event::SessionServed { session, served };
+        let served = |served| SimEvent::SessionServed { session, served };
         let logged_on = client(1, ClientEvent::LoggedOn { previous: session });
-        let judged = |events: &[(u64, Event)]| judge(&mut Logons::default(), events);
-        assert!(judged(&[(1, served(true)), (2, logged_on.clone())]).is_err());
-        assert!(judged(&[(1, served(true)), (2, served(false)), (3, logged_on)]).is_ok());
+        let run = |events: &[(u64, SimEvent)]| {
+            check_events(&mut PreviousSessionChecker::default(), events)
+        };
+        assert!(run(&[(1, served(true)), (2, logged_on.clone())]).is_err());
+        assert!(run(&[(1, served(true)), (2, served(false)), (3, logged_on)]).is_ok());
     }
 }

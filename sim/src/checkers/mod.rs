@@ -8,6 +8,7 @@ mod breaks;
 mod caches;
 mod conflicts;
 mod create_once;
+pub mod detected_bugs;
 mod ended_silence;
 mod epochs;
 mod fenced_silence;
@@ -23,7 +24,6 @@ mod log_time;
 mod logons;
 mod model;
 mod progress;
-pub mod proofs;
 mod readable_log;
 mod recorded_first;
 mod recorded_steps;
@@ -44,21 +44,21 @@ mod watches;
 
 use std::fmt;
 
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 pub use locks::BLOCK_SIZE;
 
 /// A promise that was broken.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
+pub struct CheckerViolation {
     /// The checker that found the violation.
     pub checker: &'static str,
     /// Description of the violation.
     pub what: String,
     /// True if something did not continue, rather than a promise being broken.
-    pub liveness: bool,
+    pub is_liveness: bool,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for CheckerViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.checker, self.what)
     }
@@ -69,10 +69,10 @@ pub trait Checker: Send {
     fn name(&self) -> &'static str;
 
     /// Processes each event in order. The error describes a violation.
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String>;
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String>;
 
     /// Processes the end of the run.
-    fn finish(&mut self, _at: At) -> Result<(), String> {
+    fn finish(&mut self, _at: SimTime) -> Result<(), String> {
         Ok(())
     }
 
@@ -83,55 +83,55 @@ pub trait Checker: Send {
 }
 
 /// All checkers.
-pub struct Checkers(Vec<Box<dyn Checker>>);
+pub struct CheckerSet(Vec<Box<dyn Checker>>);
 
-impl Checkers {
+impl CheckerSet {
     /// The list of all checkers.
-    pub fn all() -> Checkers {
-        Checkers(vec![
-            Box::new(replicas_agree::ReplicasAgree::default()),
-            Box::new(kept_logs::KeptLogs::default()),
-            Box::new(readable_log::ReadableLog),
-            Box::new(log_time::LogTime::default()),
-            Box::new(fresh_ids::FreshIds::default()),
-            Box::new(takeover::Takeover),
-            Box::new(ended_silence::EndedSilence::default()),
-            Box::new(breaks::Breaks::default()),
-            Box::new(single_issuer::SingleIssuer::default()),
-            Box::new(fenced_silence::FencedSilence::default()),
-            Box::new(lease_discipline::LeaseDiscipline),
-            Box::new(reply_discipline::ReplyDiscipline),
-            Box::new(registers::Registers::default()),
-            Box::new(kept_back::KeptBack::default()),
-            Box::new(handles::Handles::default()),
-            Box::new(create_once::CreateOnce::default()),
-            Box::new(locks::Locks::default()),
-            Box::new(right_owner::RightOwner),
-            Box::new(sole_holders::SoleHolders::default()),
-            Box::new(listings::Listings::default()),
-            Box::new(watches::Watches::default()),
-            Box::new(epochs::Epochs::default()),
-            Box::new(honest_answers::HonestAnswers),
-            Box::new(stalls::Stalls::default()),
-            Box::new(progress::Progress::default()),
-            Box::new(caches::Caches::default()),
-            Box::new(conflicts::Conflicts::default()),
-            Box::new(logons::Logons::default()),
-            Box::new(submits::Submits),
-            Box::new(recorded_steps::RecordedSteps::default()),
-            Box::new(recorded_first::RecordedFirst::default()),
-            Box::new(stable_moves::StableMoves::default()),
-            Box::new(slow_storage::SlowStorage),
-            Box::new(model::Model),
+    pub fn all() -> CheckerSet {
+        CheckerSet(vec![
+            Box::new(replicas_agree::ReplicaAgreementChecker::default()),
+            Box::new(kept_logs::LogDurabilityChecker::default()),
+            Box::new(readable_log::ReadableLogChecker),
+            Box::new(log_time::LogTimeChecker::default()),
+            Box::new(fresh_ids::UniqueOpenIdChecker::default()),
+            Box::new(takeover::TakeoverChecker),
+            Box::new(ended_silence::EndedOpenChecker::default()),
+            Box::new(breaks::BreakTimeoutChecker::default()),
+            Box::new(single_issuer::SingleIssuerChecker::default()),
+            Box::new(fenced_silence::FencedNodeChecker::default()),
+            Box::new(lease_discipline::StorageLeaseChecker),
+            Box::new(reply_discipline::ResponseLeaseChecker),
+            Box::new(registers::RegisterChecker::default()),
+            Box::new(kept_back::WriteBackChecker::default()),
+            Box::new(handles::HandleDurabilityChecker::default()),
+            Box::new(create_once::CreateOnceChecker::default()),
+            Box::new(locks::LockExclusionChecker::default()),
+            Box::new(right_owner::ReclaimOwnerChecker),
+            Box::new(sole_holders::ExclusiveOpenChecker::default()),
+            Box::new(listings::ListingChecker::default()),
+            Box::new(watches::ChangeNotifyChecker::default()),
+            Box::new(epochs::LeaseEpochChecker::default()),
+            Box::new(honest_answers::ValidResponseChecker),
+            Box::new(stalls::RecoveryTimeChecker::default()),
+            Box::new(progress::ProgressChecker::default()),
+            Box::new(caches::CacheCoherenceChecker::default()),
+            Box::new(conflicts::FalseConflictChecker::default()),
+            Box::new(logons::PreviousSessionChecker::default()),
+            Box::new(submits::ResubmissionChecker),
+            Box::new(recorded_steps::DutyOutcomeChecker::default()),
+            Box::new(recorded_first::PersistentOpenLoggedChecker::default()),
+            Box::new(stable_moves::SyncBeforeReleaseChecker::default()),
+            Box::new(slow_storage::StorageStallChecker),
+            Box::new(model::ReferenceModelChecker),
         ])
     }
 
-    pub fn observe(&mut self, at: At, event: &Event) -> Result<(), Violation> {
-        self.each(|checker| checker.observe(at, event))
+    pub fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), CheckerViolation> {
+        self.run_each(|checker| checker.observe(at, event))
     }
 
-    pub fn finish(&mut self, at: At) -> Result<(), Violation> {
-        self.each(|checker| checker.finish(at))
+    pub fn finish(&mut self, at: SimTime) -> Result<(), CheckerViolation> {
+        self.run_each(|checker| checker.finish(at))
     }
 
     /// Names of the checkers, in the order in which they judge.
@@ -139,16 +139,16 @@ impl Checkers {
         self.0.iter().map(|checker| checker.name())
     }
 
-    fn each(
+    fn run_each(
         &mut self,
-        mut judge: impl FnMut(&mut dyn Checker) -> Result<(), String>,
-    ) -> Result<(), Violation> {
+        mut check: impl FnMut(&mut dyn Checker) -> Result<(), String>,
+    ) -> Result<(), CheckerViolation> {
         for checker in &mut self.0 {
             let checker = checker.as_mut();
-            judge(checker).map_err(|what| Violation {
+            check(checker).map_err(|what| CheckerViolation {
                 checker: checker.name(),
                 what,
-                liveness: checker.is_liveness(),
+                is_liveness: checker.is_liveness(),
             })?;
         }
         Ok(())

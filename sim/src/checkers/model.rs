@@ -1,18 +1,18 @@
 //! To its clients the cluster is one SMB server: the reference model can produce every history that they observe.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct Model;
+pub struct ReferenceModelChecker;
 
-impl Checker for Model {
+impl Checker for ReferenceModelChecker {
     fn name(&self) -> &'static str {
         "model"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::HistoryViolated { dialogue } => {
+            SimEvent::HistoryViolated { dialogue } => {
                 Err(format!("no SMB server has this dialogue:\n{dialogue}"))
             }
             _ => Ok(()),
@@ -22,13 +22,23 @@ impl Checker for Model {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::judge;
+    use super::super::testing::check_events;
     use super::*;
 
     #[test]
     fn a_violation_is_reported_with_its_dialogue() {
-        assert_eq!(judge(&mut Model, &[(1, Event::HistoryPassed { operations: 40 })]), Ok(()));
-        let event = Event::HistoryViolated { dialogue: "c0 echo".to_owned() };
-        assert!(judge(&mut Model, &[(2, event)]).unwrap_err().ends_with("c0 echo"));
+        assert_eq!(
+            check_events(
+                &mut ReferenceModelChecker,
+                &[(1, SimEvent::HistoryPassed { operations: 40 })]
+            ),
+            Ok(())
+        );
+        let event = SimEvent::HistoryViolated { dialogue: "c0 echo".to_owned() };
+        assert!(
+            check_events(&mut ReferenceModelChecker, &[(2, event)])
+                .unwrap_err()
+                .ends_with("c0 echo")
+        );
     }
 }

@@ -5,17 +5,17 @@
 use std::collections::BTreeMap;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, ClientId, Event};
+use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct Progress {
-    ended: BTreeMap<ClientId, (bool, String)>,
+pub struct ProgressChecker {
+    client_results: BTreeMap<SimClientId, (bool, String)>,
     opens: u64,
     writes: u64,
     histories: u64,
 }
 
-impl Checker for Progress {
+impl Checker for ProgressChecker {
     fn name(&self) -> &'static str {
         "progress"
     }
@@ -24,11 +24,11 @@ impl Checker for Progress {
         true
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         let (client, event) = match event {
-            Event::Client { client, event } => (client, event),
-            Event::Unsettled { what } => return Err(what.clone()),
-            Event::HistoryPassed { .. } => {
+            SimEvent::Client { client, event } => (client, event),
+            SimEvent::Unsettled { what } => return Err(what.clone()),
+            SimEvent::HistoryPassed { .. } => {
                 self.histories += 1;
                 return Ok(());
             }
@@ -38,23 +38,23 @@ impl Checker for Progress {
             ClientEvent::Opened { .. } => self.opens += 1,
             ClientEvent::WriteEnded { .. } => self.writes += 1,
             ClientEvent::Done { finished, why } => {
-                self.ended.insert(*client, (*finished, why.clone()));
+                self.client_results.insert(*client, (*finished, why.clone()));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn finish(&mut self, at: At) -> Result<(), String> {
-        let stuck = self.ended.iter().find(|(_, (finished, _))| !finished);
+    fn finish(&mut self, at: SimTime) -> Result<(), String> {
+        let stuck = self.client_results.iter().find(|(_, (finished, _))| !finished);
         if let Some((client, (_, why))) = stuck {
             return Err(format!("{client:?} had not finished {at:?} into the run: {why}"));
         }
-        let has_worked = !self.ended.is_empty() && self.opens > 0 && self.writes > 0;
+        let has_worked = !self.client_results.is_empty() && self.opens > 0 && self.writes > 0;
         if !has_worked && self.histories == 0 {
             return Err(format!(
                 "{} clients came to an end, with {} opens and {} writes",
-                self.ended.len(),
+                self.client_results.len(),
                 self.opens,
                 self.writes
             ));
@@ -70,25 +70,28 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_return_is_detected() {
-        let event = Event::Unsettled { what: "node 2 is not back".to_owned() };
-        let verdict = judge(&mut Progress::default(), &[(1, Event::Healed), (40_000, event)]);
+        let event = SimEvent::Unsettled { what: "node 2 is not back".to_owned() };
+        let verdict = check_events(
+            &mut ProgressChecker::default(),
+            &[(1, SimEvent::Healed), (40_000, event)],
+        );
         assert_eq!(verdict, Err("node 2 is not back".to_owned()));
     }
 
     #[test]
     fn idle_runs_and_stuck_clients_are_detected() {
-        assert!(Progress::default().finish(ms(1)).is_err());
-        let mut checker = Progress::default();
+        assert!(ProgressChecker::default().finish(ms(1)).is_err());
+        let mut checker = ProgressChecker::default();
         let done = |finished| client(1, ClientEvent::Done { finished, why: "read".to_owned() });
         let events = [
             (1, opened(1, 1, 1, None)),
             (2, write_invoked(1, 1, 1)),
-            (3, write_ended(1, crate::event::WriteEnd::Acknowledged)),
+            (3, write_ended(1, crate::event::ClientWriteOutcome::Acknowledged)),
             (4, done(true)),
         ];
-        judge(&mut checker, &events).expect("nothing wrong yet");
+        check_events(&mut checker, &events).expect("nothing wrong yet");
         assert!(checker.finish(ms(5)).is_ok());
-        judge(&mut checker, &[(6, done(false))]).expect("nothing wrong yet");
+        check_events(&mut checker, &[(6, done(false))]).expect("nothing wrong yet");
         assert!(checker.finish(ms(7)).is_err());
     }
 }

@@ -2,18 +2,18 @@
 //! all nodes support that version.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct ReadableLog;
+pub struct ReadableLogChecker;
 
-impl Checker for ReadableLog {
+impl Checker for ReadableLogChecker {
     fn name(&self) -> &'static str {
         "readable log"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Unreadable { node, index } => {
+            SimEvent::Unreadable { node, index } => {
                 Err(format!("node {node} cannot read entry {index}, which is committed"))
             }
             _ => Ok(()),
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_log_entry_is_detected() {
-        let event = Event::Unreadable { node: NodeId(2), index: 7 };
-        assert!(judge(&mut ReadableLog, &[(1, event)]).is_err());
+        let event = SimEvent::Unreadable { node: NodeId(2), index: 7 };
+        assert!(check_events(&mut ReadableLogChecker, &[(1, event)]).is_err());
     }
 }

@@ -5,24 +5,25 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct RecordedFirst {
+pub struct PersistentOpenLoggedChecker {
     recorded: BTreeSet<OpenId>,
 }
 
-impl Checker for RecordedFirst {
+impl Checker for PersistentOpenLoggedChecker {
     fn name(&self) -> &'static str {
         "recorded first"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::OpenMade { open } => drop(self.recorded.insert(*open)),
-            Event::Client { client, event: ClientEvent::Opened { open, timeout: Some(_), .. } }
-                if !self.recorded.contains(open) =>
-            {
+            SimEvent::OpenMade { open } => drop(self.recorded.insert(*open)),
+            SimEvent::Client {
+                client,
+                event: ClientEvent::Opened { open, timeout: Some(_), .. },
+            } if !self.recorded.contains(open) => {
                 return Err(format!("{client:?} has {open} persistently, which is in no log"));
             }
             _ => {}
@@ -38,13 +39,13 @@ mod tests {
 
     #[test]
     fn a_persistent_open_that_is_not_in_the_log_is_detected() {
-        let judged = |open, timeout| {
+        let run = |open, timeout| {
             let events =
-                [(1, Event::OpenMade { open: OpenId(9) }), (2, opened(1, 1, open, timeout))];
-            judge(&mut RecordedFirst::default(), &events)
+                [(1, SimEvent::OpenMade { open: OpenId(9) }), (2, opened(1, 1, open, timeout))];
+            check_events(&mut PersistentOpenLoggedChecker::default(), &events)
         };
-        assert!(judged(9, Some(1000)).is_ok());
-        assert!(judged(8, Some(1000)).is_err());
-        assert!(judged(8, None).is_ok(), "nothing was promised");
+        assert!(run(9, Some(1000)).is_ok());
+        assert!(run(8, Some(1000)).is_err());
+        assert!(run(8, None).is_ok(), "nothing was promised");
     }
 }

@@ -6,48 +6,48 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::NodeId;
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-struct Agreed {
-    first: NodeId,
+struct FirstApply {
+    node: NodeId,
     term: u64,
-    content: u64,
-    state: u64,
+    entry_hash: u64,
+    state_hash: u64,
 }
 
 #[derive(Default)]
-pub struct ReplicasAgree {
-    agreed: BTreeMap<u64, Agreed>,
+pub struct ReplicaAgreementChecker {
+    first_applies: BTreeMap<u64, FirstApply>,
 }
 
-impl Checker for ReplicasAgree {
+impl Checker for ReplicaAgreementChecker {
     fn name(&self) -> &'static str {
         "replicas agree"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
-        let Event::EntryApplied { node, index, term, content, state, broken } = event else {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::EntryApplied { node, index, term, content, state, broken } = event else {
             return Ok(());
         };
         if let Some(broken) = broken {
             return Err(format!("after entry {index}, on {node}: {broken}"));
         }
-        let agreed = self.agreed.entry(*index).or_insert(Agreed {
-            first: *node,
+        let expected = self.first_applies.entry(*index).or_insert(FirstApply {
+            node: *node,
             term: *term,
-            content: *content,
-            state: *state,
+            entry_hash: *content,
+            state_hash: *state,
         });
-        if (agreed.term, agreed.content) != (*term, *content) {
+        if (expected.term, expected.entry_hash) != (*term, *content) {
             return Err(format!(
                 "entry {index} was of term {} on {} and is another, of term {term}, on {node}",
-                agreed.term, agreed.first
+                expected.term, expected.node
             ));
         }
-        if agreed.state != *state {
+        if expected.state_hash != *state {
             return Err(format!(
                 "after entry {index} the states of {} and {node} differ",
-                agreed.first
+                expected.node
             ));
         }
         Ok(())
@@ -59,26 +59,26 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn applied(node: u64, index: u64, term: u64, content: u64, state: u64) -> Event {
-        Event::EntryApplied { node: NodeId(node), index, term, content, state, broken: None }
+    fn applied(node: u64, index: u64, term: u64, content: u64, state: u64) -> SimEvent {
+        SimEvent::EntryApplied { node: NodeId(node), index, term, content, state, broken: None }
     }
 
     #[test]
     fn differing_entries_and_states_of_replicas_are_detected() {
-        let mut checker = ReplicasAgree::default();
+        let mut checker = ReplicaAgreementChecker::default();
         let events = [(1, applied(1, 5, 1, 7, 8)), (2, applied(2, 5, 1, 7, 8))];
-        assert!(judge(&mut checker, &events).is_ok());
-        assert!(judge(&mut checker, &[(3, applied(1, 5, 2, 7, 8))]).is_err());
-        assert!(judge(&mut checker, &[(3, applied(1, 5, 1, 9, 8))]).is_err());
-        assert!(judge(&mut checker, &[(3, applied(3, 5, 1, 7, 9))]).is_err());
+        assert!(check_events(&mut checker, &events).is_ok());
+        assert!(check_events(&mut checker, &[(3, applied(1, 5, 2, 7, 8))]).is_err());
+        assert!(check_events(&mut checker, &[(3, applied(1, 5, 1, 9, 8))]).is_err());
+        assert!(check_events(&mut checker, &[(3, applied(3, 5, 1, 7, 9))]).is_err());
     }
 
     #[test]
     fn a_broken_invariant_is_detected() {
-        let mut checker = ReplicasAgree::default();
+        let mut checker = ReplicaAgreementChecker::default();
         let mut event = applied(1, 1, 1, 1, 1);
-        let Event::EntryApplied { broken, .. } = &mut event else { unreachable!() };
+        let SimEvent::EntryApplied { broken, .. } = &mut event else { unreachable!() };
         *broken = Some("two leases cache writes".to_owned());
-        assert!(judge(&mut checker, &[(1, event)]).is_err());
+        assert!(check_events(&mut checker, &[(1, event)]).is_err());
     }
 }

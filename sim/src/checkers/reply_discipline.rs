@@ -2,18 +2,18 @@
 //! was fenced: the data in it may be stale.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct ReplyDiscipline;
+pub struct ResponseLeaseChecker;
 
-impl Checker for ReplyDiscipline {
+impl Checker for ResponseLeaseChecker {
     fn name(&self) -> &'static str {
         "reply discipline"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Replied { life, lease_held, fenced, excused: false }
+            SimEvent::Replied { life, lease_held, fenced, excused: false }
                 if !*lease_held || *fenced =>
             {
                 let why = if *fenced { "knows that it is fenced" } else { "has no node lease" };
@@ -31,14 +31,14 @@ mod tests {
 
     #[test]
     fn responses_without_a_node_lease_are_detected() {
-        let replied = |lease_held, fenced| Event::Replied {
+        let replied = |lease_held, fenced| SimEvent::Replied {
             life: life(1, 1),
             lease_held,
             fenced,
             excused: false,
         };
-        assert!(judge(&mut ReplyDiscipline, &[(1, replied(true, false))]).is_ok());
-        assert!(judge(&mut ReplyDiscipline, &[(1, replied(false, false))]).is_err());
-        assert!(judge(&mut ReplyDiscipline, &[(1, replied(true, true))]).is_err());
+        assert!(check_events(&mut ResponseLeaseChecker, &[(1, replied(true, false))]).is_ok());
+        assert!(check_events(&mut ResponseLeaseChecker, &[(1, replied(false, false))]).is_err());
+        assert!(check_events(&mut ResponseLeaseChecker, &[(1, replied(true, true))]).is_err());
     }
 }

@@ -1,18 +1,18 @@
 //! An open is given back only to the client and user that own it, even if others know its ids.
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
-pub struct RightOwner;
+pub struct ReclaimOwnerChecker;
 
-impl Checker for RightOwner {
+impl Checker for ReclaimOwnerChecker {
     fn name(&self) -> &'static str {
         "right owner"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Client { client, event: ClientEvent::Stolen { open, file } } => {
+            SimEvent::Client { client, event: ClientEvent::Stolen { open, file } } => {
                 Err(format!("{client:?} was given open {open} of {file}, which is another's"))
             }
             _ => Ok(()),
@@ -30,6 +30,6 @@ mod tests {
     #[test]
     fn an_open_taken_by_another_client_is_detected() {
         let event = ClientEvent::Stolen { open: OpenId(1), file: "f".to_owned() };
-        assert!(judge(&mut RightOwner, &[(1, client(1, event))]).is_err());
+        assert!(check_events(&mut ReclaimOwnerChecker, &[(1, client(1, event))]).is_err());
     }
 }

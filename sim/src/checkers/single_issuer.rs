@@ -6,22 +6,22 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
-pub struct SingleIssuer {
-    newest: BTreeMap<OpenId, u64>,
+pub struct SingleIssuerChecker {
+    newest_generations: BTreeMap<OpenId, u64>,
 }
 
-impl Checker for SingleIssuer {
+impl Checker for SingleIssuerChecker {
     fn name(&self) -> &'static str {
         "single issuer"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
-        let Event::Applied { number, by, op, .. } = event else { return Ok(()) };
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::Applied { number, by, op, .. } = event else { return Ok(()) };
         let Some((open, generation)) = by.open else { return Ok(()) };
-        let newest = self.newest.entry(open).or_insert(generation);
+        let newest = self.newest_generations.entry(open).or_insert(generation);
         if generation < *newest {
             return Err(format!(
                 "operation {number} of {by:?} ({op:?}) was applied after one of generation {newest}"
@@ -37,14 +37,14 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn applied(node: u64, generation: u64) -> Event {
-        Event::Applied { number: 1, by: by(node, 1, 5, generation), op: write_op(0), ok: true }
+    fn applied(node: u64, generation: u64) -> SimEvent {
+        SimEvent::Applied { number: 1, by: by(node, 1, 5, generation), op: write_op(0), ok: true }
     }
 
     #[test]
     fn a_late_operation_of_an_older_generation_is_detected() {
-        let mut checker = SingleIssuer::default();
+        let mut checker = SingleIssuerChecker::default();
         let events = [(1, applied(1, 10)), (2, applied(2, 20)), (3, applied(1, 10))];
-        assert!(judge(&mut checker, &events).is_err());
+        assert!(check_events(&mut checker, &events).is_err());
     }
 }

@@ -1,18 +1,18 @@
 //! Slow storage is not a dead node. While the storage stalls for all nodes, fencing one of them helps nobody, and none may end.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct SlowStorage;
+pub struct StorageStallChecker;
 
-impl Checker for SlowStorage {
+impl Checker for StorageStallChecker {
     fn name(&self) -> &'static str {
         "slow storage"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::LostDuringStall { node, how } => {
+            SimEvent::LostDuringStall { node, how } => {
                 Err(format!("node {} {how}, although only the storage has stalled", node.0))
             }
             _ => Ok(()),
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn a_fence_during_a_stall_is_detected() {
-        let event = Event::LostDuringStall { node: NodeId(2), how: "is fenced" };
-        assert!(judge(&mut SlowStorage, &[(1, event)]).is_err());
+        let event = SimEvent::LostDuringStall { node: NodeId(2), how: "is fenced" };
+        assert!(check_events(&mut StorageStallChecker, &[(1, event)]).is_err());
     }
 }

@@ -6,50 +6,50 @@
 use std::collections::BTreeMap;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event, HandleId};
+use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 #[derive(Default)]
-pub struct SoleHolders {
+pub struct ExclusiveOpenChecker {
     /// The handles that opened each file, and since when they hold it.
-    held: BTreeMap<String, Vec<(HandleId, At)>>,
+    holders: BTreeMap<String, Vec<(SimHandleId, SimTime)>>,
     /// For each handle, the one that got the same file later, and when.
-    succeeded: BTreeMap<HandleId, (HandleId, At)>,
+    successors: BTreeMap<SimHandleId, (SimHandleId, SimTime)>,
 }
 
-impl SoleHolders {
-    fn opened(&mut self, at: At, handle: HandleId, file: &str, invoked: At) {
-        let held = self.held.entry(file.to_owned()).or_default();
-        for (other, since) in held.iter().filter(|(other, _)| *other != handle) {
+impl ExclusiveOpenChecker {
+    fn on_opened(&mut self, at: SimTime, handle: SimHandleId, file: &str, invoked: SimTime) {
+        let holders = self.holders.entry(file.to_owned()).or_default();
+        for (other, since) in holders.iter().filter(|(other, _)| *other != handle) {
             // If two clients ask at the same time, the order in which they get the file is unknown.
             if *since < invoked {
-                self.succeeded.entry(*other).or_insert((handle, at));
+                self.successors.entry(*other).or_insert((handle, at));
             }
         }
-        held.push((handle, at));
+        holders.push((handle, at));
     }
 
-    fn gone(&mut self, handle: HandleId) {
-        self.succeeded.remove(&handle);
-        self.held.values_mut().for_each(|held| held.retain(|(other, _)| *other != handle));
+    fn on_handle_closed(&mut self, handle: SimHandleId) {
+        self.successors.remove(&handle);
+        self.holders.values_mut().for_each(|holders| holders.retain(|(other, _)| *other != handle));
     }
 }
 
-impl Checker for SoleHolders {
+impl Checker for ExclusiveOpenChecker {
     fn name(&self) -> &'static str {
         "sole holders"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
-        let Event::Client { event, .. } = event else { return Ok(()) };
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
             ClientEvent::OpenedAlone { handle, file, invoked } => {
-                self.opened(at, *handle, file, *invoked);
+                self.on_opened(at, *handle, file, *invoked);
             }
             ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
-                self.gone(*handle);
+                self.on_handle_closed(*handle);
             }
             ClientEvent::Confirmed { handle, sent } => {
-                let successor = self.succeeded.get(handle).filter(|(_, since)| since < sent);
+                let successor = self.successors.get(handle).filter(|(_, since)| since < sent);
                 if let Some((successor, since)) = successor {
                     return Err(format!(
                         "{handle:?} was answered at {sent:?}, and {successor:?} has the file for \
@@ -68,23 +68,23 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn alone(handle: u64, invoked: u64) -> Event {
-        let handle = HandleId(handle);
+    fn opened_exclusively(handle: u64, invoked: u64) -> SimEvent {
+        let handle = SimHandleId(handle);
         let file = "f".to_owned();
         let invoked = ms(invoked);
         client(handle.0 as u8, ClientEvent::OpenedAlone { handle, file, invoked })
     }
 
-    fn confirmed(handle: u64, sent: u64) -> Event {
-        client(1, ClientEvent::Confirmed { handle: HandleId(handle), sent: ms(sent) })
+    fn confirmed(handle: u64, sent: u64) -> SimEvent {
+        client(1, ClientEvent::Confirmed { handle: SimHandleId(handle), sent: ms(sent) })
     }
 
     #[test]
     fn a_second_holder_of_an_unshared_file_is_detected() {
-        let two = [(2, alone(1, 1)), (6, alone(2, 5))];
-        let verdict = |last: Event| {
+        let two = [(2, opened_exclusively(1, 1)), (6, opened_exclusively(2, 5))];
+        let verdict = |last: SimEvent| {
             let events = [two[0].clone(), two[1].clone(), (9, last)];
-            judge(&mut SoleHolders::default(), &events)
+            check_events(&mut ExclusiveOpenChecker::default(), &events)
         };
         assert!(verdict(confirmed(2, 8)).is_ok());
         assert!(verdict(confirmed(1, 5)).is_ok(), "it was asked before");

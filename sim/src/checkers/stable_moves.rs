@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::{FileKey, OpenId};
 
 use super::Checker;
-use crate::event::{At, By, Event, StorageOp};
+use crate::event::{RecordedStorageOp, SimEvent, SimTime, StorageIssuer};
 
 #[derive(Default)]
-pub struct StableMoves {
+pub struct SyncBeforeReleaseChecker {
     /// Opens with writes that their node has not synced.
-    unsynced: BTreeMap<OpenId, (By, FileKey)>,
+    unsynced: BTreeMap<OpenId, (StorageIssuer, FileKey)>,
 }
 
-impl StableMoves {
-    fn used(&self, by: &By) -> Result<(), String> {
+impl SyncBeforeReleaseChecker {
+    fn check_use(&self, by: &StorageIssuer) -> Result<(), String> {
         match by.open.and_then(|(open, _)| self.unsynced.get_key_value(&open)) {
             Some((open, (writer, _))) if writer.life != by.life => Err(format!(
                 "{:?} uses open {open} although {:?} has not synced its writes",
@@ -26,31 +26,31 @@ impl StableMoves {
     }
 }
 
-impl Checker for StableMoves {
+impl Checker for SyncBeforeReleaseChecker {
     fn name(&self) -> &'static str {
         "stable moves"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Submitted { by, .. } => return self.used(by),
-            Event::Applied {
+            SimEvent::Submitted { by, .. } => return self.check_use(by),
+            SimEvent::Applied {
                 by,
-                op: StorageOp::Write { file, stable: false, .. },
+                op: RecordedStorageOp::Write { file, stable: false, .. },
                 ok: true,
                 ..
             } => {
                 self.unsynced.extend(by.open.map(|(open, _)| (open, (*by, *file))));
             }
-            Event::Applied { by, op: StorageOp::Sync { file }, ok: true, .. } => {
+            SimEvent::Applied { by, op: RecordedStorageOp::Sync { file }, ok: true, .. } => {
                 self.unsynced
                     .retain(|_, (writer, written)| writer.life != by.life || written != file);
             }
             // Unsynced data may be lost with its node.
-            Event::LifeEnded { life, .. } => {
+            SimEvent::LifeEnded { life, .. } => {
                 self.unsynced.retain(|_, (writer, _)| writer.life != *life);
             }
-            Event::VolumeGivenUp { life, volume, .. } => {
+            SimEvent::VolumeGivenUp { life, volume, .. } => {
                 self.unsynced
                     .retain(|_, (writer, _)| (writer.life, writer.volume) != (*life, *volume));
             }
@@ -67,14 +67,18 @@ mod tests {
 
     #[test]
     fn an_open_that_moves_with_unsynced_writes_is_detected() {
-        let applied = |node, op| Event::Applied { number: 1, by: by(node, 1, 7, 1), op, ok: true };
+        let applied =
+            |node, op| SimEvent::Applied { number: 1, by: by(node, 1, 7, 1), op, ok: true };
         let verdict = |stable, synced_by| {
-            let write = StorageOp::Write { file: file(1), offset: 0, length: 512, stable };
+            let write = RecordedStorageOp::Write { file: file(1), offset: 0, length: 512, stable };
             let by = by(2, 1, 7, 2);
-            let op = StorageOp::Look;
-            let used = Event::Submitted { number: 3, by, op, lease_held: true, excused: false };
-            let sync = applied(synced_by, StorageOp::Sync { file: file(1) });
-            judge(&mut StableMoves::default(), &[(1, applied(1, write)), (2, sync), (3, used)])
+            let op = RecordedStorageOp::Look;
+            let used = SimEvent::Submitted { number: 3, by, op, lease_held: true, excused: false };
+            let sync = applied(synced_by, RecordedStorageOp::Sync { file: file(1) });
+            check_events(
+                &mut SyncBeforeReleaseChecker::default(),
+                &[(1, applied(1, write)), (2, sync), (3, used)],
+            )
         };
         assert!(verdict(false, 3).is_err());
         assert!(verdict(false, 1).is_ok());

@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event};
+use crate::event::{ClientEvent, SimEvent, SimTime};
 
 /// How long a client may take to reclaim everything through another node, read it and close it. Shorter than
 /// the default timeout of a lease break.
-const ENOUGH: Duration = Duration::from_secs(25);
+const FINISH_TIME_MAX: Duration = Duration::from_secs(25);
 
 #[derive(Default)]
-pub struct Stalls {
-    healed: Option<At>,
+pub struct RecoveryTimeChecker {
+    healed_at: Option<SimTime>,
 }
 
-impl Checker for Stalls {
+impl Checker for RecoveryTimeChecker {
     fn name(&self) -> &'static str {
         "stalls"
     }
@@ -24,13 +24,13 @@ impl Checker for Stalls {
         true
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::Healed => self.healed = Some(at),
-            Event::Client { client, event: ClientEvent::Done { finished: true, .. } } => {
-                let took = self.healed.map(|healed| at - healed).unwrap_or_default();
-                if took > ENOUGH {
-                    return Err(format!("{client:?} took {took:?} to finish"));
+            SimEvent::Healed => self.healed_at = Some(at),
+            SimEvent::Client { client, event: ClientEvent::Done { finished: true, .. } } => {
+                let elapsed = self.healed_at.map(|healed_at| at - healed_at).unwrap_or_default();
+                if elapsed > FINISH_TIME_MAX {
+                    return Err(format!("{client:?} took {elapsed:?} to finish"));
                 }
             }
             _ => {}
@@ -47,8 +47,12 @@ mod tests {
     #[test]
     fn a_client_that_waits_for_a_timeout_is_detected() {
         let done = client(1, ClientEvent::Done { finished: true, why: String::new() });
-        let verdict =
-            |at| judge(&mut Stalls::default(), &[(1_000, Event::Healed), (at, done.clone())]);
+        let verdict = |at| {
+            check_events(
+                &mut RecoveryTimeChecker::default(),
+                &[(1_000, SimEvent::Healed), (at, done.clone())],
+            )
+        };
         assert!(verdict(9_000).is_ok());
         assert!(verdict(37_000).is_err());
     }

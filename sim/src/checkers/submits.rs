@@ -2,18 +2,18 @@
 //! is not carried out by such a repeat: the client has been told of the refusal.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct Submits;
+pub struct ResubmissionChecker;
 
-impl Checker for Submits {
+impl Checker for ResubmissionChecker {
     fn name(&self) -> &'static str {
         "submits"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::CarriedOutAfterRefusal { index, command } => {
+            SimEvent::CarriedOutAfterRefusal { index, command } => {
                 Err(format!("entry {index} carries out {command}, which had been refused before"))
             }
             _ => Ok(()),
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn a_refused_command_that_is_carried_out_later_is_detected() {
-        let event = Event::CarriedOutAfterRefusal { index: 7, command: "Lock".to_owned() };
-        assert!(judge(&mut Submits, &[(1, event)]).is_err());
+        let event = SimEvent::CarriedOutAfterRefusal { index: 7, command: "Lock".to_owned() };
+        assert!(check_events(&mut ResubmissionChecker, &[(1, event)]).is_err());
     }
 }

@@ -2,18 +2,18 @@
 //! released it, has left, or can no longer use the volume.
 
 use super::Checker;
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 
-pub struct Takeover;
+pub struct TakeoverChecker;
 
-impl Checker for Takeover {
+impl Checker for TakeoverChecker {
     fn name(&self) -> &'static str {
         "takeover"
     }
 
-    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            Event::TakenFromTheLiving { open, life } => {
+            SimEvent::TakenFromTheLiving { open, life } => {
                 Err(format!("open {open} was taken from {life:?}, which has not given it up"))
             }
             _ => Ok(()),
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_takeover_without_a_proof_is_detected() {
-        let event = Event::TakenFromTheLiving { open: OpenId(3), life: life(1, 1) };
-        assert!(judge(&mut Takeover, &[(1, event)]).is_err());
+        let event = SimEvent::TakenFromTheLiving { open: OpenId(3), life: life(1, 1) };
+        assert!(check_events(&mut TakeoverChecker, &[(1, event)]).is_err());
     }
 }

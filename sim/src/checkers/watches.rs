@@ -5,43 +5,46 @@
 use std::collections::BTreeMap;
 
 use super::Checker;
-use crate::event::{At, ClientEvent, Event, HandleId};
+use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// The creation of a name: when it was requested, and when it was answered.
-struct Making {
-    invoked: At,
-    answered: Option<At>,
+struct NameCreation {
+    invoked_at: SimTime,
+    acknowledged_at: Option<SimTime>,
 }
 
-struct Watch {
+struct DirectoryWatch {
     dir: String,
     /// The watch is notified of every creation that is requested after this time.
-    since: At,
-    told: BTreeMap<String, usize>,
+    since: SimTime,
+    notification_counts: BTreeMap<String, usize>,
 }
 
 #[derive(Default)]
-pub struct Watches {
-    made: BTreeMap<String, Vec<Making>>,
-    watches: BTreeMap<HandleId, Watch>,
+pub struct ChangeNotifyChecker {
+    creations: BTreeMap<String, Vec<NameCreation>>,
+    watches: BTreeMap<SimHandleId, DirectoryWatch>,
 }
 
-impl Watches {
-    fn told(&mut self, handle: HandleId, path: &str) -> Result<(), String> {
+impl ChangeNotifyChecker {
+    fn check_notification(&mut self, handle: SimHandleId, path: &str) -> Result<(), String> {
         let Some(watch) = self.watches.get_mut(&handle) else { return Ok(()) };
-        *watch.told.entry(path.to_owned()).or_default() += 1;
+        *watch.notification_counts.entry(path.to_owned()).or_default() += 1;
         // Only for a name that was created once is it certain which creation this is.
-        let Some([making]) = self.made.get(path).map(Vec::as_slice) else { return Ok(()) };
-        for (other, makings) in self.made.iter().filter(|(path, _)| path.starts_with(&watch.dir)) {
-            let is_before = |made: &&Making| {
-                made.invoked > watch.since && made.answered.is_some_and(|at| at < making.invoked)
+        let Some([creation]) = self.creations.get(path).map(Vec::as_slice) else { return Ok(()) };
+        for (other, creations) in
+            self.creations.iter().filter(|(path, _)| path.starts_with(&watch.dir))
+        {
+            let is_before = |earlier: &&NameCreation| {
+                earlier.invoked_at > watch.since
+                    && earlier.acknowledged_at.is_some_and(|at| at < creation.invoked_at)
             };
-            let before = makings.iter().filter(is_before).count();
-            if watch.told.get(other).copied().unwrap_or(0) < before {
+            let before = creations.iter().filter(is_before).count();
+            if watch.notification_counts.get(other).copied().unwrap_or(0) < before {
                 return Err(format!(
                     "{handle:?} watches since {:?} and is told of {path}, asked for at {:?}, but was \
                      not of {other}, which had been there before",
-                    watch.since, making.invoked
+                    watch.since, creation.invoked_at
                 ));
             }
         }
@@ -49,30 +52,35 @@ impl Watches {
     }
 }
 
-impl Checker for Watches {
+impl Checker for ChangeNotifyChecker {
     fn name(&self) -> &'static str {
         "watches"
     }
 
-    fn observe(&mut self, at: At, event: &Event) -> Result<(), String> {
-        let Event::Client { event, .. } = event else { return Ok(()) };
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+        let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
             ClientEvent::NameChanging { path, appears: true } => {
-                let making = Making { invoked: at, answered: None };
-                self.made.entry(path.clone()).or_default().push(making);
+                let creation = NameCreation { invoked_at: at, acknowledged_at: None };
+                self.creations.entry(path.clone()).or_default().push(creation);
             }
             ClientEvent::NameChanged { path, there: true } => {
-                if let Some(making) = self.made.get_mut(path).and_then(|all| all.last_mut()) {
-                    making.answered = Some(at);
+                if let Some(creation) = self.creations.get_mut(path).and_then(|all| all.last_mut())
+                {
+                    creation.acknowledged_at = Some(at);
                 }
             }
             ClientEvent::WatchBegins { handle, dir } => {
-                let watch = Watch { dir: dir.clone(), since: at, told: BTreeMap::new() };
+                let watch = DirectoryWatch {
+                    dir: dir.clone(),
+                    since: at,
+                    notification_counts: BTreeMap::new(),
+                };
                 self.watches.insert(*handle, watch);
             }
             ClientEvent::WatchTold { handle, appeared } => {
                 for path in appeared {
-                    self.told(*handle, path)?;
+                    self.check_notification(*handle, path)?;
                 }
             }
             ClientEvent::Lost { handle, .. } | ClientEvent::CloseInvoked { handle } => {
@@ -93,37 +101,38 @@ mod tests {
         format!("d\\{name}")
     }
 
-    fn making(name: &str) -> Event {
+    fn creation(name: &str) -> SimEvent {
         client(1, ClientEvent::NameChanging { path: path(name), appears: true })
     }
 
-    fn made(name: &str) -> Event {
+    fn created(name: &str) -> SimEvent {
         client(1, ClientEvent::NameChanged { path: path(name), there: true })
     }
 
-    fn told(names: &[&str]) -> Event {
+    fn notified(names: &[&str]) -> SimEvent {
         let appeared = names.iter().map(|name| path(name)).collect();
-        client(2, ClientEvent::WatchTold { handle: HandleId(7), appeared })
+        client(2, ClientEvent::WatchTold { handle: SimHandleId(7), appeared })
     }
 
     #[test]
     fn a_missing_change_notification_is_detected() {
         let verdict = |last| {
-            let begins = ClientEvent::WatchBegins { handle: HandleId(7), dir: "d\\".to_owned() };
+            let started =
+                ClientEvent::WatchBegins { handle: SimHandleId(7), dir: "d\\".to_owned() };
             let events = [
-                (1, making("old")),
-                (2, made("old")),
-                (3, client(2, begins)),
-                (4, making("a")),
-                (5, made("a")),
-                (6, making("b")),
+                (1, creation("old")),
+                (2, created("old")),
+                (3, client(2, started)),
+                (4, creation("a")),
+                (5, created("a")),
+                (6, creation("b")),
                 (9, last),
             ];
-            judge(&mut Watches::default(), &events)
+            check_events(&mut ChangeNotifyChecker::default(), &events)
         };
-        assert!(verdict(told(&["a", "b"])).is_ok());
-        assert!(verdict(told(&["a"])).is_ok());
-        assert!(verdict(told(&["b"])).is_err());
-        assert!(verdict(told(&["b", "a"])).is_err(), "in the order of the log");
+        assert!(verdict(notified(&["a", "b"])).is_ok());
+        assert!(verdict(notified(&["a"])).is_ok());
+        assert!(verdict(notified(&["b"])).is_err());
+        assert!(verdict(notified(&["b", "a"])).is_err(), "in the order of the log");
     }
 }

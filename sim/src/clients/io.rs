@@ -4,26 +4,26 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_client::Patience;
+use holdfast_client::ResponseTimeouts;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::{CloseRequest, LockRequest, ReadRequest, Response, WriteRequest};
 use holdfast_proto::types::{FileId, LeaseState};
 use tokio::time::{Instant, sleep};
 
-use super::client::Client;
-use super::reclaim::is_gone;
-use crate::event::{At, ClientEvent, HandleId, OpNumber, Stamp, WriteEnd};
+use super::client::SimClient;
+use super::reclaim::is_open_gone;
+use crate::event::{ClientEvent, ClientWriteOutcome, OperationId, SimHandleId, SimTime, Stamp};
 
 /// The size of a block, in bytes.
-pub const BLOCK: u32 = 512;
+pub const BLOCK_BYTES: u32 = 512;
 
 /// Interval for checks whether a lease break is being processed.
-const TAKES_UP: Duration = Duration::from_millis(1);
+const BREAK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Contents of a block: the stamp, repeated.
-pub fn block_of(stamp: Stamp) -> Bytes {
-    stamp.0.to_le_bytes().repeat(BLOCK as usize / 8).into()
+pub fn block_filled_with(stamp: Stamp) -> Bytes {
+    stamp.0.to_le_bytes().repeat(BLOCK_BYTES as usize / 8).into()
 }
 
 /// The stamp of a block. None if it holds several stamps. Blocks that were never written hold zeros or are
@@ -40,64 +40,68 @@ fn stamp_of(data: &[u8]) -> Option<Stamp> {
 
 /// What to do with a lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum LockAct {
+pub enum LockAction {
     Lock { wait: bool },
     Unlock,
 }
 
-impl Client {
+impl SimClient {
     /// FileId of the handle on the present connection. None if the handle is gone.
-    pub(super) async fn file_id(&mut self, id: HandleId) -> Option<FileId> {
-        self.ensure_link().await;
-        self.handles.get(&id).filter(|handle| handle.attached)?.file_id
+    pub(super) async fn attached_file_id(&mut self, id: SimHandleId) -> Option<FileId> {
+        self.ensure_connected().await;
+        self.handles.get(&id).filter(|handle| handle.is_attached)?.file_id
     }
 
     /// Returns true if the write is acknowledged or stays in the cache.
-    pub(super) async fn write(&mut self, id: HandleId, index: u32) -> bool {
-        if self.keep_back(id, index) {
+    pub(super) async fn write(&mut self, id: SimHandleId, index: u32) -> bool {
+        if self.try_buffer_write(id, index) {
             return true;
         }
         self.flush(id).await;
-        self.at("writing");
+        self.set_activity("writing");
         let Some(handle) = self.handles.get(&id) else { return false };
         let block = handle.block(index);
         let lease = handle.lease;
-        let op = self.around.op_number();
-        let stamp = self.around.stamp();
-        self.tell(ClientEvent::WriteInvoked { op, handle: id, block, stamp });
+        let op = self.context.new_operation_id();
+        let stamp = self.context.new_stamp();
+        self.record(ClientEvent::WriteInvoked { op, handle: id, block, stamp });
         if let Some(key) = lease {
             self.leases.lock().drop_block(key, index);
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut sent_before = false;
-        while let Some(file_id) = self.file_id(id).await {
+        while let Some(file_id) = self.attached_file_id(id).await {
             let request = WriteRequest {
-                offset: u64::from(index) * u64::from(BLOCK),
+                offset: u64::from(index) * u64::from(BLOCK_BYTES),
                 file_id,
-                data: block_of(stamp),
+                data: block_filled_with(stamp),
                 ..WriteRequest::default()
             };
-            let sent = self.around.recorder.now();
-            let turns = lease.map(|key| self.leases.lock().turns(key));
-            match self.ask(request, sent_before, self.patience()).await {
+            let sent = self.context.recorder.now();
+            let cache_version = lease.map(|key| self.leases.lock().cache_version(key));
+            match self.request(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, _)) => {
-                    self.end_write(op, WriteEnd::Acknowledged);
-                    self.confirm(id, sent);
-                    if let (Some(key), Some(turns)) = (lease, turns) {
-                        self.leases.lock().keep(key, index, stamp, turns);
+                    self.end_write(op, ClientWriteOutcome::Acknowledged);
+                    self.confirm_handle(id, sent);
+                    if let (Some(key), Some(cache_version)) = (lease, cache_version) {
+                        self.leases.lock().cache_block(key, index, stamp, cache_version);
                     }
                     return true;
                 }
                 Ok((NtStatus::FILE_LOCK_CONFLICT, _)) => {
-                    self.kept_out(id, index, sent);
-                    let end = if sent_before { WriteEnd::Settled } else { WriteEnd::Refused };
+                    self.record_lock_conflict(id, index, sent);
+                    let end = if sent_before {
+                        ClientWriteOutcome::Settled
+                    } else {
+                        ClientWriteOutcome::Refused
+                    };
                     self.end_write(op, end);
-                    self.confirm(id, sent);
+                    self.confirm_handle(id, sent);
                     return false;
                 }
-                Ok((status, _)) if is_gone(status) => {
-                    self.lost(id, status);
+                Ok((status, _)) if is_open_gone(status) => {
+                    self.on_handle_lost(id, status);
                     break;
                 }
                 Ok((status, _)) => {
@@ -105,152 +109,161 @@ impl Client {
                     sent_before = true;
                     if !status.is_not_now() {
                         let what = format!("a WRITE is answered by {status}");
-                        self.tell(ClientEvent::BadAnswer { what });
+                        self.record(ClientEvent::BadAnswer { what });
                     }
                     // A repeated write needs a higher ChannelSequence, and therefore a new connection.
-                    self.drop_link();
+                    self.drop_connection();
                 }
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 // The outcome stays unknown.
                 return false;
             }
             self.pause_before_retry().await;
         }
-        self.end_write(op, WriteEnd::Settled);
+        self.end_write(op, ClientWriteOutcome::Settled);
         false
     }
 
     /// Reports a request that was refused because of another client's lock.
-    fn kept_out(&self, id: HandleId, index: u32, sent: At) {
+    fn record_lock_conflict(&self, id: SimHandleId, index: u32, sent: SimTime) {
         if let Some(handle) = self.handles.get(&id) {
-            self.tell(ClientEvent::KeptOut { handle: id, block: handle.block(index), sent });
+            self.record(ClientEvent::KeptOut { handle: id, block: handle.block(index), sent });
         }
     }
 
-    fn end_write(&self, op: OpNumber, end: WriteEnd) {
-        self.tell(ClientEvent::WriteEnded { op, end });
+    fn end_write(&self, op: OperationId, end: ClientWriteOutcome) {
+        self.record(ClientEvent::WriteEnded { op, end });
     }
 
     /// Reads a block, from the cache if a READ lease allows it and the block is there.
-    pub(super) async fn read(&mut self, id: HandleId, index: u32) {
-        self.at("reading");
+    pub(super) async fn read(&mut self, id: SimHandleId, index: u32) {
+        self.set_activity("reading");
         let lease = self.handles.get(&id).and_then(|handle| handle.lease);
-        if lease.is_some_and(|key| self.leases.lock().keeps_block(key, index)) {
+        if lease.is_some_and(|key| self.leases.lock().is_block_dirty(key, index)) {
             return;
         }
         if self.read_cached(id, index).await {
             return;
         }
-        let begun = Instant::now();
-        while let Some(file_id) = self.file_id(id).await {
+        let started_at = Instant::now();
+        while let Some(file_id) = self.attached_file_id(id).await {
             let Some(lease) = self.handles.get(&id).map(|handle| handle.lease) else { return };
             let request = ReadRequest {
-                length: BLOCK,
-                offset: u64::from(index) * u64::from(BLOCK),
+                length: BLOCK_BYTES,
+                offset: u64::from(index) * u64::from(BLOCK_BYTES),
                 file_id,
                 ..ReadRequest::default()
             };
-            let invoked = self.around.recorder.now();
-            let turns = lease.map(|key| self.leases.lock().turns(key));
-            let data = match self.ask(request, false, self.patience()).await {
+            let invoked = self.context.recorder.now();
+            let cache_version = lease.map(|key| self.leases.lock().cache_version(key));
+            let data = match self.request(request, false, self.timeouts()).await {
                 Err(_) => None,
                 Ok((NtStatus::SUCCESS, Response::Read(response))) => Some(response.data),
                 Ok((NtStatus::END_OF_FILE, _)) => Some(Bytes::new()),
                 Ok((NtStatus::FILE_LOCK_CONFLICT, _)) => {
-                    self.kept_out(id, index, invoked);
-                    return self.confirm(id, invoked);
+                    self.record_lock_conflict(id, index, invoked);
+                    return self.confirm_handle(id, invoked);
                 }
-                Ok((status, _)) if is_gone(status) => return self.lost(id, status),
+                Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) => {
                     if !status.is_not_now() {
                         let what = format!("a READ is answered by {status}");
-                        self.tell(ClientEvent::BadAnswer { what });
+                        self.record(ClientEvent::BadAnswer { what });
                     }
                     None
                 }
             };
             if let Some(data) = data {
-                let stamp = self.returned(id, index, &data, invoked);
-                if let (Some(key), Some(turns), Some(stamp)) = (lease, turns, stamp) {
-                    self.leases.lock().keep(key, index, stamp, turns);
+                let stamp = self.record_read(id, index, &data, invoked);
+                if let (Some(key), Some(cache_version), Some(stamp)) = (lease, cache_version, stamp)
+                {
+                    self.leases.lock().cache_block(key, index, stamp, cache_version);
                 }
                 return;
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 return;
             }
             self.pause_before_retry().await;
         }
     }
 
-    fn returned(&mut self, id: HandleId, index: u32, data: &[u8], invoked: At) -> Option<Stamp> {
+    fn record_read(
+        &mut self,
+        id: SimHandleId,
+        index: u32,
+        data: &[u8],
+        invoked: SimTime,
+    ) -> Option<Stamp> {
         let block = self.handles.get(&id)?.block(index);
         let stamp = stamp_of(data);
-        self.tell(match stamp {
+        self.record(match stamp {
             Some(stamp) => {
                 ClientEvent::ReadReturned { handle: id, block, stamp, invoked, cached: false }
             }
             None => ClientEvent::TornBlock { block },
         });
-        self.confirm(id, invoked);
+        self.confirm_handle(id, invoked);
         stamp
     }
 
     /// Reads a block from the cache. An ECHO before it makes sure that all earlier lease breaks are processed.
     /// A block that is still cached must be as new as the ECHO.
-    async fn read_cached(&mut self, id: HandleId, index: u32) -> bool {
+    async fn read_cached(&mut self, id: SimHandleId, index: u32) -> bool {
         let Some(handle) = self.handles.get(&id) else { return false };
-        let Some(key) = handle.lease.filter(|_| handle.attached) else { return false };
-        if self.leases.lock().cached(key, index).is_none() {
+        let Some(key) = handle.lease.filter(|_| handle.is_attached) else { return false };
+        if self.leases.lock().cached_block(key, index).is_none() {
             return false;
         }
-        let invoked = self.around.recorder.now();
+        let invoked = self.context.recorder.now();
         if !self.echo().await {
             return false;
         }
-        while self.leases.lock().is_waiting(key) {
-            sleep(TAKES_UP).await;
+        while self.leases.lock().has_deferred_break(key) {
+            sleep(BREAK_POLL_INTERVAL).await;
         }
         let leases = self.leases.lock();
-        let kept = leases.cached(key, index);
-        let Some(stamp) = kept.filter(|_| leases.state(key).contains(LeaseState::READ)) else {
+        let cached = leases.cached_block(key, index);
+        let Some(stamp) = cached.filter(|_| leases.state(key).contains(LeaseState::READ)) else {
             return false;
         };
         drop(leases);
         let Some(handle) = self.handles.get(&id) else { return false };
         let block = handle.block(index);
-        self.tell(ClientEvent::ReadReturned { handle: id, block, stamp, invoked, cached: true });
+        self.record(ClientEvent::ReadReturned { handle: id, block, stamp, invoked, cached: true });
         true
     }
 
-    pub(super) async fn lock(&mut self, id: HandleId, index: u32, act: LockAct) {
+    pub(super) async fn lock(&mut self, id: SimHandleId, index: u32, action: LockAction) {
         self.flush(id).await;
-        self.at("locking");
+        self.set_activity("locking");
         let Some(handle) = self.handles.get_mut(&id) else { return };
         let block = handle.block(index);
         let bucket = 1 + index;
-        let number = handle.next_lock_number(bucket);
-        if act == LockAct::Unlock {
+        let number = handle.next_lock_sequence(bucket);
+        if action == LockAction::Unlock {
             handle.locks.remove(&index);
         }
-        self.tell(match act {
-            LockAct::Unlock => ClientEvent::UnlockInvoked { handle: id, block: block.clone() },
-            LockAct::Lock { .. } => ClientEvent::LockInvoked { handle: id, block: block.clone() },
+        self.record(match action {
+            LockAction::Unlock => ClientEvent::UnlockInvoked { handle: id, block: block.clone() },
+            LockAction::Lock { .. } => {
+                ClientEvent::LockInvoked { handle: id, block: block.clone() }
+            }
         });
-        let flags = match act {
-            LockAct::Unlock => LockFlags::UNLOCK,
-            LockAct::Lock { wait: true } => LockFlags::EXCLUSIVE_LOCK,
-            LockAct::Lock { wait: false } => {
+        let flags = match action {
+            LockAction::Unlock => LockFlags::UNLOCK,
+            LockAction::Lock { wait: true } => LockFlags::EXCLUSIVE_LOCK,
+            LockAction::Lock { wait: false } => {
                 LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY
             }
         };
-        let begun = Instant::now();
-        let invoked = self.around.recorder.now();
-        while let Some(file_id) = self.file_id(id).await {
+        let started_at = Instant::now();
+        let invoked = self.context.recorder.now();
+        while let Some(file_id) = self.attached_file_id(id).await {
             let element = LockElement {
-                offset: u64::from(index) * u64::from(BLOCK),
-                length: u64::from(BLOCK),
+                offset: u64::from(index) * u64::from(BLOCK_BYTES),
+                length: u64::from(BLOCK_BYTES),
                 flags,
             };
             let request = LockRequest {
@@ -259,42 +272,43 @@ impl Client {
                 file_id,
                 locks: vec![element],
             };
-            let usual = self.patience();
-            let pending = match self.around.plan.extras.impatient {
-                true => Duration::from_millis(self.later.below(60)),
-                false => usual.answer,
+            let default_timeouts = self.timeouts();
+            let after_interim = match self.context.plan.extras.impatient {
+                true => Duration::from_millis(self.extra_random.below(60)),
+                false => default_timeouts.response,
             };
-            let patience = Patience { pending, cancel: true, ..usual };
-            let sent = self.around.recorder.now();
-            match self.ask(request, false, patience).await {
+            let timeouts =
+                ResponseTimeouts { after_interim, cancel_on_timeout: true, ..default_timeouts };
+            let sent = self.context.recorder.now();
+            match self.request(request, false, timeouts).await {
                 Err(_) => {}
                 Ok((NtStatus::SUCCESS, _)) => {
-                    self.confirm(id, sent);
-                    if act == LockAct::Unlock {
-                        self.tell(ClientEvent::NotLocked { handle: id, block });
+                    self.confirm_handle(id, sent);
+                    if action == LockAction::Unlock {
+                        self.record(ClientEvent::NotLocked { handle: id, block });
                     } else if let Some(handle) = self.handles.get_mut(&id) {
                         handle.locks.insert(index);
-                        self.tell(ClientEvent::Locked { handle: id, block, invoked });
+                        self.record(ClientEvent::Locked { handle: id, block, invoked });
                     }
-                    return (self.around.on_answer)();
+                    return (self.context.on_operation_done)();
                 }
-                Ok((status, _)) if is_gone(status) => return self.lost(id, status),
+                Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) if status.is_not_now() => {}
                 // The client held the lock when it sent the request. Even a repeated request must succeed.
-                Ok((NtStatus::RANGE_NOT_LOCKED, _)) if act == LockAct::Unlock => {
+                Ok((NtStatus::RANGE_NOT_LOCKED, _)) if action == LockAction::Unlock => {
                     let what = format!("a lock of {block:?} is gone before it was given back");
-                    return self.tell(ClientEvent::BadAnswer { what });
+                    return self.record(ClientEvent::BadAnswer { what });
                 }
                 // The request was refused or cancelled. Its outcome is known.
                 Ok((status, _)) => {
                     if status == NtStatus::LOCK_NOT_GRANTED {
-                        self.kept_out(id, index, invoked);
+                        self.record_lock_conflict(id, index, invoked);
                     }
-                    self.tell(ClientEvent::NotLocked { handle: id, block });
-                    return self.confirm(id, sent);
+                    self.record(ClientEvent::NotLocked { handle: id, block });
+                    return self.confirm_handle(id, sent);
                 }
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 return;
             }
             self.pause_before_retry().await;
@@ -303,31 +317,31 @@ impl Client {
 
     /// Returns true if the server answered that the handle is closed. All consequences of the close have then
     /// taken effect.
-    pub(super) async fn close(&mut self, id: HandleId) -> bool {
+    pub(super) async fn close(&mut self, id: SimHandleId) -> bool {
         self.flush(id).await;
-        self.at("closing");
+        self.set_activity("closing");
         let Some(handle) = self.handles.get_mut(&id) else { return false };
-        handle.closing = true;
-        self.tell(ClientEvent::CloseInvoked { handle: id });
-        let begun = Instant::now();
+        handle.is_closing = true;
+        self.record(ClientEvent::CloseInvoked { handle: id });
+        let started_at = Instant::now();
         let mut closed = false;
-        while let Some(file_id) = self.file_id(id).await {
+        while let Some(file_id) = self.attached_file_id(id).await {
             let request = CloseRequest { file_id, ..CloseRequest::default() };
-            match self.ask(request, false, self.patience()).await {
+            match self.request(request, false, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, _)) => {
-                    (self.around.on_answer)();
+                    (self.context.on_operation_done)();
                     closed = true;
                     break;
                 }
-                Ok((status, _)) if is_gone(status) => break,
+                Ok((status, _)) if is_open_gone(status) => break,
                 Ok(_) | Err(_) => {}
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 break;
             }
             self.pause_before_retry().await;
         }
-        self.forget(id);
+        self.forget_handle(id);
         closed
     }
 }

@@ -10,52 +10,52 @@ use holdfast_proto::msg::query_directory::{QueryDirectoryFlags, QueryDirectoryRe
 use holdfast_proto::types::{LeaseKey, LeaseState};
 use tokio::time::Instant;
 
-use super::client::Client;
-use super::handle::How;
-use super::reclaim::is_gone;
-use crate::event::{At, ClientEvent, HandleId};
+use super::client::SimClient;
+use super::handle::OpenSpec;
+use super::reclaim::is_open_gone;
+use crate::event::{ClientEvent, SimHandleId, SimTime};
 
 /// Output buffer size: enough for all names of a run, and one credit.
 const LISTING_BYTES: u32 = 64 << 10;
 
 /// How often a client that shows a directory lists it.
-const GLANCE: Duration = Duration::from_millis(6);
+const LIST_INTERVAL: Duration = Duration::from_millis(6);
 /// How long a client shows a directory before it checks whether the run is over.
-const SHOWS: Duration = Duration::from_millis(500);
+const POLL_ROUND: Duration = Duration::from_millis(500);
 
 /// A cached listing. It is valid as long as its lease has had no event since.
-pub(super) struct Kept {
+pub(super) struct CachedListing {
     key: LeaseKey,
-    turns: u64,
+    cache_version: u64,
     paths: BTreeSet<String>,
 }
 
-impl Client {
+impl SimClient {
     /// The handle of the directory `dir`, whose path ends with a separator. Opens the directory if there is
     /// none.
-    pub(super) async fn directory(&mut self, dir: &str) -> Option<HandleId> {
+    pub(super) async fn directory_handle(&mut self, dir: &str) -> Option<SimHandleId> {
         let name = dir.trim_end_matches('\\');
         let open = self.handles.values().find(|handle| handle.file == name).map(|handle| handle.id);
         match open {
             Some(id) => Some(id),
             None => {
-                let how = How { directory: true, ..How::default() };
-                self.open(name.to_owned(), how).await
+                let spec = OpenSpec { directory: true, ..OpenSpec::default() };
+                self.open(name.to_owned(), spec).await
             }
         }
     }
 
     /// Lists the directory, from the cache if that is still valid.
-    pub(super) async fn list(&mut self, dir: &str, kept: &mut Option<Kept>) {
-        self.at("listing");
-        let Some(id) = self.directory(dir).await else { return };
-        if self.list_kept(dir, kept).await {
+    pub(super) async fn list(&mut self, dir: &str, cache: &mut Option<CachedListing>) {
+        self.set_activity("listing");
+        let Some(id) = self.directory_handle(dir).await else { return };
+        if self.list_from_cache(dir, cache).await {
             return;
         }
-        *kept = None;
-        let Some(id) = self.renewed(dir, id).await else { return };
-        let begun = Instant::now();
-        while let Some(file_id) = self.file_id(id).await {
+        *cache = None;
+        let Some(id) = self.reopen_if_lease_lost(dir, id).await else { return };
+        let started_at = Instant::now();
+        while let Some(file_id) = self.attached_file_id(id).await {
             let request = QueryDirectoryRequest {
                 file_information_class: DirectoryClass::Names.class().0,
                 flags: QueryDirectoryFlags::RESTART_SCANS,
@@ -64,25 +64,29 @@ impl Client {
                 output_buffer_length: LISTING_BYTES,
                 ..QueryDirectoryRequest::default()
             };
-            let invoked = self.around.recorder.now();
+            let invoked = self.context.recorder.now();
             let lease = self.handles.get(&id).and_then(|handle| handle.lease);
-            let turns = lease.map(|key| (key, self.leases.lock().turns(key)));
-            match self.ask(request, false, self.patience()).await {
+            let cache_version = lease.map(|key| (key, self.leases.lock().cache_version(key)));
+            match self.request(request, false, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, Response::QueryDirectory(response))) => {
-                    let Some(paths) = self.paths_of(dir, &response.output) else { return };
-                    self.confirm(id, invoked);
-                    self.listed(dir, paths.clone(), invoked, false);
-                    *kept = turns.map(|(key, turns)| Kept { key, turns, paths });
+                    let Some(paths) = self.decode_paths(dir, &response.output) else { return };
+                    self.confirm_handle(id, invoked);
+                    self.record_listing(dir, paths.clone(), invoked, false);
+                    *cache = cache_version.map(|(key, cache_version)| CachedListing {
+                        key,
+                        cache_version,
+                        paths,
+                    });
                     return;
                 }
-                Ok((status, _)) if is_gone(status) => return self.lost(id, status),
+                Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) if !status.is_not_now() => {
                     let what = format!("a listing is answered by {status}");
-                    return self.tell(ClientEvent::BadAnswer { what });
+                    return self.record(ClientEvent::BadAnswer { what });
                 }
                 Ok(_) | Err(_) => {}
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 return;
             }
             self.pause_before_retry().await;
@@ -90,46 +94,51 @@ impl Client {
     }
 
     /// Shows the directory for names until the faults are over.
-    pub(super) async fn show_names(&mut self) {
+    pub(super) async fn run_directory_poller(&mut self) {
         let dir = self.names_dir();
-        let mut kept = None;
-        while !self.around.is_calm() && !self.around.recorder.is_over() {
-            self.list(&dir, &mut kept).await;
-            self.show(&dir, &mut kept, SHOWS).await;
-            self.think(GLANCE).await;
+        let mut cache = None;
+        while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
+            self.list(&dir, &mut cache).await;
+            self.poll_directory(&dir, &mut cache, POLL_ROUND).await;
+            self.think(LIST_INTERVAL).await;
         }
     }
 
     /// Shows the directory for a while: lists it again and again, from the cache as long as that is valid.
-    pub(super) async fn show(&mut self, dir: &str, kept: &mut Option<Kept>, time: Duration) {
+    pub(super) async fn poll_directory(
+        &mut self,
+        dir: &str,
+        cache: &mut Option<CachedListing>,
+        time: Duration,
+    ) {
         let until = Instant::now() + time;
-        while kept.is_some() && Instant::now() < until {
-            self.list(dir, kept).await;
-            self.think(GLANCE).await;
+        while cache.is_some() && Instant::now() < until {
+            self.list(dir, cache).await;
+            self.think(LIST_INTERVAL).await;
         }
     }
 
     /// Opens the directory anew if the handle has lost its lease: only a new handle gets a lease under which the
     /// listing can be cached.
-    async fn renewed(&mut self, dir: &str, id: HandleId) -> Option<HandleId> {
+    async fn reopen_if_lease_lost(&mut self, dir: &str, id: SimHandleId) -> Option<SimHandleId> {
         let lease = self.handles.get(&id).and_then(|handle| handle.lease);
-        let is_kept =
+        let has_lease =
             lease.is_none_or(|key| self.leases.lock().state(key).contains(LeaseState::READ));
-        if is_kept || !self.around.plan.extras.restless {
+        if has_lease || !self.context.plan.extras.restless {
             return Some(id);
         }
         self.close(id).await;
-        self.directory(dir).await
+        self.directory_handle(dir).await
     }
 
     /// The lease of this client on the directory of a file. The client names it when it opens the file, so that its
     /// own changes do not end it.
     pub(super) fn directory_lease(&self, file: &str) -> Option<LeaseKey> {
-        let (dir, _) = file.rsplit_once('\\').filter(|_| self.around.plan.extras.restless)?;
+        let (dir, _) = file.rsplit_once('\\').filter(|_| self.context.plan.extras.restless)?;
         self.handles.values().find(|handle| handle.file == dir)?.lease
     }
 
-    fn paths_of(&self, dir: &str, listing: &[u8]) -> Option<BTreeSet<String>> {
+    fn decode_paths(&self, dir: &str, listing: &[u8]) -> Option<BTreeSet<String>> {
         match decode_listing(DirectoryClass::Names, listing) {
             Ok(entries) => {
                 let names = entries.into_iter().map(|entry| entry.name);
@@ -138,30 +147,31 @@ impl Client {
             }
             Err(error) => {
                 let what = format!("a listing that is none: {error}");
-                self.tell(ClientEvent::BadAnswer { what });
+                self.record(ClientEvent::BadAnswer { what });
                 None
             }
         }
     }
 
-    fn listed(&self, dir: &str, paths: BTreeSet<String>, invoked: At, cached: bool) {
-        self.tell(ClientEvent::Listed { dir: dir.to_owned(), paths, invoked, cached });
+    fn record_listing(&self, dir: &str, paths: BTreeSet<String>, invoked: SimTime, cached: bool) {
+        self.record(ClientEvent::Listed { dir: dir.to_owned(), paths, invoked, cached });
     }
 
     /// Lists the directory from the cache. An ECHO before it makes sure that all earlier lease breaks are
     /// processed.
-    async fn list_kept(&mut self, dir: &str, kept: &Option<Kept>) -> bool {
-        let Some(kept) = kept else { return false };
-        let invoked = self.around.recorder.now();
-        if !self.is_good(kept) || !self.echo().await || !self.is_good(kept) {
+    async fn list_from_cache(&mut self, dir: &str, cache: &Option<CachedListing>) -> bool {
+        let Some(cache) = cache else { return false };
+        let invoked = self.context.recorder.now();
+        if !self.is_cache_valid(cache) || !self.echo().await || !self.is_cache_valid(cache) {
             return false;
         }
-        self.listed(dir, kept.paths.clone(), invoked, true);
+        self.record_listing(dir, cache.paths.clone(), invoked, true);
         true
     }
 
-    fn is_good(&self, kept: &Kept) -> bool {
+    fn is_cache_valid(&self, cache: &CachedListing) -> bool {
         let leases = self.leases.lock();
-        leases.turns(kept.key) == kept.turns && leases.state(kept.key).contains(LeaseState::READ)
+        leases.cache_version(cache.key) == cache.cache_version
+            && leases.state(cache.key).contains(LeaseState::READ)
     }
 }

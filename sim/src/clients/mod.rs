@@ -3,29 +3,29 @@
 //!
 //! Each client runs one operation at a time and acknowledges lease breaks meanwhile.
 
-use holdfast_client::Exchange;
-mod channels;
+use holdfast_client::SmbConnection;
+mod app_instance;
+mod channel;
+mod channel_loss;
 mod client;
 mod connection;
-mod finale;
+mod dependent_requests;
+mod foreign_reclaim;
 mod handle;
 mod io;
 mod leases;
-mod line;
+mod lifecycle;
 mod listing;
 mod logon;
-mod moving;
+mod name_conflicts;
 mod names;
 mod opening;
-mod own_waits;
 mod paging;
 mod probing;
-mod quarrelling;
 mod reading;
 mod reclaim;
 mod renaming;
 mod segments;
-mod stealing;
 mod two_nodes;
 mod watching;
 mod workload;
@@ -41,12 +41,12 @@ use holdfast_proto::types::{CreateGuid, FileId, Guid, LeaseKey, VolumeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::event::{At, ClientId, HandleId, OpNumber, Stamp};
+use crate::event::{OperationId, SimClientId, SimHandleId, SimTime, Stamp};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
-pub use client::Client;
-use connection::Connection;
-use handle::Handle;
+pub use client::SimClient;
+use connection::SimConnection;
+use handle::ClientHandle;
 
 /// Name of the share of a volume.
 pub fn share_of(volume: VolumeId) -> String {
@@ -58,133 +58,139 @@ pub fn ordinary_share_of(volume: VolumeId) -> String {
 }
 pub const USER: &str = "user";
 /// Another user, in runs in which clients ask for opens that are not theirs.
-pub const STRANGER: &str = "stranger";
+pub const OTHER_USER: &str = "stranger";
 pub const PASSWORD: &str = "a password";
 /// Port at which every node listens.
 pub const SMB_PORT: u16 = 445;
 
 /// State that all clients of a run share with the scenario.
-pub struct Surroundings {
+pub struct ClientContext {
     pub plan: Plan,
     pub recorder: Arc<SharedRecorder>,
     /// True once the faults are over and clients must finish.
-    pub calm: AtomicBool,
+    pub faults_ended: AtomicBool,
     /// The node that each client uses, from 1; 0 if none. Faults that follow clients need it.
-    pub whereabouts: Mutex<Vec<u64>>,
+    pub client_nodes: Mutex<Vec<u64>>,
     /// The connection of each client, so that a fault can end it.
-    connections: Mutex<Vec<Option<Connection>>>,
+    connections: Mutex<Vec<Option<SimConnection>>>,
     /// Called when a client learns that an open, lock or close is done.
-    pub on_answer: Box<dyn Fn() + Send + Sync>,
+    pub on_operation_done: Box<dyn Fn() + Send + Sync>,
     /// Called when a client learns that a name was created, moved or removed.
-    pub on_name: Box<dyn Fn() + Send + Sync>,
-    numbers: AtomicU64,
+    pub on_name_changed: Box<dyn Fn() + Send + Sync>,
+    next_number: AtomicU64,
     /// A file with an operation under way, and since when. Other clients may use it at the same time.
-    crowd: Mutex<Option<(VolumeId, String, At)>>,
-    crowd_came: Notify,
+    hot_file: Mutex<Option<(VolumeId, String, SimTime)>>,
+    hot_file_chosen: Notify,
     /// The latest opens of all clients, for clients that try to reclaim opens of others.
-    shown: Mutex<VecDeque<Loot>>,
+    published_opens: Mutex<VecDeque<ReclaimInfo>>,
 }
 
 /// Prefix of the names of files that all clients share.
-const SHARED: &str = "shared-";
+const SHARED_FILE_PREFIX: &str = "shared-";
 /// How long a crowd stays on a file, and the pause until the next crowd.
-const CROWD_LASTS: Duration = Duration::from_millis(150);
-const CROWD_EVERY: Duration = Duration::from_millis(700);
+const HOT_FILE_DURATION: Duration = Duration::from_millis(150);
+const HOT_FILE_INTERVAL: Duration = Duration::from_millis(700);
 
 /// Number of opens to remember for clients that try to reclaim them.
-const SHOWN_MAX: usize = 16;
+const PUBLISHED_OPENS_MAX: usize = 16;
 
 /// Everything that a client must know to reclaim an open.
 #[derive(Clone, Debug)]
-struct Loot {
+struct ReclaimInfo {
     volume: VolumeId,
     file: String,
     file_id: FileId,
     create_guid: CreateGuid,
-    promised: bool,
+    is_persistent: bool,
     lease: Option<LeaseKey>,
 }
 
-impl Loot {
+impl ReclaimInfo {
     /// None for a handle without a FileId.
-    fn of(handle: &Handle, volume: VolumeId) -> Option<Loot> {
-        Some(Loot {
+    fn of(handle: &ClientHandle, volume: VolumeId) -> Option<ReclaimInfo> {
+        Some(ReclaimInfo {
             volume,
             file: handle.file.clone(),
             file_id: handle.file_id?,
             create_guid: handle.create_guid,
-            promised: handle.promised,
+            is_persistent: handle.is_persistent,
             lease: handle.lease,
         })
     }
 }
 
-impl Surroundings {
+impl ClientContext {
     pub fn new(
         plan: Plan,
         recorder: Arc<SharedRecorder>,
-        on_answer: Box<dyn Fn() + Send + Sync>,
-        on_name: Box<dyn Fn() + Send + Sync>,
+        on_operation_done: Box<dyn Fn() + Send + Sync>,
+        on_name_changed: Box<dyn Fn() + Send + Sync>,
     ) -> Self {
-        let whereabouts = Mutex::new(vec![0; usize::from(plan.all_clients())]);
-        let connections = Mutex::new((0..plan.all_clients()).map(|_| None).collect());
-        Surroundings {
+        let client_nodes = Mutex::new(vec![0; usize::from(plan.total_clients())]);
+        let connections = Mutex::new((0..plan.total_clients()).map(|_| None).collect());
+        ClientContext {
             connections,
             plan,
             recorder,
-            calm: AtomicBool::new(false),
-            whereabouts,
-            on_answer,
-            on_name,
-            numbers: AtomicU64::new(1),
-            shown: Mutex::default(),
-            crowd: Mutex::default(),
-            crowd_came: Notify::new(),
+            faults_ended: AtomicBool::new(false),
+            client_nodes,
+            on_operation_done,
+            on_name_changed,
+            next_number: AtomicU64::new(1),
+            published_opens: Mutex::default(),
+            hot_file: Mutex::default(),
+            hot_file_chosen: Notify::new(),
         }
     }
 
     /// Reports an operation that affects other opens of a file. In some runs all clients then use that file.
-    fn draw_crowd(&self, volume: VolumeId, file: &str) {
-        let mut crowd = self.crowd.lock();
+    fn propose_hot_file(&self, volume: VolumeId, file: &str) {
+        let mut hot_file = self.hot_file.lock();
         let now = self.recorder.now();
-        let rests = crowd.as_ref().is_some_and(|(_, _, since)| now < *since + CROWD_EVERY);
-        if self.plan.extras.crowds && !rests && !self.is_calm() && file.starts_with(SHARED) {
-            *crowd = Some((volume, file.to_owned(), now));
-            self.crowd_came.notify_waiters();
+        let is_too_soon =
+            hot_file.as_ref().is_some_and(|(_, _, since)| now < *since + HOT_FILE_INTERVAL);
+        if self.plan.extras.crowds
+            && !is_too_soon
+            && !self.have_faults_ended()
+            && file.starts_with(SHARED_FILE_PREFIX)
+        {
+            *hot_file = Some((volume, file.to_owned(), now));
+            self.hot_file_chosen.notify_waiters();
         }
     }
 
     /// The file that all clients use now, if there is one on the volume.
-    fn crowded(&self, volume: VolumeId) -> Option<String> {
-        let crowd = self.crowd.lock();
-        let (of, file, since) = crowd.as_ref()?;
-        let lasts = *of == volume && self.recorder.now() < *since + CROWD_LASTS;
-        lasts.then(|| file.clone())
+    fn current_hot_file(&self, volume: VolumeId) -> Option<String> {
+        let hot_file = self.hot_file.lock();
+        let (hot_volume, file, since) = hot_file.as_ref()?;
+        let is_current = *hot_volume == volume && self.recorder.now() < *since + HOT_FILE_DURATION;
+        is_current.then(|| file.clone())
     }
 
-    fn show(&self, open: Option<Loot>) {
-        let mut shown = self.shown.lock();
-        shown.extend(open);
-        if shown.len() > SHOWN_MAX {
-            shown.pop_front();
+    fn publish_open(&self, open: Option<ReclaimInfo>) {
+        let mut published = self.published_opens.lock();
+        published.extend(open);
+        if published.len() > PUBLISHED_OPENS_MAX {
+            published.pop_front();
         }
     }
 
     /// A random open on the volume, from those that were remembered.
-    fn shown(&self, volume: VolumeId, random: &mut SimRandom) -> Option<Loot> {
-        let shown = self.shown.lock();
-        let there: Vec<&Loot> = shown.iter().filter(|open| open.volume == volume).collect();
-        there.get(random.below(there.len() as u64) as usize).map(|open| (*open).clone())
+    fn published_opens(&self, volume: VolumeId, random: &mut SimRandom) -> Option<ReclaimInfo> {
+        let published = self.published_opens.lock();
+        let candidates: Vec<&ReclaimInfo> =
+            published.iter().filter(|open| open.volume == volume).collect();
+        candidates.get(random.below(candidates.len() as u64) as usize).map(|open| (*open).clone())
     }
 
-    pub fn is_calm(&self) -> bool {
-        self.calm.load(Ordering::Relaxed)
+    pub fn have_faults_ended(&self) -> bool {
+        self.faults_ended.load(Ordering::Relaxed)
     }
 
     /// Ends the connections of a node's clients, as when the network path is lost and both sides notice.
     pub fn disconnect(&self, node: u64) {
-        let whereabouts = self.whereabouts.lock();
-        for (at, connection) in whereabouts.iter().zip(self.connections.lock().iter_mut()) {
+        let client_nodes = self.client_nodes.lock();
+        for (at, connection) in client_nodes.iter().zip(self.connections.lock().iter_mut()) {
             if *at == node
                 && let Some(connection) = connection.take()
             {
@@ -194,39 +200,39 @@ impl Surroundings {
     }
 
     /// The volume that a client uses. Each client uses one.
-    fn volume_of(&self, client: ClientId) -> VolumeId {
+    fn volume_of(&self, client: SimClientId) -> VolumeId {
         let volumes: Vec<VolumeId> = self.plan.volumes().collect();
         volumes[usize::from(client.0) % volumes.len()]
     }
 
-    fn linked(&self, client: ClientId, node: u64, connection: Option<Connection>) {
-        self.whereabouts.lock()[usize::from(client.0)] = node;
+    fn set_connection(&self, client: SimClientId, node: u64, connection: Option<SimConnection>) {
+        self.client_nodes.lock()[usize::from(client.0)] = node;
         self.connections.lock()[usize::from(client.0)] = connection;
     }
 
-    fn number(&self) -> u64 {
-        self.numbers.fetch_add(1, Ordering::Relaxed)
+    fn unique_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn handle_id(&self) -> HandleId {
-        HandleId(self.number())
+    fn new_handle_id(&self) -> SimHandleId {
+        SimHandleId(self.unique_number())
     }
 
-    fn op_number(&self) -> OpNumber {
-        OpNumber(self.number())
+    fn new_operation_id(&self) -> OperationId {
+        OperationId(self.unique_number())
     }
 
-    fn stamp(&self) -> Stamp {
-        Stamp(self.number())
+    fn new_stamp(&self) -> Stamp {
+        Stamp(self.unique_number())
     }
 }
 
 /// Random numbers of one client. They do not depend on other clients.
-fn random_of(seed: u64, client: ClientId) -> SimRandom {
+fn client_random(seed: u64, client: SimClientId) -> SimRandom {
     SimRandom::new(seed ^ (u64::from(client.0) + 1).wrapping_mul(0x0123_4567_89ab_cdef))
 }
 
-fn guid(random: &mut SimRandom) -> Guid {
+fn random_guid(random: &mut SimRandom) -> Guid {
     let mut bytes = [0; 16];
     random.fill(&mut bytes);
     Guid(bytes)

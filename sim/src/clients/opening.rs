@@ -12,142 +12,148 @@ use holdfast_proto::types::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::client::Client;
-use super::handle::{Handle, How};
-use super::{Loot, guid};
-use crate::event::{ClientEvent, HandleId};
+use super::client::SimClient;
+use super::handle::{ClientHandle, OpenSpec};
+use super::{ReclaimInfo, random_guid};
+use crate::event::{ClientEvent, SimHandleId};
 
-impl Client {
+impl SimClient {
     /// Opens or creates a file. None if the server refuses or the outcome is unknown.
-    pub(super) async fn open(&mut self, file: String, how: How) -> Option<HandleId> {
-        self.at("opening");
-        let id = self.around.handle_id();
-        let workload = self.around.plan.workload;
+    pub(super) async fn open(&mut self, file: String, spec: OpenSpec) -> Option<SimHandleId> {
+        self.set_activity("opening");
+        let id = self.context.new_handle_id();
+        let workload = self.context.plan.workload;
         let leased = self.random.percent(workload.lease_percent);
-        let lease = leased.then(|| guid(&mut self.random));
+        let lease = leased.then(|| random_guid(&mut self.random));
         // An application's open is closed when the application moves. The client gets no notice that its lease
         // has ended with it.
-        let lease = lease.filter(|_| how.application.is_none());
-        let plain = self.around.plan.extras.delegation.is_some()
-            && how.application.is_none()
-            && self.later.percent(70);
-        let how = How { plain, ..how };
-        let create_guid = guid(&mut self.random);
-        let handle = self.handle(id, file, how, (create_guid, lease));
+        let lease = lease.filter(|_| spec.application.is_none());
+        let volatile = self.context.plan.extras.delegation.is_some()
+            && spec.application.is_none()
+            && self.extra_random.percent(70);
+        let spec = OpenSpec { volatile, ..spec };
+        let create_guid = random_guid(&mut self.random);
+        let handle = self.new_handle(id, file, spec, (create_guid, lease));
         let state = match self.random.percent(workload.write_lease_percent) {
-            true if !how.directory => LeaseState::RWH,
+            true if !spec.directory => LeaseState::RWH,
             _ => LeaseState::RH,
         };
         if let Some(key) = lease {
-            self.leases.lock().expect(key);
+            self.leases.lock().expect_grant(key);
         }
-        self.carry_out(handle, state).await
+        self.register_and_create(handle, state).await
     }
 
     /// Opens a file a second time under the same lease, as Linux does.
-    pub(super) async fn open_again(&mut self, id: HandleId) -> Option<HandleId> {
-        self.at("opening again");
+    pub(super) async fn open_again(&mut self, id: SimHandleId) -> Option<SimHandleId> {
+        self.set_activity("opening again");
         let handle = self.handles.get(&id)?;
         let file = handle.file.clone();
         let lease = handle.lease?;
-        let create_guid = guid(&mut self.later);
-        let id = self.around.handle_id();
-        let handle = self.handle(id, file, How::default(), (create_guid, Some(lease)));
-        self.carry_out(handle, LeaseState::RWH).await
+        let create_guid = random_guid(&mut self.extra_random);
+        let id = self.context.new_handle_id();
+        let handle = self.new_handle(id, file, OpenSpec::default(), (create_guid, Some(lease)));
+        self.register_and_create(handle, LeaseState::RWH).await
     }
 
-    fn handle(
+    fn new_handle(
         &self,
-        id: HandleId,
+        id: SimHandleId,
         file: String,
-        how: How,
+        spec: OpenSpec,
         (create_guid, lease): (CreateGuid, Option<LeaseKey>),
-    ) -> Handle {
-        Handle {
+    ) -> ClientHandle {
+        ClientHandle {
             id,
             file,
-            how,
+            spec,
             create_guid,
             lease,
-            begun: self.around.recorder.now(),
+            created_at: self.context.recorder.now(),
             file_id: None,
-            attached: false,
+            is_attached: false,
             node: 0,
-            nodes: Default::default(),
-            promised: false,
-            closing: false,
-            confirmed: self.around.recorder.now(),
+            visited_nodes: Default::default(),
+            is_persistent: false,
+            is_closing: false,
+            confirmed_at: self.context.recorder.now(),
             locks: Default::default(),
-            lock_numbers: Default::default(),
+            lock_sequences: Default::default(),
         }
     }
 
-    async fn carry_out(&mut self, handle: Handle, lease: LeaseState) -> Option<HandleId> {
+    async fn register_and_create(
+        &mut self,
+        handle: ClientHandle,
+        lease: LeaseState,
+    ) -> Option<SimHandleId> {
         let id = handle.id;
         let file = handle.file.clone();
-        let exclusive = handle.how.exclusive;
+        let exclusive = handle.spec.create_new;
         if handle.lease.is_some() {
             // Whether a lease is broken for this open is unknown here. It is enough that this is possible.
-            self.around.draw_crowd(self.around.volume_of(self.id), &file);
+            self.context.propose_hot_file(self.context.volume_of(self.id), &file);
         }
         self.handles.insert(id, handle);
-        self.tell(ClientEvent::CreateInvoked { handle: id, file, exclusive });
+        self.record(ClientEvent::CreateInvoked { handle: id, file, exclusive });
         match self.create(id, lease).await {
             true => Some(id),
             false => {
-                self.forget(id);
+                self.forget_handle(id);
                 None
             }
         }
     }
 
     /// Returns true if the CREATE was carried out.
-    async fn create(&mut self, id: HandleId, lease: LeaseState) -> bool {
-        let begun = Instant::now();
+    async fn create(&mut self, id: SimHandleId, lease: LeaseState) -> bool {
+        let started_at = Instant::now();
         let mut sent_before = false;
         loop {
-            self.ensure_link().await;
+            self.ensure_connected().await;
             let Some(request) = self.create_request(id, lease) else { return false };
-            let sent = self.around.recorder.now();
-            match self.ask(request, sent_before, self.patience()).await {
+            let sent = self.context.recorder.now();
+            match self.request(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, Response::Create(response))) => {
                     sometimes!("create_answered_at_its_second_sending", sent_before);
-                    self.created(id, &response, sent, sent_before);
+                    self.on_created(id, &response, sent, sent_before);
                     return true;
                 }
                 Ok((status, _)) => {
-                    let how = self.handles.get(&id).map(|handle| handle.how).unwrap_or_default();
-                    let exclusive = how.exclusive;
-                    if how.disposition() == CreateDisposition::OPEN
+                    let spec = self.handles.get(&id).map(|handle| handle.spec).unwrap_or_default();
+                    let exclusive = spec.create_new;
+                    if spec.disposition() == CreateDisposition::OPEN
                         && status == NtStatus::OBJECT_NAME_NOT_FOUND
                         && !sent_before
                     {
-                        self.not_found(id);
+                        self.report_not_found(id);
                     }
-                    if status == NtStatus::SHARING_VIOLATION && !how.alone {
+                    if status == NtStatus::SHARING_VIOLATION && !spec.unshared {
                         // Every client that uses such files shares them with all others.
                         let what = "a CREATE that shares all is refused for its share mode";
-                        self.tell(ClientEvent::BadAnswer { what: what.to_owned() });
+                        self.record(ClientEvent::BadAnswer { what: what.to_owned() });
                     }
                     if exclusive && status == NtStatus::OBJECT_NAME_COLLISION {
                         // Without a CreateGuid, the server cannot know that the first sending made the file.
-                        if !(how.plain && sent_before) {
-                            self.not_created(id, status.to_string());
+                        if !(spec.volatile && sent_before) {
+                            self.report_not_created(id, status.to_string());
                         }
                         return false;
                     }
                     // A CREATE that may have taken effect is repeated until its outcome is known.
-                    let known = !sent_before && !exclusive;
+                    let is_outcome_known = !sent_before && !exclusive;
                     // An open that another client has abandoned keeps the file for up to some minutes.
-                    let is_kept = status == NtStatus::FILE_NOT_AVAILABLE && !exclusive;
-                    let gives_up = known || is_kept && self.around.is_calm();
-                    if !status.is_not_now() || gives_up || !self.goes_on(begun) {
+                    let is_held_by_absent_client =
+                        status == NtStatus::FILE_NOT_AVAILABLE && !exclusive;
+                    let gives_up = is_outcome_known
+                        || is_held_by_absent_client && self.context.have_faults_ended();
+                    if !status.is_not_now() || gives_up || !self.may_retry(started_at) {
                         return false;
                     }
                 }
             }
-            if !self.goes_on(begun) {
+            if !self.may_retry(started_at) {
                 return false;
             }
             self.pause_before_retry().await;
@@ -156,27 +162,29 @@ impl Client {
 
     /// Reports a CREATE that did not create its file. If the first response was lost, the server keeps the open
     /// only for the usual timeout. After that, the replay is an ordinary CREATE.
-    fn not_created(&self, id: HandleId, answer: String) {
-        let kept = Duration::from_millis(u64::from(self.around.plan.handle_timeout_millis));
+    fn report_not_created(&self, id: SimHandleId, response: String) {
+        let handle_timeout =
+            Duration::from_millis(u64::from(self.context.plan.handle_timeout_millis));
         if let Some(handle) = self.handles.get(&id)
-            && self.around.recorder.now().saturating_sub(handle.begun) < kept * 98 / 100
+            && self.context.recorder.now().saturating_sub(handle.created_at)
+                < handle_timeout * 98 / 100
         {
             let file = handle.file.clone();
-            self.tell(ClientEvent::NotCreated { handle: id, file, answer });
+            self.record(ClientEvent::NotCreated { handle: id, file, answer: response });
         }
     }
 
     /// Reports a missing file. Files that are opened this way exist, and only this client removes them.
-    fn not_found(&self, id: HandleId) {
+    fn report_not_found(&self, id: SimHandleId) {
         if let Some(handle) = self.handles.get(&id) {
             let what = format!("{} is there, and is not found", handle.file);
-            self.tell(ClientEvent::BadAnswer { what });
+            self.record(ClientEvent::BadAnswer { what });
         }
     }
 
-    fn create_request(&self, id: HandleId, lease: LeaseState) -> Option<CreateRequest> {
+    fn create_request(&self, id: SimHandleId, lease: LeaseState) -> Option<CreateRequest> {
         let handle = self.handles.get(&id)?;
-        let application = handle.how.application;
+        let application = handle.spec.application;
         let parent = self.directory_lease(&handle.file);
         let lease = handle.lease.map(|lease_key| LeaseContext {
             lease_key,
@@ -195,14 +203,14 @@ impl Client {
                 Some(_) => OplockLevel::LEASE,
                 None => OplockLevel::NONE,
             },
-            desired_access: handle.how.access(),
-            share_access: handle.how.share(),
-            create_disposition: handle.how.disposition(),
-            create_options: handle.how.options(),
+            desired_access: handle.spec.access(),
+            share_access: handle.spec.share(),
+            create_disposition: handle.spec.disposition(),
+            create_options: handle.spec.options(),
             name: handle.file.clone(),
             contexts: CreateContexts {
-                durable_request_v2: (!handle.how.plain).then(|| DurableHandleRequestV2 {
-                    timeout: self.around.plan.handle_timeout_millis,
+                durable_request_v2: (!handle.spec.volatile).then(|| DurableHandleRequestV2 {
+                    timeout: self.context.plan.handle_timeout_millis,
                     flags: DurableHandleFlags::PERSISTENT,
                     create_guid: handle.create_guid,
                 }),
@@ -215,43 +223,44 @@ impl Client {
         })
     }
 
-    fn created(
+    fn on_created(
         &mut self,
-        id: HandleId,
+        id: SimHandleId,
         response: &CreateResponse,
-        sent: crate::event::At,
+        sent: crate::event::SimTime,
         replayed: bool,
     ) {
-        let node = self.node();
+        let node = self.current_node();
         let Some(handle) = self.handles.get_mut(&id) else { return };
         handle.file_id = Some(response.file_id);
-        handle.attached = true;
+        handle.is_attached = true;
         handle.node = node;
-        handle.nodes.insert(node);
-        handle.confirmed = sent;
-        let promise = response.contexts.durable_v2;
-        handle.promised =
-            promise.is_some_and(|promise| promise.flags.contains(DurableHandleFlags::PERSISTENT));
-        let timeout = promise.map(|promise| Duration::from_millis(u64::from(promise.timeout)));
+        handle.visited_nodes.insert(node);
+        handle.confirmed_at = sent;
+        let durability = response.contexts.durable_v2;
+        handle.is_persistent = durability
+            .is_some_and(|durability| durability.flags.contains(DurableHandleFlags::PERSISTENT));
+        let timeout =
+            durability.map(|durability| Duration::from_millis(u64::from(durability.timeout)));
         let file = handle.file.clone();
-        let how = handle.how;
-        let invoked = handle.begun;
+        let spec = handle.spec;
+        let invoked = handle.created_at;
         // An application's open may be closed earlier, when the application moves.
-        let timeout = timeout.filter(|_| handle.promised && how.application.is_none());
+        let timeout = timeout.filter(|_| handle.is_persistent && spec.application.is_none());
         let lease = handle.lease;
-        let loot = Loot::of(handle, self.around.volume_of(self.id));
-        self.around.show(loot);
+        let reclaim_info = ReclaimInfo::of(handle, self.context.volume_of(self.id));
+        self.context.publish_open(reclaim_info);
         let open = OpenId(response.file_id.persistent);
-        self.tell(ClientEvent::Opened { handle: id, open, file: file.clone(), timeout, lease });
-        if how.alone {
-            self.tell(ClientEvent::OpenedAlone { handle: id, file, invoked });
+        self.record(ClientEvent::Opened { handle: id, open, file: file.clone(), timeout, lease });
+        if spec.unshared {
+            self.record(ClientEvent::OpenedAlone { handle: id, file, invoked });
         }
         if replayed {
-            self.tell(ClientEvent::Replayed { handle: id });
+            self.record(ClientEvent::Replayed { handle: id });
         }
-        if how.exclusive && response.create_action != CreateAction::Created {
-            self.not_created(id, format!("the action {:?}", response.create_action));
+        if spec.create_new && response.create_action != CreateAction::Created {
+            self.report_not_created(id, format!("the action {:?}", response.create_action));
         }
-        (self.around.on_answer)();
+        (self.context.on_operation_done)();
     }
 }

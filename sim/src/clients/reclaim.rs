@@ -1,6 +1,6 @@
 //! Reclaims every handle after a lost connection, with the create context DH2C.
 
-use holdfast_client::NoAnswer;
+use holdfast_client::NoResponse;
 use holdfast_cluster::sometimes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
@@ -10,94 +10,100 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, Response};
 use holdfast_proto::types::{CreateDisposition, LeaseKey, LeaseState, OplockLevel};
 use tokio::time::Instant;
 
-use super::Loot;
-use super::client::Client;
-use crate::event::{ClientEvent, HandleId};
+use super::ReclaimInfo;
+use super::client::SimClient;
+use crate::event::{ClientEvent, SimHandleId};
 
 /// True for the statuses that mean that an open does not exist.
-pub fn is_gone(status: NtStatus) -> bool {
+pub fn is_open_gone(status: NtStatus) -> bool {
     matches!(
         status,
         NtStatus::OBJECT_NAME_NOT_FOUND | NtStatus::FILE_CLOSED | NtStatus::INVALID_HANDLE
     )
 }
 
-impl Client {
+impl SimClient {
     /// Reclaims every handle that is not bound to the present connection. An error means that the connection is
     /// useless.
-    pub(super) async fn reclaim_all(&mut self) -> Result<(), NoAnswer> {
-        let wanted: Vec<HandleId> = self
+    pub(super) async fn reclaim_all(&mut self) -> Result<(), NoResponse> {
+        let detached: Vec<SimHandleId> = self
             .handles
             .values()
-            .filter(|handle| !handle.attached && handle.file_id.is_some())
+            .filter(|handle| !handle.is_attached && handle.file_id.is_some())
             .map(|handle| handle.id)
             .collect();
-        for id in wanted {
-            self.at("reclaiming");
+        for id in detached {
+            self.set_activity("reclaiming");
             if let Some(handle) = self.handles.get(&id) {
-                self.around.draw_crowd(self.around.volume_of(self.id), &handle.file);
+                self.context.propose_hot_file(self.context.volume_of(self.id), &handle.file);
             }
             self.reclaim(id).await?;
         }
         Ok(())
     }
 
-    async fn reclaim(&mut self, id: HandleId) -> Result<(), NoAnswer> {
-        let begun = Instant::now();
+    async fn reclaim(&mut self, id: SimHandleId) -> Result<(), NoResponse> {
+        let started_at = Instant::now();
         loop {
             let Some(request) = self.reconnect_request(id) else { return Ok(()) };
-            let sent = self.around.recorder.now();
-            match self.ask(request, false, self.patience()).await? {
+            let sent = self.context.recorder.now();
+            match self.request(request, false, self.timeouts()).await? {
                 (NtStatus::SUCCESS, Response::Create(response)) => {
-                    let node = self.node();
+                    let node = self.current_node();
                     let Some(handle) = self.handles.get_mut(&id) else { return Ok(()) };
                     let elsewhere = handle.node != node;
                     handle.file_id = Some(response.file_id);
                     if let Some(key) = handle.lease {
-                        self.leases.lock().given_back(key, response.file_id);
+                        self.leases.lock().update_file_id(key, response.file_id);
                     }
-                    handle.attached = true;
+                    handle.is_attached = true;
                     handle.node = node;
-                    handle.nodes.insert(node);
-                    sometimes!("reclaimed_on_a_third_node", elsewhere && handle.nodes.len() > 2);
-                    self.tell(ClientEvent::Reclaimed { handle: id, elsewhere });
-                    self.confirm(id, sent);
-                    (self.around.on_answer)();
+                    handle.visited_nodes.insert(node);
+                    sometimes!(
+                        "reclaimed_on_a_third_node",
+                        elsewhere && handle.visited_nodes.len() > 2
+                    );
+                    self.record(ClientEvent::Reclaimed { handle: id, elsewhere });
+                    self.confirm_handle(id, sent);
+                    (self.context.on_operation_done)();
                     return Ok(());
                 }
-                (status, _) if status.is_not_now() && self.goes_on(begun) => {
+                (status, _) if status.is_not_now() && self.may_retry(started_at) => {
                     self.pause_before_retry().await;
                 }
-                (status, _) if status.is_not_now() => return Err(NoAnswer),
+                (status, _) if status.is_not_now() => return Err(NoResponse),
                 (status, _) => {
-                    if !is_gone(status) {
+                    if !is_open_gone(status) {
                         let what = format!("a handle is not given back: {status}");
-                        self.tell(ClientEvent::BadAnswer { what });
+                        self.record(ClientEvent::BadAnswer { what });
                     }
-                    self.lost(id, status);
+                    self.on_handle_lost(id, status);
                     return Ok(());
                 }
             }
         }
     }
 
-    fn reconnect_request(&self, id: HandleId) -> Option<CreateRequest> {
+    fn reconnect_request(&self, id: SimHandleId) -> Option<CreateRequest> {
         let handle = self.handles.get(&id)?;
         let leases = self.leases.lock();
         let lease = handle.lease.map(|key| (key, leases.state(key), leases.epoch(key)));
-        Some(reconnect(&Loot::of(handle, self.around.volume_of(self.id))?, lease))
+        Some(reconnect_request(&ReclaimInfo::of(handle, self.context.volume_of(self.id))?, lease))
     }
 }
 
 /// The request to reclaim an open, with the given state of its lease.
-pub(super) fn reconnect(open: &Loot, lease: Option<(LeaseKey, LeaseState, u16)>) -> CreateRequest {
+pub(super) fn reconnect_request(
+    open: &ReclaimInfo,
+    lease: Option<(LeaseKey, LeaseState, u16)>,
+) -> CreateRequest {
     let lease = lease.map(|(lease_key, state, epoch)| LeaseContext {
         lease_key,
         lease_state: state | LeaseState::READ,
         flags: LeaseFlags::NONE,
         v2: Some(LeaseV2 { epoch, ..LeaseV2::default() }),
     });
-    let flags = match open.promised {
+    let flags = match open.is_persistent {
         true => DurableHandleFlags::PERSISTENT,
         false => DurableHandleFlags::NONE,
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_client::Exchange;
+use holdfast_client::SmbConnection;
 use holdfast_cluster::sometimes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileDispositionInformation, FileRenameInformation};
@@ -10,16 +10,20 @@ use holdfast_proto::info::{FileInformationClass, Information};
 use holdfast_proto::msg::Envelope;
 use tokio::time::sleep;
 
-use super::client::Client;
-use super::handle::How;
-use super::names::{Name, set_info};
-use crate::event::HandleId;
+use super::client::SimClient;
+use super::handle::OpenSpec;
+use super::names::{TrackedName, set_info};
+use crate::event::SimHandleId;
 
-impl Client {
+impl SimClient {
     /// Renames a file that is in use. Returns the names whose state is known.
-    pub(super) async fn rename_in_use(&mut self, first: Name, mut free: Vec<Name>) -> Vec<Name> {
+    pub(super) async fn rename_in_use(
+        &mut self,
+        first: TrackedName,
+        mut free: Vec<TrackedName>,
+    ) -> Vec<TrackedName> {
         match free.pop() {
-            Some(to) if self.later.percent(50) => {
+            Some(to) if self.extra_random.percent(50) => {
                 let known = self.rename_while_deleted(first, to).await;
                 free.extend(known);
                 free
@@ -33,18 +37,24 @@ impl Client {
 
     /// Renames a file to each free name while it stays open by its first one. That name must be enough to reclaim the
     /// handle, after each lost connection. Returns the names whose state is known.
-    async fn rename_while_open(&mut self, first: Name, free: Vec<Name>) -> Vec<Name> {
-        let Some(held) = self.open(first.path.clone(), How::default()).await else { return free };
+    async fn rename_while_open(
+        &mut self,
+        first: TrackedName,
+        free: Vec<TrackedName>,
+    ) -> Vec<TrackedName> {
+        let Some(handle) = self.open(first.path.clone(), OpenSpec::default()).await else {
+            return free;
+        };
         let mut names = vec![first];
         for to in free {
-            let Some(from) = names.last_mut().filter(|name| name.there) else {
+            let Some(from) = names.last_mut().filter(|name| name.exists) else {
                 names.push(to);
                 continue;
             };
             match self.rename(&from.path, &to.path).await {
                 Some(moved) => {
-                    from.there = !moved;
-                    names.push(Name { there: moved, ..to });
+                    from.exists = !moved;
+                    names.push(TrackedName { exists: moved, ..to });
                 }
                 None => {
                     names.pop();
@@ -52,35 +62,41 @@ impl Client {
             }
         }
         for _ in 0..2 {
-            self.wander();
-            self.ensure_link().await;
+            self.switch_node();
+            self.ensure_connected().await;
         }
-        self.close(held).await;
+        self.close(handle).await;
         names
     }
 
     /// Renames a file while another handle marks it for deletion. If both succeed, the file must be gone under both names
     /// when the handles are closed.
-    async fn rename_while_deleted(&mut self, from: Name, to: Name) -> Vec<Name> {
-        let how = How { renames: true, ..How::default() };
-        let Some(renames) = self.open(from.path.clone(), how).await else { return vec![to] };
-        let deletes = self.open(from.path.clone(), how).await;
-        self.changing(&from.path, false);
-        self.changing(&to.path, true);
-        let answers = match deletes {
-            Some(deletes) => self.rename_and_delete((renames, &to.path), deletes).await,
+    async fn rename_while_deleted(
+        &mut self,
+        from: TrackedName,
+        to: TrackedName,
+    ) -> Vec<TrackedName> {
+        let spec = OpenSpec { for_rename: true, ..OpenSpec::default() };
+        let Some(rename_handle) = self.open(from.path.clone(), spec).await else { return vec![to] };
+        let delete_handle = self.open(from.path.clone(), spec).await;
+        self.record_name_changing(&from.path, false);
+        self.record_name_changing(&to.path, true);
+        let results = match delete_handle {
+            Some(delete_handle) => {
+                self.rename_and_delete((rename_handle, &to.path), delete_handle).await
+            }
             None => None,
         };
-        let mut are_closed = self.close(renames).await;
-        if let Some(deletes) = deletes {
-            are_closed &= self.close(deletes).await;
+        let mut are_closed = self.close(rename_handle).await;
+        if let Some(delete_handle) = delete_handle {
+            are_closed &= self.close(delete_handle).await;
         }
-        let Some((moved, deleted)) = answers.filter(|_| are_closed) else { return Vec::new() };
+        let Some((moved, deleted)) = results.filter(|_| are_closed) else { return Vec::new() };
         sometimes!("renamed_and_deleted_at_once", moved && deleted);
-        let state = |name: Name, there| Name { there, ..name };
+        let state = |name: TrackedName, exists| TrackedName { exists, ..name };
         let known = [state(from, !moved && !deleted), state(to, moved && !deleted)];
         for name in &known {
-            self.changed(&name.path, name.there);
+            self.record_name_changed(&name.path, name.exists);
         }
         known.into()
     }
@@ -88,32 +104,34 @@ impl Client {
     /// Sends both requests within a short time. Returns whether each has succeeded, or none if an answer is missing.
     async fn rename_and_delete(
         &mut self,
-        (renames, to): (HandleId, &str),
-        deletes: HandleId,
+        (rename_handle, to): (SimHandleId, &str),
+        delete_handle: SimHandleId,
     ) -> Option<(bool, bool)> {
-        let renames = self.file_id(renames).await?;
-        let deletes = self.file_id(deletes).await?;
-        let link = self.link.as_ref()?;
+        let rename_handle = self.attached_file_id(rename_handle).await?;
+        let delete_handle = self.attached_file_id(delete_handle).await?;
+        let session = self.session.as_ref()?;
         let envelope = || Envelope {
-            session: link.session,
-            tree: link.tree,
+            session: session.session,
+            tree: session.tree,
             channel_sequence: self.channel_sequence,
             replay: false,
         };
-        let patience = self.patience();
+        let timeouts = self.timeouts();
         let name = FileRenameInformation { name: to.to_owned(), ..Default::default() };
-        let rename = set_info(renames, FileInformationClass::RENAME, name.to_bytes()).into();
-        let doomed = FileDispositionInformation { delete_pending: true };
-        let delete = set_info(deletes, FileInformationClass::DISPOSITION, doomed.to_bytes()).into();
-        let later = Duration::from_micros(self.around.number() % 20_000);
+        let rename = set_info(rename_handle, FileInformationClass::RENAME, name.to_bytes()).into();
+        let disposition = FileDispositionInformation { delete_pending: true };
+        let delete =
+            set_info(delete_handle, FileInformationClass::DISPOSITION, disposition.to_bytes())
+                .into();
+        let delay = Duration::from_micros(self.context.unique_number() % 20_000);
         let second = async {
-            sleep(later).await;
-            link.connection.ask(&delete, envelope(), patience).await
+            sleep(delay).await;
+            session.connection.request(&delete, envelope(), timeouts).await
         };
         let (moved, deleted) =
-            tokio::join!(link.connection.ask(&rename, envelope(), patience), second);
+            tokio::join!(session.connection.request(&rename, envelope(), timeouts), second);
         let (Ok((moved, _)), Ok((deleted, _))) = (moved, deleted) else {
-            self.drop_link();
+            self.drop_connection();
             return None;
         };
         let is_known = |status: NtStatus| !status.is_not_now() && !status.is_session_gone();

@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// Random numbers for splitting and joining. None if each frame is sent by itself.
-pub struct Segments(Option<SimRandom>);
+pub struct FrameSegmenter(Option<SimRandom>);
 
-impl Segments {
-    pub fn new(seed: Option<u64>) -> Segments {
-        Segments(seed.map(SimRandom::new))
+impl FrameSegmenter {
+    pub fn new(seed: Option<u64>) -> FrameSegmenter {
+        FrameSegmenter(seed.map(SimRandom::new))
     }
 
     /// Sends a frame, and perhaps some that wait behind it. If the connection is closed, it stops at any byte.
@@ -23,8 +23,8 @@ impl Segments {
         &mut self,
         writer: &mut W,
         frame: Bytes,
-        waiting: &mut mpsc::UnboundedReceiver<Bytes>,
-        goes_on: impl Fn() -> bool,
+        queued: &mut mpsc::UnboundedReceiver<Bytes>,
+        is_open: impl Fn() -> bool,
     ) -> io::Result<()> {
         let Some(random) = &mut self.0 else {
             writer.write_all(&frame).await?;
@@ -32,21 +32,22 @@ impl Segments {
         };
         let mut joined = frame.to_vec();
         while random.percent(70)
-            && let Ok(next) = waiting.try_recv()
+            && let Ok(next) = queued.try_recv()
         {
             joined.extend_from_slice(&next);
         }
         let mut rest = &joined[..];
         while !rest.is_empty() {
-            let most = [8, 200, 700, rest.len() as u64][random.below(4) as usize];
-            let (segment, later) = rest.split_at(rest.len().min(1 + random.below(most) as usize));
+            let length_max = [8, 200, 700, rest.len() as u64][random.below(4) as usize];
+            let (segment, remainder) =
+                rest.split_at(rest.len().min(1 + random.below(length_max) as usize));
             writer.write_all(segment).await?;
             writer.flush().await?;
             if random.percent(15) {
                 sleep(Duration::from_millis(1 + random.below(4))).await;
             }
-            rest = later;
-            if !goes_on() {
+            rest = remainder;
+            if !is_open() {
                 sometimes!("connection_ends_within_a_frame", !rest.is_empty());
                 return Err(io::ErrorKind::ConnectionReset.into());
             }

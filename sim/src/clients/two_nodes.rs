@@ -3,143 +3,149 @@
 
 use std::time::Duration;
 
-use holdfast_client::{Exchange, NoAnswer};
+use holdfast_client::{NoResponse, SmbConnection};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::types::FileId;
 use tokio::time::{Instant, sleep};
 
-use super::client::Client;
-use super::guid;
-use super::line::{Line, SOON, directory_request, file_request, with_lease};
+use super::channel::{ClientChannel, HEALTHY_TIMEOUT, directory_request, file_request, with_lease};
+use super::client::SimClient;
+use super::random_guid;
 use crate::event::ClientEvent;
 
 /// Longest time for an acknowledgement that a client waits for without sending one.
-const PATIENT: Duration = Duration::from_millis(1_500);
+const BREAK_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 
 /// Pause until a node has asked to decide alone in a new directory.
-const UNUSED: Duration = Duration::from_millis(150);
+const DELEGATION_DELAY: Duration = Duration::from_millis(150);
 
 /// What went wrong, unless a connection ended.
-type Judged = Result<Result<(), String>, NoAnswer>;
+type CheckResult = Result<Result<(), String>, NoResponse>;
 
-impl Client {
+impl SimClient {
     /// Uses files through this node and another one, and reports what is not as it should be.
-    pub(super) async fn use_two_nodes(&mut self) {
-        self.at("using two nodes");
-        let Some(line) = self.line() else { return };
-        let Some(other) = self.line_to_another_node().await else { return };
-        let judged = self.meet(&line, &other).await;
+    pub(super) async fn test_two_nodes(&mut self) {
+        self.set_activity("using two nodes");
+        let Some(channel) = self.current_channel() else { return };
+        let Some(other) = self.channel_to_another_node().await else { return };
+        let result = self.share_files_across_nodes(&channel, &other).await;
         other.connection.close();
-        if let Ok(Err(what)) = judged {
-            self.tell(ClientEvent::BadAnswer { what });
+        if let Ok(Err(what)) = result {
+            self.record(ClientEvent::BadAnswer { what });
         }
     }
 
-    async fn line_to_another_node(&mut self) -> Option<Line> {
-        let node = self.node() % self.around.plan.nodes + 1;
-        if node == self.node() { None } else { self.further_line(node, None).await }
+    async fn channel_to_another_node(&mut self) -> Option<ClientChannel> {
+        let node = self.current_node() % self.context.plan.nodes + 1;
+        if node == self.current_node() { None } else { self.open_channel(node, None).await }
     }
 
-    async fn meet(&mut self, line: &Line, other: &Line) -> Judged {
+    async fn share_files_across_nodes(
+        &mut self,
+        channel: &ClientChannel,
+        other: &ClientChannel,
+    ) -> CheckResult {
         let [locked, leased] = ["locked", "leased"].map(|what| format!("{what}-{}", self.id.0));
-        let [comes, cancels] = [150, 250].map(|most| Duration::from_millis(self.later.below(most)));
-        let name = make_for_one_node(line, &locked).await?;
-        let locks = cancel_a_lock(line, other, &name, comes, cancels).await?;
-        let limit = Duration::from_millis(self.around.plan.timers.break_ack_millis);
-        if locks.is_err() || limit > PATIENT {
+        let [other_opens_after, cancel_after] =
+            [150, 250].map(|most| Duration::from_millis(self.extra_random.below(most)));
+        let name = create_delegatable_file(channel, &locked).await?;
+        let locks =
+            test_lock_cancellation(channel, other, &name, other_opens_after, cancel_after).await?;
+        let break_timeout = Duration::from_millis(self.context.plan.timers.break_ack_millis);
+        if locks.is_err() || break_timeout > BREAK_TIMEOUT_MAX {
             return Ok(locks);
         }
-        let comes = limit.mul_f64(self.later.below(80) as f64 / 100.0);
-        let name = make_for_one_node(line, &leased).await?;
-        let leased = with_lease(file_request(&name), guid(&mut self.later));
-        outwait_a_lease(line, other, leased, comes, limit).await
+        let other_opens_after = break_timeout.mul_f64(self.extra_random.below(80) as f64 / 100.0);
+        let name = create_delegatable_file(channel, &leased).await?;
+        let leased = with_lease(file_request(&name), random_guid(&mut self.extra_random));
+        test_break_timeout(channel, other, leased, other_opens_after, break_timeout).await
     }
 }
 
 /// Makes a file in a directory of its own. Once the log has both, and nobody uses them, a node may decide alone there.
-async fn make_for_one_node(line: &Line, dir: &str) -> Result<String, NoAnswer> {
+async fn create_delegatable_file(channel: &ClientChannel, dir: &str) -> Result<String, NoResponse> {
     let name = format!("{dir}\\file");
     for request in [directory_request(dir), file_request(&name)] {
-        if let Ok(made) = line.open(request).await? {
-            line.close(made).await?;
+        if let Ok(file_id) = channel.open(request).await? {
+            channel.close(file_id).await?;
         }
     }
-    sleep(UNUSED).await;
+    sleep(DELEGATION_DELAY).await;
     Ok(name)
 }
 
 /// Cancels a LOCK that waits for another one. Meanwhile the other node opens the file, and may lock it once it is free.
-async fn cancel_a_lock(
-    line: &Line,
-    other: &Line,
+async fn test_lock_cancellation(
+    channel: &ClientChannel,
+    other: &ClientChannel,
     name: &str,
-    comes: Duration,
-    cancels: Duration,
-) -> Judged {
+    other_opens_after: Duration,
+    cancel_after: Duration,
+) -> CheckResult {
     let (Ok(first), Ok(second)) =
-        (line.open(file_request(name)).await?, line.open(file_request(name)).await?)
+        (channel.open(file_request(name)).await?, channel.open(file_request(name)).await?)
     else {
         return Ok(Err(format!("{name} is refused to a client that has it alone")));
     };
-    let visit = async {
-        sleep(comes).await;
+    let remote_open = async {
+        sleep(other_opens_after).await;
         other.open(file_request(name)).await
     };
-    let held = line.lock(first, LockFlags::EXCLUSIVE_LOCK, SOON).await?;
-    let (cancelled, visitor) =
-        tokio::join!(line.lock(second, LockFlags::EXCLUSIVE_LOCK, cancels), visit);
-    let Ok(visitor) = visitor? else {
+    let held = channel.lock(first, LockFlags::EXCLUSIVE_LOCK, HEALTHY_TIMEOUT).await?;
+    let (cancelled, remote_handle) =
+        tokio::join!(channel.lock(second, LockFlags::EXCLUSIVE_LOCK, cancel_after), remote_open);
+    let Ok(remote_handle) = remote_handle? else {
         return Ok(Err(format!("{name} is refused to a second node")));
     };
-    let released = line.lock(first, LockFlags::UNLOCK, SOON).await?;
-    let at_once = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
-    let taken = other.lock(visitor, at_once, SOON).await?;
-    line.close(first).await?;
-    line.close(second).await?;
-    other.close(visitor).await?;
-    let answers = [held, cancelled?, released, taken];
-    let right = [NtStatus::SUCCESS, NtStatus::CANCELLED, NtStatus::SUCCESS, NtStatus::SUCCESS];
-    let told = answers.map(|status| status.to_string()).join(", ");
-    Ok(match answers == right {
+    let released = channel.lock(first, LockFlags::UNLOCK, HEALTHY_TIMEOUT).await?;
+    let fail_immediately = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
+    let taken = other.lock(remote_handle, fail_immediately, HEALTHY_TIMEOUT).await?;
+    channel.close(first).await?;
+    channel.close(second).await?;
+    other.close(remote_handle).await?;
+    let statuses = [held, cancelled?, released, taken];
+    let expected = [NtStatus::SUCCESS, NtStatus::CANCELLED, NtStatus::SUCCESS, NtStatus::SUCCESS];
+    let summary = statuses.map(|status| status.to_string()).join(", ");
+    Ok(match statuses == expected {
         true => Ok(()),
-        false => Err(format!("LOCK, one with a CANCEL, UNLOCK, and LOCK elsewhere give {told}")),
+        false => Err(format!("LOCK, one with a CANCEL, UNLOCK, and LOCK elsewhere give {summary}")),
     })
 }
 
 /// Opens a file through both nodes whose lease is never given back. They get it when the time for that is over, and not
 /// before.
-async fn outwait_a_lease(
-    line: &Line,
-    other: &Line,
+async fn test_break_timeout(
+    channel: &ClientChannel,
+    other: &ClientChannel,
     leased: CreateRequest,
-    comes: Duration,
-    limit: Duration,
-) -> Judged {
+    other_opens_after: Duration,
+    break_timeout: Duration,
+) -> CheckResult {
     let name = leased.name.clone();
-    let Ok(holder) = line.open(leased).await? else {
+    let Ok(holder) = channel.open(leased).await? else {
         return Ok(Err(format!("{name} is refused to a client that has it alone")));
     };
-    let begun = Instant::now();
-    let visit = async {
-        sleep(comes).await;
-        open_in_time(other, &name).await.map(|opened| (opened, begun.elapsed()))
+    let started_at = Instant::now();
+    let remote_open = async {
+        sleep(other_opens_after).await;
+        open_with_retries(other, &name).await.map(|opened| (opened, started_at.elapsed()))
     };
-    let (here, there) = tokio::join!(open_in_time(line, &name), visit);
-    let here = here?;
-    let (there, waited) = there?;
-    line.close(holder).await?;
-    if let Some(open) = here {
-        line.close(open).await?;
+    let (local, remote) = tokio::join!(open_with_retries(channel, &name), remote_open);
+    let local = local?;
+    let (remote, waited) = remote?;
+    channel.close(holder).await?;
+    if let Some(open) = local {
+        channel.close(open).await?;
     }
-    if let Some(open) = there {
+    if let Some(open) = remote {
         other.close(open).await?;
     }
-    Ok(match here.is_some() && there.is_some() {
+    Ok(match local.is_some() && remote.is_some() {
         false => Err(format!("{name} is refused although the time for its lease break is over")),
         // The clocks of nodes differ by less than a hundredth.
-        true if waited < limit.mul_f64(0.98) => {
+        true if waited < break_timeout.mul_f64(0.98) => {
             Err(format!("a lease of {name} ended {waited:?} after it was to be given back"))
         }
         true => Ok(()),
@@ -147,12 +153,15 @@ async fn outwait_a_lease(
 }
 
 /// Opens a file, again and again if something else has it for now.
-async fn open_in_time(line: &Line, name: &str) -> Result<Option<FileId>, NoAnswer> {
-    let begun = Instant::now();
+async fn open_with_retries(
+    channel: &ClientChannel,
+    name: &str,
+) -> Result<Option<FileId>, NoResponse> {
+    let started_at = Instant::now();
     loop {
-        match line.open(file_request(name)).await? {
+        match channel.open(file_request(name)).await? {
             Ok(open) => return Ok(Some(open)),
-            Err(status) if status.is_not_now() && begun.elapsed() < SOON => {}
+            Err(status) if status.is_not_now() && started_at.elapsed() < HEALTHY_TIMEOUT => {}
             Err(_) => return Ok(None),
         }
     }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use holdfast_client::Patience;
+use holdfast_client::ResponseTimeouts;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::notify::{FileAction, decode_changes};
 use holdfast_proto::msg::Response;
@@ -12,143 +12,153 @@ use holdfast_proto::msg::change_notify::{
     ChangeNotifyFlags, ChangeNotifyRequest, ChangeNotifyResponse, CompletionFilter,
 };
 
-use super::client::Client;
-use super::reclaim::is_gone;
-use crate::event::{ClientEvent, HandleId};
+use super::client::SimClient;
+use super::reclaim::is_open_gone;
+use crate::event::{ClientEvent, SimHandleId};
 
 /// How long the client waits for the last notification. The node that it asks knows of the change.
-const LISTENS: Duration = Duration::from_secs(5);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the client repeats this test if it loses the node or the watch.
-const TRIES: u32 = 3;
+const ATTEMPTS: u32 = 3;
 
 /// Result of a CHANGE_NOTIFY.
-enum Heard {
+enum WatchResult {
     /// Names that appeared. There may be other changes.
     Changes(Vec<String>),
     /// There was no change until the client cancelled the request.
-    Nothing,
+    NoChange,
     /// There was no response, or the watch begins with this one.
-    Other,
+    Inconclusive,
 }
 
-impl Client {
+impl SimClient {
     /// Watches the directory until the faults are over.
-    pub(super) async fn watch_names(&mut self) {
+    pub(super) async fn run_watcher(&mut self) {
         let dir = self.names_dir();
         let mut watched = None;
-        while !self.around.is_calm() && !self.around.recorder.is_over() {
-            match self.directory(&dir).await {
+        while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
+            match self.directory_handle(&dir).await {
                 Some(id) => {
-                    let pending = Duration::from_millis(50 + self.later.below(1_200));
-                    self.ask_for_changes(&dir, id, &mut watched, pending).await;
+                    let pending = Duration::from_millis(50 + self.extra_random.below(1_200));
+                    self.request_changes(&dir, id, &mut watched, pending).await;
                 }
                 None => self.pause_before_retry().await,
             }
-            if self.later.percent(3) {
-                self.wander();
+            if self.extra_random.percent(3) {
+                self.switch_node();
             }
         }
-        self.hear_of_a_name(&dir, &mut watched).await;
+        self.test_final_notification(&dir, &mut watched).await;
     }
 
     /// Tests that a watch is notified of a new name, even if it had no notification for long.
-    async fn hear_of_a_name(&mut self, dir: &str, watched: &mut Option<HandleId>) {
-        for _ in 0..TRIES {
-            let Some(id) = self.directory(dir).await else {
+    async fn test_final_notification(&mut self, dir: &str, watched: &mut Option<SimHandleId>) {
+        for _ in 0..ATTEMPTS {
+            let Some(id) = self.directory_handle(dir).await else {
                 self.pause_before_retry().await;
                 continue;
             };
             if *watched != Some(id) {
                 // A watch reports only changes after its first request.
-                self.ask_for_changes(dir, id, watched, Duration::from_millis(50)).await;
+                self.request_changes(dir, id, watched, Duration::from_millis(50)).await;
             }
-            self.names += 1;
-            let path = format!("{dir}n-{}-{}", self.id.0, self.names);
-            if self.make_file(&path, false).await != Some(true) || *watched != Some(id) {
+            self.name_counter += 1;
+            let path = format!("{dir}n-{}-{}", self.id.0, self.name_counter);
+            if self.create_file(&path, false).await != Some(true) || *watched != Some(id) {
                 continue;
             }
             loop {
-                match self.ask_for_changes(dir, id, watched, LISTENS).await {
-                    Heard::Changes(appeared) if appeared.contains(&path) => return,
+                match self.request_changes(dir, id, watched, NOTIFICATION_TIMEOUT).await {
+                    WatchResult::Changes(appeared) if appeared.contains(&path) => return,
                     // Earlier changes are reported first.
-                    Heard::Changes(_) => {}
-                    Heard::Nothing => {
-                        let what = format!("a watch is told nothing of {path} for {LISTENS:?}");
-                        return self.tell(ClientEvent::BadAnswer { what });
+                    WatchResult::Changes(_) => {}
+                    WatchResult::NoChange => {
+                        let what = format!(
+                            "a watch is told nothing of {path} for {NOTIFICATION_TIMEOUT:?}"
+                        );
+                        return self.record(ClientEvent::BadAnswer { what });
                     }
-                    Heard::Other => break,
+                    WatchResult::Inconclusive => break,
                 }
             }
         }
     }
 
-    /// Sends one CHANGE_NOTIFY, and cancels it after `pending`. `watched` is the handle whose watch has begun.
+    /// Sends one CHANGE_NOTIFY, and cancels it after `after_interim`. `watched` is the handle whose watch has begun.
     /// If the handle was reclaimed on another node, the server reports whether its watch missed changes.
-    async fn ask_for_changes(
+    async fn request_changes(
         &mut self,
         dir: &str,
-        id: HandleId,
-        watched: &mut Option<HandleId>,
-        pending: Duration,
-    ) -> Heard {
-        self.at("watching");
-        let Some(file_id) = self.file_id(id).await else { return Heard::Other };
+        id: SimHandleId,
+        watched: &mut Option<SimHandleId>,
+        after_interim: Duration,
+    ) -> WatchResult {
+        self.set_activity("watching");
+        let Some(file_id) = self.attached_file_id(id).await else {
+            return WatchResult::Inconclusive;
+        };
         let request = ChangeNotifyRequest {
             flags: ChangeNotifyFlags::NONE,
             output_buffer_length: 16 << 10,
             file_id,
             completion_filter: CompletionFilter::NAMES,
         };
-        let patience = Patience { pending, cancel: true, ..self.patience() };
-        let sent = self.around.recorder.now();
-        let begins = *watched != Some(id);
-        let mut heard = Heard::Other;
-        match self.ask(request, false, patience).await {
+        let timeouts =
+            ResponseTimeouts { after_interim, cancel_on_timeout: true, ..self.timeouts() };
+        let sent = self.context.recorder.now();
+        let is_first_request = *watched != Some(id);
+        let mut result = WatchResult::Inconclusive;
+        match self.request(request, false, timeouts).await {
             Ok((NtStatus::SUCCESS, Response::ChangeNotify(_))) | Ok((NtStatus::CANCELLED, _))
-                if begins =>
+                if is_first_request =>
             {
-                self.begin_watch(dir, id, watched);
+                self.start_watch(dir, id, watched);
             }
-            Ok((NtStatus::NOTIFY_ENUM_DIR, _)) => self.begin_watch(dir, id, watched),
-            Ok((NtStatus::SUCCESS, Response::ChangeNotify(told))) => {
-                heard = self.told(dir, id, &told);
+            Ok((NtStatus::NOTIFY_ENUM_DIR, _)) => self.start_watch(dir, id, watched),
+            Ok((NtStatus::SUCCESS, Response::ChangeNotify(response))) => {
+                result = self.on_changes(dir, id, &response);
             }
-            Ok((NtStatus::CANCELLED, _)) => heard = Heard::Nothing,
-            Ok((status, _)) if is_gone(status) => {
-                self.lost(id, status);
-                return Heard::Other;
+            Ok((NtStatus::CANCELLED, _)) => result = WatchResult::NoChange,
+            Ok((status, _)) if is_open_gone(status) => {
+                self.on_handle_lost(id, status);
+                return WatchResult::Inconclusive;
             }
             Ok((status, _)) if status.is_not_now() => self.pause_before_retry().await,
-            Ok((NtStatus::NOTIFY_CLEANUP, _)) | Err(_) => return Heard::Other,
+            Ok((NtStatus::NOTIFY_CLEANUP, _)) | Err(_) => return WatchResult::Inconclusive,
             Ok((status, _)) => {
                 let what = format!("a watch is answered by {status}");
-                self.tell(ClientEvent::BadAnswer { what });
-                return Heard::Other;
+                self.record(ClientEvent::BadAnswer { what });
+                return WatchResult::Inconclusive;
             }
         }
-        self.confirm(id, sent);
-        heard
+        self.confirm_handle(id, sent);
+        result
     }
 
-    fn begin_watch(&self, dir: &str, id: HandleId, watched: &mut Option<HandleId>) {
+    fn start_watch(&self, dir: &str, id: SimHandleId, watched: &mut Option<SimHandleId>) {
         *watched = Some(id);
-        self.tell(ClientEvent::WatchBegins { handle: id, dir: dir.to_owned() });
+        self.record(ClientEvent::WatchBegins { handle: id, dir: dir.to_owned() });
     }
 
-    fn told(&self, dir: &str, id: HandleId, told: &ChangeNotifyResponse) -> Heard {
-        let changes = match decode_changes(&told.output) {
+    fn on_changes(
+        &self,
+        dir: &str,
+        id: SimHandleId,
+        response: &ChangeNotifyResponse,
+    ) -> WatchResult {
+        let changes = match decode_changes(&response.output) {
             Ok(changes) => changes,
             Err(error) => {
                 let what = format!("changes that are none: {error}");
-                self.tell(ClientEvent::BadAnswer { what });
-                return Heard::Other;
+                self.record(ClientEvent::BadAnswer { what });
+                return WatchResult::Inconclusive;
             }
         };
         let appears = [FileAction::ADDED, FileAction::RENAMED_NEW_NAME];
         let appeared = changes.into_iter().filter(|change| appears.contains(&change.action));
         let appeared: Vec<String> =
             appeared.map(|change| format!("{dir}{}", change.name)).collect();
-        self.tell(ClientEvent::WatchTold { handle: id, appeared: appeared.clone() });
-        Heard::Changes(appeared)
+        self.record(ClientEvent::WatchTold { handle: id, appeared: appeared.clone() });
+        WatchResult::Changes(appeared)
     }
 }

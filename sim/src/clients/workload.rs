@@ -3,38 +3,38 @@
 
 use std::time::Duration;
 
-use super::client::Client;
-use super::handle::How;
-use super::io::LockAct;
-use crate::event::HandleId;
+use super::client::SimClient;
+use super::handle::OpenSpec;
+use super::io::LockAction;
+use crate::event::SimHandleId;
 use holdfast_proto::types::LeaseKey;
 
 /// Maximum number of handles of a client, with at most one on each file.
 const HANDLES_MAX: usize = 4;
 
 /// One file in four is used only through a named stream. Checkers tell streams apart by their names, too.
-fn or_stream(file: String, number: u64) -> String {
+fn file_or_stream(file: String, number: u64) -> String {
     if number % 4 == 1 { format!("{file}:{file}") } else { file }
 }
 
-impl Client {
+impl SimClient {
     /// Works until the faults are over.
-    pub(super) async fn work(&mut self) {
-        while !self.around.is_calm() && !self.around.recorder.is_over() {
-            self.act().await;
-            if self.around.plan.is_linux(self.id.0) {
-                self.look_again().await;
+    pub(super) async fn run_workload(&mut self) {
+        while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
+            self.run_random_operation().await;
+            if self.context.plan.is_linux(self.id.0) {
+                self.reopen_under_same_lease().await;
             }
-            self.join_crowd().await;
-            let longest = self.around.plan.workload.think.as_micros() as u64;
+            self.use_hot_file().await;
+            let longest = self.context.plan.workload.think.as_micros() as u64;
             let think = Duration::from_micros(self.random.below(longest.max(1)));
             self.think(think).await;
         }
     }
 
-    async fn act(&mut self) {
-        let workload = self.around.plan.workload;
-        let Some(handle) = self.some_handle() else { return self.open_one().await };
+    async fn run_random_operation(&mut self) {
+        let workload = self.context.plan.workload;
+        let Some(handle) = self.random_handle() else { return self.open_shared_file().await };
         let weights = [
             workload.open,
             workload.write,
@@ -55,7 +55,7 @@ impl Client {
         }
         let block = self.random.below(u64::from(workload.blocks)) as u32;
         match choice {
-            0 => self.open_one().await,
+            0 => self.open_shared_file().await,
             1 => {
                 for block in self.blocks_from(block) {
                     self.write(handle, block).await;
@@ -70,30 +70,31 @@ impl Client {
             4 => {
                 self.close(handle).await;
             }
-            5 => self.create_one().await,
+            5 => self.create_own_file().await,
             _ => {
-                self.wander();
-                if self.around.plan.extras.restless && self.later.percent(40) {
+                self.switch_node();
+                if self.context.plan.extras.restless && self.extra_random.percent(40) {
                     // The client is back on a node, and leaves before all others know of it.
-                    self.ensure_link().await;
-                    self.wander();
+                    self.ensure_connected().await;
+                    self.switch_node();
                 }
             }
         }
     }
 
     /// Uses the file that all clients use now, without a pause.
-    async fn join_crowd(&mut self) {
-        let volume = self.around.volume_of(self.id);
-        while let Some(file) = self.around.crowded(volume)
-            && !self.around.recorder.is_over()
+    async fn use_hot_file(&mut self) {
+        let volume = self.context.volume_of(self.id);
+        while let Some(file) = self.context.current_hot_file(volume)
+            && !self.context.recorder.has_violation()
         {
-            let has_it = self.handles.values().find(|handle| handle.file == file);
-            let block = self.later.below(u64::from(self.around.plan.workload.blocks)) as u32;
-            match (has_it.map(|handle| handle.id), self.later.below(8)) {
+            let existing = self.handles.values().find(|handle| handle.file == file);
+            let block =
+                self.extra_random.below(u64::from(self.context.plan.workload.blocks)) as u32;
+            match (existing.map(|handle| handle.id), self.extra_random.below(8)) {
                 (None, _) if self.handles.len() >= HANDLES_MAX => return,
                 (None, _) => {
-                    self.open(file, How::default()).await;
+                    self.open(file, OpenSpec::default()).await;
                 }
                 (Some(id), 0..3) => {
                     self.write(id, block).await;
@@ -108,20 +109,22 @@ impl Client {
     }
 
     /// Opens a file again that this client has open already, often while its lease is being broken.
-    async fn look_again(&mut self) {
-        let breaks = |key: LeaseKey| self.leases.lock().is_waiting(key);
-        let again = self.handles.values().filter(|handle| !handle.how.exclusive);
-        let again: Vec<(HandleId, bool)> =
-            again.filter_map(|handle| Some((handle.id, breaks(handle.lease?)))).collect();
-        let Some((id, breaks)) = again.get(self.later.below(again.len().max(1) as u64) as usize)
+    async fn reopen_under_same_lease(&mut self) {
+        let breaks = |key: LeaseKey| self.leases.lock().has_deferred_break(key);
+        let candidates = self.handles.values().filter(|handle| !handle.spec.create_new);
+        let candidates: Vec<(SimHandleId, bool)> =
+            candidates.filter_map(|handle| Some((handle.id, breaks(handle.lease?)))).collect();
+        let Some((id, breaks)) =
+            candidates.get(self.extra_random.below(candidates.len().max(1) as u64) as usize)
         else {
             return;
         };
-        if !self.later.percent(if *breaks { 70 } else { 10 }) {
+        if !self.extra_random.percent(if *breaks { 70 } else { 10 }) {
             return;
         }
         if let Some(id) = self.open_again(*id).await {
-            let block = self.later.below(u64::from(self.around.plan.workload.blocks)) as u32;
+            let block =
+                self.extra_random.below(u64::from(self.context.plan.workload.blocks)) as u32;
             self.read(id, block).await;
             self.close(id).await;
         }
@@ -129,41 +132,43 @@ impl Client {
 
     /// The next blocks in a row, from `first` on. After the last block the first one follows.
     fn blocks_from(&mut self, first: u32) -> impl Iterator<Item = u32> + use<> {
-        let workload = &self.around.plan.workload;
+        let workload = &self.context.plan.workload;
         let count = workload.in_a_row;
         let blocks = workload.blocks;
-        let count = if count > 1 { 1 + self.later.below(u64::from(count)) as u32 } else { 1 };
+        let count =
+            if count > 1 { 1 + self.extra_random.below(u64::from(count)) as u32 } else { 1 };
         (first..first + count).map(move |block| block % blocks)
     }
 
-    fn some_handle(&mut self) -> Option<HandleId> {
-        let known: Vec<HandleId> = self.handles.keys().copied().collect();
-        if known.is_empty() {
+    fn random_handle(&mut self) -> Option<SimHandleId> {
+        let handles: Vec<SimHandleId> = self.handles.keys().copied().collect();
+        if handles.is_empty() {
             return None;
         }
-        Some(known[self.random.below(known.len() as u64) as usize])
+        Some(handles[self.random.below(handles.len() as u64) as usize])
     }
 
-    async fn open_one(&mut self) {
+    async fn open_shared_file(&mut self) {
         // Checkers tell files apart only by their names.
-        let volume = self.around.volume_of(self.id).0;
-        let number = self.random.below(u64::from(self.around.plan.workload.files));
-        let file = or_stream(format!("shared-{volume}-{number}"), number);
+        let volume = self.context.volume_of(self.id).0;
+        let number = self.random.below(u64::from(self.context.plan.workload.files));
+        let file = file_or_stream(format!("shared-{volume}-{number}"), number);
         let open_already = self.handles.values().any(|handle| handle.file == file);
         if !open_already && self.handles.len() < HANDLES_MAX {
-            self.open(file, How::default()).await;
+            self.open(file, OpenSpec::default()).await;
         }
     }
 
     /// Creates a file that no other client uses, so that a replayed CREATE can be told from a second one.
-    async fn create_one(&mut self) {
+    async fn create_own_file(&mut self) {
         if self.handles.len() >= HANDLES_MAX {
             return;
         }
-        self.names += 1;
-        let file = or_stream(format!("own-{}-{}", self.id.0, self.names), self.names);
-        let how = How { exclusive: true, ..How::default() };
-        if let Some(handle) = self.open(file, how).await {
+        self.name_counter += 1;
+        let file =
+            file_or_stream(format!("own-{}-{}", self.id.0, self.name_counter), self.name_counter);
+        let spec = OpenSpec { create_new: true, ..OpenSpec::default() };
+        if let Some(handle) = self.open(file, spec).await {
             self.write(handle, 0).await;
             if self.random.percent(70) {
                 self.close(handle).await;
@@ -171,21 +176,21 @@ impl Client {
         }
     }
 
-    async fn lock_or_unlock(&mut self, handle: HandleId, block: u32) {
+    async fn lock_or_unlock(&mut self, handle: SimHandleId, block: u32) {
         let held = self.handles.get(&handle).is_some_and(|handle| handle.locks.contains(&block));
-        let act = match held {
-            true => LockAct::Unlock,
-            false if self.around.plan.extras.impatient => {
-                LockAct::Lock { wait: self.later.percent(70) }
+        let action = match held {
+            true => LockAction::Unlock,
+            false if self.context.plan.extras.impatient => {
+                LockAction::Lock { wait: self.extra_random.percent(70) }
             }
-            false => LockAct::Lock { wait: self.random.percent(30) },
+            false => LockAction::Lock { wait: self.random.percent(30) },
         };
-        self.lock(handle, block, act).await;
+        self.lock(handle, block, action).await;
     }
 
     /// Continues through another node, as when a network path is lost.
-    pub(super) fn wander(&mut self) {
-        self.vanish();
-        self.favourite = 1 + self.random.below(self.around.plan.nodes);
+    pub(super) fn switch_node(&mut self) {
+        self.leave_abruptly();
+        self.preferred_node = 1 + self.random.below(self.context.plan.nodes);
     }
 }

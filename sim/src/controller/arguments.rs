@@ -15,9 +15,9 @@ macro_rules! codes {
     };
 }
 
-const CODES: &str = codes!();
+const EXIT_STATUS_HELP: &str = codes!();
 
-const PLANS: &str = concat!(
+const PLAN_HELP: &str = concat!(
     "A seed gives a plan: nodes, clients, timers, workload, faults. «plan --seed 7» shows one, and
 «plan --seed 7 --toml» writes it with every setting there is, as a file for --plan. Such a file may
 leave out anything: what it does not say is drawn from the seed, also within a fault. So this is a
@@ -32,14 +32,14 @@ plan, for «run --plan FILE --seed 7» or «sweep --plan FILE»:
 
 /// Runs Holdfast in a deterministic simulation.
 #[derive(Parser)]
-#[command(name = "holdfast-sim", version, after_help = CODES, after_long_help = PLANS)]
-pub struct Arguments {
+#[command(name = "holdfast-sim", version, after_help = EXIT_STATUS_HELP, after_long_help = PLAN_HELP)]
+pub struct SimArguments {
     #[command(subcommand)]
-    pub what: What,
+    pub what: SimCommand,
 }
 
 #[derive(Subcommand)]
-pub enum What {
+pub enum SimCommand {
     /// Run many seeds, one process each. Without --plan, some of them are then run with --histories
     Sweep(Sweep),
     /// Run one seed, or one plan
@@ -59,7 +59,7 @@ pub enum What {
 
 /// What plans are made from, beside the seed.
 #[derive(Args, Clone)]
-pub struct Source {
+pub struct PlanSourceArgs {
     /// A file with a plan, or with part of one: the rest is drawn from the seed
     #[arg(long = "plan", visible_alias = "scenario", value_name = "FILE")]
     pub file: Option<PathBuf>,
@@ -73,12 +73,12 @@ pub struct Source {
 
 /// One plan.
 #[derive(Args, Clone)]
-pub struct One {
+pub struct SinglePlanArgs {
     /// The seed; a plan file may say it, too
     #[arg(long, required_unless_present = "file")]
     pub seed: Option<u64>,
     #[command(flatten)]
-    pub source: Source,
+    pub source: PlanSourceArgs,
 }
 
 #[derive(Args, Clone)]
@@ -90,7 +90,7 @@ pub struct Sweep {
     #[arg(long, default_value_t = 1)]
     pub from: u64,
     #[command(flatten)]
-    pub source: Source,
+    pub source: PlanSourceArgs,
     /// How many at a time
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
@@ -113,7 +113,7 @@ pub struct Sweep {
 #[derive(Args)]
 pub struct Run {
     #[command(flatten)]
-    pub one: One,
+    pub one: SinglePlanArgs,
     /// Print every event
     #[arg(long)]
     pub trace: bool,
@@ -137,7 +137,7 @@ pub struct Replay {
 #[derive(Args)]
 pub struct Shrink {
     #[command(flatten)]
-    pub one: One,
+    pub one: SinglePlanArgs,
     /// How many runs at a time
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
@@ -155,7 +155,7 @@ pub struct Report {
     #[arg(long, required_unless_present_any = ["file", "results"])]
     pub seed: Option<u64>,
     #[command(flatten)]
-    pub source: Source,
+    pub source: PlanSourceArgs,
     /// Write a page with a picture of the run to this file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
@@ -183,7 +183,7 @@ pub struct Planted {
 #[derive(Args)]
 pub struct Plan {
     #[command(flatten)]
-    pub one: One,
+    pub one: SinglePlanArgs,
     /// As a file for --plan
     #[arg(long)]
     pub toml: bool,
@@ -204,9 +204,11 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent_and_its_help_explains_plans() {
-        let mut command = Arguments::command();
+        let mut command = SimArguments::command();
         command.clone().debug_assert();
         let help = command.render_long_help().to_string();
-        assert!(help.contains(crate::plan::file::EXAMPLE.trim()) && help.contains(CODES));
+        assert!(
+            help.contains(crate::plan::file::EXAMPLE.trim()) && help.contains(EXIT_STATUS_HELP)
+        );
     }
 }

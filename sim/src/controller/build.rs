@@ -9,18 +9,18 @@ use std::process::Command;
 /// for the simulator, and that both builds keep separate artefacts.
 fn host_triple() -> Result<String, Box<dyn Error>> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| OsString::from("rustc"));
-    let told = Command::new(rustc)
+    let output = Command::new(rustc)
         .arg("-vV")
         .output()
         .map_err(|error| format!("cannot start rustc: {error}"))?;
-    let told = String::from_utf8(told.stdout)?;
-    let host = told.lines().find_map(|line| line.strip_prefix("host: "));
+    let output = String::from_utf8(output.stdout)?;
+    let host = output.lines().find_map(|line| line.strip_prefix("host: "));
     Ok(host.ok_or("rustc -vV names no host")?.to_owned())
 }
 
 /// Builds the worker and returns its path. The worker contains the planted bugs. A plan can switch one of them
 /// on.
-pub fn worker() -> Result<PathBuf, Box<dyn Error>> {
+pub fn build_worker() -> Result<PathBuf, Box<dyn Error>> {
     let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let target_dir = target_dir(manifest_dir);
@@ -40,8 +40,8 @@ pub fn worker() -> Result<PathBuf, Box<dyn Error>> {
         // Optimisation shortens a run by a quarter and takes a few seconds more to build.
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "2")
         .env_remove("CARGO_ENCODED_RUSTFLAGS");
-    let kept = target_dir.join(&triple).join("debug").join("holdfast-sim-worker");
-    if !kept.exists() {
+    let worker_path = target_dir.join(&triple).join("debug").join("holdfast-sim-worker");
+    if !worker_path.exists() {
         eprintln!(
             "building the simulated worker: the same program for a simulated world. This takes \
              about five minutes on two cores, once; later only what has changed is built."
@@ -51,12 +51,12 @@ pub fn worker() -> Result<PathBuf, Box<dyn Error>> {
     if !status.success() {
         return Err("the simulated worker does not build".into());
     }
-    let built = kept.with_file_name("holdfast-sim");
+    let built = worker_path.with_file_name("holdfast-sim");
     // Runs under way keep the file from which they were started.
-    let fresh = kept.with_extension(std::process::id().to_string());
-    std::fs::copy(&built, &fresh).map_err(|error| format!("{}: {error}", built.display()))?;
-    std::fs::rename(&fresh, &kept)?;
-    Ok(kept)
+    let temporary = worker_path.with_extension(std::process::id().to_string());
+    std::fs::copy(&built, &temporary).map_err(|error| format!("{}: {error}", built.display()))?;
+    std::fs::rename(&temporary, &worker_path)?;
+    Ok(worker_path)
 }
 
 /// The target directory of this program, or the one that the environment names.

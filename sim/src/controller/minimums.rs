@@ -1,6 +1,6 @@
 //! What a sweep must have reached to count. A simulation in which little happens finds nothing.
 
-use crate::report::Counters;
+use crate::report::RunCounters;
 
 /// Counter, the minimum, and the number of seeds for which the minimum is required.
 const MINIMUMS: [(&str, u64, u64); 13] = [
@@ -23,16 +23,16 @@ const MINIMUMS: [(&str, u64, u64); 13] = [
 const SEEDS_MIN: u64 = 40;
 
 /// The counters that are below their minimum.
-pub fn missed(counters: &Counters, seeds: u64) -> Vec<String> {
+pub fn unmet_minimums(counters: &RunCounters, seeds: u64) -> Vec<String> {
     if seeds < SEEDS_MIN {
         return Vec::new();
     }
-    let wanted = |times: u64, each: u64| times * seeds / each;
+    let required = |minimum: u64, per_seeds: u64| minimum * seeds / per_seeds;
     MINIMUMS
         .iter()
-        .filter(|(name, times, each)| counters.get(name) < wanted(*times, *each))
-        .map(|(name, times, each)| {
-            format!("{name}: {} of at least {}", counters.get(name), wanted(*times, *each))
+        .filter(|(name, minimum, per_seeds)| counters.get(name) < required(*minimum, *per_seeds))
+        .map(|(name, minimum, per_seeds)| {
+            format!("{name}: {} of at least {}", counters.get(name), required(*minimum, *per_seeds))
         })
         .collect()
 }
@@ -43,12 +43,12 @@ mod tests {
 
     #[test]
     fn an_idle_sweep_is_refused() {
-        assert_eq!(missed(&Counters::default(), 500).len(), MINIMUMS.len());
-        assert!(missed(&Counters::default(), 10).is_empty());
-        let mut busy = Counters::default();
-        for (name, times, _) in MINIMUMS {
-            busy.add(name, times * 500);
+        assert_eq!(unmet_minimums(&RunCounters::default(), 500).len(), MINIMUMS.len());
+        assert!(unmet_minimums(&RunCounters::default(), 10).is_empty());
+        let mut busy = RunCounters::default();
+        for (name, minimum, _) in MINIMUMS {
+            busy.add(name, minimum * 500);
         }
-        assert!(missed(&busy, 500).is_empty());
+        assert!(unmet_minimums(&busy, 500).is_empty());
     }
 }

@@ -16,32 +16,32 @@ mod report;
 mod results;
 mod run;
 mod shrink;
+mod summary;
 mod sweep;
-mod verdict;
 mod worker_process;
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use holdfast_host::broken_pipe::end_with_the_reader;
+use holdfast_host::broken_pipe::exit_on_broken_pipe;
 
 use crate::report::exit;
-use arguments::{Arguments, What};
+use arguments::{SimArguments, SimCommand};
 
 /// Runs the command that the command line names.
 pub fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    end_with_the_reader();
-    let done = match arguments.what {
-        What::Sweep(sweep) => sweep::run(&sweep),
-        What::Run(run) => run::run(&run),
-        What::Replay(replay) => run::replay(&replay),
-        What::Shrink(shrink) => shrink::run(&shrink),
-        What::Report(report) => report::run(&report),
-        What::Planted(planted) => planted::run(&planted),
-        What::Plan(plan) => plans::print(&plan),
+    let arguments = SimArguments::parse();
+    exit_on_broken_pipe();
+    let result = match arguments.what {
+        SimCommand::Sweep(sweep) => sweep::run(&sweep),
+        SimCommand::Run(run) => run::run(&run),
+        SimCommand::Replay(replay) => run::replay(&replay),
+        SimCommand::Shrink(shrink) => shrink::run(&shrink),
+        SimCommand::Report(report) => report::run(&report),
+        SimCommand::Planted(planted) => planted::run(&planted),
+        SimCommand::Plan(plan) => plans::print(&plan),
     };
-    match done {
+    match result {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("holdfast-sim: {error}");

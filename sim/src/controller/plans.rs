@@ -4,44 +4,44 @@ use std::error::Error;
 
 use holdfast_cluster::planted::PlantedBug;
 
-use super::arguments::{self, One, Source};
+use super::arguments::{self, PlanSourceArgs, SinglePlanArgs};
 use crate::plan::Plan;
 use crate::plan::file::PlanFile;
-use crate::recorder::hash_of;
+use crate::recorder::hash_of_bytes;
 use crate::report::exit;
 
 /// Source of the plans of a command.
 #[derive(Clone)]
-pub struct Plans {
+pub struct PlanSource {
     file: Option<PlanFile>,
     planted: Option<PlantedBug>,
     /// Arguments with which a person gets the same plans.
-    words: String,
+    flags: String,
 }
 
-impl Plans {
+impl PlanSource {
     /// # Errors
     /// The file cannot be read.
-    pub fn new(source: &Source) -> Result<Plans, String> {
-        let mut words = String::new();
+    pub fn new(source: &PlanSourceArgs) -> Result<PlanSource, String> {
+        let mut flags = String::new();
         if let Some(path) = &source.file {
-            words += &format!(" --plan {}", path.display());
+            flags += &format!(" --plan {}", path.display());
         }
         if let Some(bug) = source.planted {
-            words += &format!(" --planted {}", bug.name());
+            flags += &format!(" --planted {}", bug.name());
         }
         let mut file = source.file.as_deref().map(PlanFile::read).transpose()?;
         if source.histories {
-            words += " --histories";
+            flags += " --histories";
             file = Some(PlanFile::new("--histories", "histories = true".to_owned()));
         }
-        Ok(Plans { file, planted: source.planted, words })
+        Ok(PlanSource { file, planted: source.planted, flags })
     }
 
     /// Makes plans from seeds alone, with a planted bug.
-    pub fn with_bug(bug: PlantedBug) -> Plans {
-        let words = format!(" --planted {}", bug.name());
-        Plans { file: None, planted: Some(bug), words }
+    pub fn with_bug(bug: PlantedBug) -> PlanSource {
+        let flags = format!(" --planted {}", bug.name());
+        PlanSource { file: None, planted: Some(bug), flags }
     }
 
     /// The plan of a seed. Without a seed, the file's own seed is used.
@@ -52,7 +52,7 @@ impl Plans {
     pub fn plan(&self, seed: Option<u64>) -> Result<Plan, String> {
         match (&self.file, seed) {
             (Some(file), _) => file.plan(seed, self.planted),
-            (None, Some(seed)) => Ok(Plan::of(seed, self.planted)),
+            (None, Some(seed)) => Ok(Plan::from_seed(seed, self.planted)),
             (None, None) => Err("say the seed with --seed".to_owned()),
         }
     }
@@ -61,17 +61,17 @@ impl Plans {
     pub fn hash(&self) -> String {
         let bug = self.planted.map_or("", PlantedBug::name);
         let text = self.file.as_ref().map_or("", PlanFile::text);
-        format!("{:016x}", hash_of(format!("{bug}\n{text}").as_bytes()))
+        format!("{:016x}", hash_of_bytes(format!("{bug}\n{text}").as_bytes()))
     }
 
     /// True if plans are made from seeds alone.
-    pub fn are_drawn(&self) -> bool {
+    pub fn is_seed_only(&self) -> bool {
         self.file.is_none()
     }
 
     /// The command line with which a person runs a seed again.
-    pub fn line(&self, seed: u64) -> String {
-        format!("cargo run -p holdfast-sim -- run --seed {seed}{}", self.words)
+    pub fn rerun_command(&self, seed: u64) -> String {
+        format!("cargo run -p holdfast-sim -- run --seed {seed}{}", self.flags)
     }
 }
 
@@ -80,13 +80,13 @@ impl Plans {
 /// # Errors
 ///
 /// The plan file contains a mistake, or there is no seed.
-pub fn one(one: &One) -> Result<Plan, String> {
-    Plans::new(&one.source)?.plan(one.seed)
+pub fn single_plan(arguments: &SinglePlanArgs) -> Result<Plan, String> {
+    PlanSource::new(&arguments.source)?.plan(arguments.seed)
 }
 
 /// The command `plan`.
 pub fn print(arguments: &arguments::Plan) -> Result<u8, Box<dyn Error>> {
-    let plan = one(&arguments.one)?;
+    let plan = single_plan(&arguments.one)?;
     match arguments.toml {
         true => print!("{}", plan.to_toml()),
         false => print!("{plan}"),

@@ -9,39 +9,42 @@ use holdfast_cluster::planted::PlantedBug;
 use parking_lot::Mutex;
 
 use super::arguments::Planted;
-use super::plans::Plans;
+use super::plans::PlanSource;
 use super::sweep::first_failure;
-use super::worker_process::{Worker, seconds};
+use super::worker_process::{WorkerProgram, format_seconds};
 use crate::plan::Plan;
 use crate::report::exit;
 
 /// File with one seed for each bug that shows it, for quick checks.
-const RECORDED: &str = "planted_seeds.txt";
+const RECORDED_SEEDS_FILE: &str = "planted_seeds.txt";
 /// How many seeds to try from a recorded one on. A change of the code may have changed the recorded run, so
 /// that it no longer shows the bug.
-const RECORDED_LIMIT: u64 = 60;
+const RECORDED_SEARCH_LIMIT: u64 = 60;
 
 pub fn run(arguments: &Planted) -> Result<u8, Box<dyn Error>> {
-    let worker = Worker::build()?;
-    let wanted = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
-    let bugs: Vec<PlantedBug> = PlantedBug::ALL.into_iter().filter(wanted).collect();
+    let worker = WorkerProgram::build()?;
+    let is_selected = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
+    let bugs: Vec<PlantedBug> = PlantedBug::ALL.into_iter().filter(is_selected).collect();
     println!("{:<30} {:>6} {:>10}  found by", "planted bug", "seeds", "time");
     let mut missed = 0;
     if arguments.recorded {
         // Each search is short. Therefore several bugs are searched for at the same time.
-        let recorded = recorded()?;
-        let left = Mutex::new(bugs.into_iter());
+        let recorded_seeds = read_recorded_seeds()?;
+        let remaining = Mutex::new(bugs.into_iter());
         let search = || {
             let mut missed = 0;
-            while let Some(bug) = { left.lock().next() } {
-                let Some(from) = recorded.get(bug.name()).copied() else {
+            while let Some(bug) = { remaining.lock().next() } {
+                let Some(from) = recorded_seeds.get(bug.name()).copied() else {
                     return Err(format!("no seed of {} is recorded", bug.name()));
                 };
-                let range = Range { from, limit: RECORDED_LIMIT, jobs: 1 };
-                let found = look_for(&worker, bug, range).map_err(|error| error.to_string())?;
+                let range = SeedRange { from, limit: RECORDED_SEARCH_LIMIT, jobs: 1 };
+                let found =
+                    search_for_bug(&worker, bug, range).map_err(|error| error.to_string())?;
                 println!("{}", found.text);
                 if let Some(seed) = found.seed.filter(|seed| *seed != from) {
-                    println!("  record seed {seed} in {RECORDED}: the one there shows it no more");
+                    println!(
+                        "  record seed {seed} in {RECORDED_SEEDS_FILE}: the one there shows it no more"
+                    );
                 }
                 missed += usize::from(found.seed.is_none());
             }
@@ -57,8 +60,8 @@ pub fn run(arguments: &Planted) -> Result<u8, Box<dyn Error>> {
         })?;
     } else {
         for bug in bugs {
-            let range = Range { from: 1, limit: arguments.limit, jobs: arguments.jobs };
-            let found = look_for(&worker, bug, range)?;
+            let range = SeedRange { from: 1, limit: arguments.limit, jobs: arguments.jobs };
+            let found = search_for_bug(&worker, bug, range)?;
             println!("{}", found.text);
             missed += usize::from(found.seed.is_none());
         }
@@ -68,41 +71,46 @@ pub fn run(arguments: &Planted) -> Result<u8, Box<dyn Error>> {
 
 /// The seeds to try, and how many at a time.
 #[derive(Clone, Copy)]
-struct Range {
+struct SeedRange {
     from: u64,
     limit: u64,
     jobs: usize,
 }
 
 /// Result of a search.
-struct Found {
+struct SearchResult {
     text: String,
     /// The seed in which the bug, and nothing else, breaks a promise.
     seed: Option<u64>,
 }
 
-fn look_for(worker: &Worker, bug: PlantedBug, range: Range) -> Result<Found, Box<dyn Error>> {
-    let Range { from, limit, jobs } = range;
-    let begun = Instant::now();
-    let found = first_failure(worker, &Plans::with_bug(bug), from, limit, jobs)?;
-    let start =
-        |seeds: u64| format!("{:<30} {seeds:>6} {:>10}  ", bug.name(), seconds(begun.elapsed()));
+fn search_for_bug(
+    worker: &WorkerProgram,
+    bug: PlantedBug,
+    range: SeedRange,
+) -> Result<SearchResult, Box<dyn Error>> {
+    let SeedRange { from, limit, jobs } = range;
+    let started_at = Instant::now();
+    let found = first_failure(worker, &PlanSource::with_bug(bug), from, limit, jobs)?;
+    let row_prefix = |seeds: u64| {
+        format!("{:<30} {seeds:>6} {:>10}  ", bug.name(), format_seconds(started_at.elapsed()))
+    };
     let Some((plan, outcome)) = found else {
-        return Ok(Found { text: format!("{}NOT FOUND", start(limit)), seed: None });
+        return Ok(SearchResult { text: format!("{}NOT FOUND", row_prefix(limit)), seed: None });
     };
     let seed = plan.seed;
-    let start = start(plan.seed - from + 1);
+    let row_prefix = row_prefix(plan.seed - from + 1);
     // The plan was made for this bug. Without the bug, it must succeed.
     if !worker.run(&Plan { planted: None, ..plan }, &[]).is_ok() {
-        let text = format!("{start}seed {seed} fails without the bug too: a bug of our own");
-        return Ok(Found { text, seed: None });
+        let text = format!("{row_prefix}seed {seed} fails without the bug too: a bug of our own");
+        return Ok(SearchResult { text, seed: None });
     }
-    let text = format!("{start}{}, seed {seed}: {}", outcome.kind(), outcome.report.violation);
-    Ok(Found { text, seed: Some(seed) })
+    let text = format!("{row_prefix}{}, seed {seed}: {}", outcome.kind(), outcome.report.violation);
+    Ok(SearchResult { text, seed: Some(seed) })
 }
 
-fn recorded() -> Result<BTreeMap<String, u64>, Box<dyn Error>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(RECORDED);
+fn read_recorded_seeds() -> Result<BTreeMap<String, u64>, Box<dyn Error>> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(RECORDED_SEEDS_FILE);
     let text =
         std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     let mut seeds = BTreeMap::new();

@@ -6,43 +6,43 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::process::{Command, Stdio};
 
-use super::worker_process::Worker;
+use super::worker_process::WorkerProgram;
 use crate::plan::Plan;
 
 /// Smallest share of a package that the profile lists.
-const LEAST_PERCENT: f64 = 1.0;
+const PERCENT_MIN: f64 = 1.0;
 /// Number of functions that the profile lists.
-const FUNCTIONS: usize = 15;
+const FUNCTIONS_SHOWN: usize = 15;
 
 /// Runs a plan and prints its profile. Returns the exit code.
-pub fn run(worker: &Worker, plan: &Plan) -> Result<u8, Box<dyn Error>> {
+pub fn run(worker: &WorkerProgram, plan: &Plan) -> Result<u8, Box<dyn Error>> {
     let data = std::env::temp_dir().join(format!("holdfast-sim-{}.perf", std::process::id()));
     let path = data.display().to_string();
     let record = ["perf", "record", "--quiet", "--freq", "999", "--output", &path, "--"];
     let outcome = worker.run_through(&record.map(str::to_owned), plan);
-    if outcome.lost {
+    if outcome.is_lost {
         return Err(format!("{}; is Linux's perf installed?", outcome.report.violation).into());
     }
-    let told = Command::new("perf")
+    let output = Command::new("perf")
         .args(["report", "--stdio", "--sort", "symbol", "--input", &path])
         .stderr(Stdio::null())
         .output();
     std::fs::remove_file(&data)?;
-    let told = String::from_utf8(told?.stdout)?;
-    let functions: Vec<(f64, &str)> = told.lines().filter_map(function).collect();
+    let output = String::from_utf8(output?.stdout)?;
+    let functions: Vec<(f64, &str)> = output.lines().filter_map(function).collect();
     let mut packages = BTreeMap::<&str, f64>::new();
     for (percent, name) in &functions {
-        *packages.entry(package(name)).or_default() += percent;
+        *packages.entry(package_of(name)).or_default() += percent;
     }
     let mut packages: Vec<_> = packages.into_iter().collect();
     packages.sort_by(|(_, a), (_, b)| b.total_cmp(a));
-    let spent = outcome.report.cpu_millis;
-    println!("{spent} ms of a processor for {} simulated ms", outcome.report.millis);
-    for (name, percent) in packages.iter().filter(|(_, percent)| *percent >= LEAST_PERCENT) {
+    let cpu_millis = outcome.report.cpu_millis;
+    println!("{cpu_millis} ms of a processor for {} simulated ms", outcome.report.simulated_millis);
+    for (name, percent) in packages.iter().filter(|(_, percent)| *percent >= PERCENT_MIN) {
         println!("{percent:>6.1} %  {name}");
     }
     println!("the most expensive functions:");
-    for (percent, name) in functions.iter().take(FUNCTIONS) {
+    for (percent, name) in functions.iter().take(FUNCTIONS_SHOWN) {
         println!("{percent:>6.1} %  {name}");
     }
     Ok(outcome.code)
@@ -56,14 +56,16 @@ fn function(line: &str) -> Option<(f64, &str)> {
 }
 
 /// Returns the package with which a function's name begins. A name without a path belongs to the system.
-fn package(function: &str) -> &str {
+fn package_of(function: &str) -> &str {
     let name = function.trim_start_matches(['<', '&', '(', '[', '*']);
     let name = ["mut ", "const ", "dyn "]
         .iter()
         .fold(name, |name, word| name.strip_prefix(word).unwrap_or(name));
     match name.split_once("::") {
-        Some((package, _)) if package.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) => {
-            package
+        Some((package_of, _))
+            if package_of.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) =>
+        {
+            package_of
         }
         _ => "the system",
     }
@@ -77,8 +79,8 @@ mod tests {
     fn a_function_counts_for_its_package() {
         let line = "     6.91%  [.] <openraft::vote::Vote as core::clone::Clone>::clone";
         let (percent, name) = function(line).expect("a function");
-        assert_eq!((percent, package(name)), (6.91, "openraft"));
-        assert_eq!(package("malloc"), "the system");
+        assert_eq!((percent, package_of(name)), (6.91, "openraft"));
+        assert_eq!(package_of("malloc"), "the system");
         assert!(function("# Samples: 1K of event 'cycles'").is_none());
     }
 }

@@ -3,15 +3,18 @@
 use std::error::Error;
 use std::path::Path;
 
-use super::worker_process::Worker;
+use super::worker_process::WorkerProgram;
 use crate::plan::Plan;
-use crate::plan::file::Recorded;
-use crate::report::Report;
+use crate::plan::file::RecordedResult;
+use crate::report::RunReport;
 
 /// The recorded result of a run.
-pub fn recorded(worker: &Worker, report: &Report) -> Result<Recorded, Box<dyn Error>> {
-    Ok(Recorded {
-        trace: format!("{:016x}", report.hash),
+pub fn recorded(
+    worker: &WorkerProgram,
+    report: &RunReport,
+) -> Result<RecordedResult, Box<dyn Error>> {
+    Ok(RecordedResult {
+        trace: format!("{:016x}", report.trace_hash),
         worker: worker.hash()?.to_owned(),
         violation: report.violation.clone(),
     })
@@ -21,8 +24,8 @@ pub fn recorded(worker: &Worker, report: &Report) -> Result<Recorded, Box<dyn Er
 pub fn write(
     path: &Path,
     plan: &Plan,
-    worker: &Worker,
-    report: &Report,
+    worker: &WorkerProgram,
+    report: &RunReport,
 ) -> Result<(), Box<dyn Error>> {
     let recorded = toml::to_string(&recorded(worker, report)?)?;
     let text = format!("{}\n[recorded]\n{recorded}", plan.to_toml());

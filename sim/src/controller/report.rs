@@ -5,51 +5,51 @@ use std::error::Error;
 use std::path::Path;
 
 use super::arguments;
-use super::plans::Plans;
+use super::plans::PlanSource;
 use super::results;
-use super::worker_process::Worker;
-use crate::report::{Counters, Report, exit};
+use super::worker_process::WorkerProgram;
+use crate::report::{RunCounters, RunReport, exit};
 
 pub fn run(arguments: &arguments::Report) -> Result<u8, Box<dyn Error>> {
     if let Some(path) = &arguments.results {
-        return sum_up(path);
+        return summarize_sweep(path);
     }
-    let plan = Plans::new(&arguments.source)?.plan(arguments.seed)?;
-    let worker = Worker::build()?;
-    let mut words = vec!["--account".to_owned()];
+    let plan = PlanSource::new(&arguments.source)?.plan(arguments.seed)?;
+    let worker = WorkerProgram::build()?;
+    let mut worker_arguments = vec!["--account".to_owned()];
     if let Some(path) = &arguments.html {
-        words.extend(["--html".to_owned(), path.display().to_string()]);
+        worker_arguments.extend(["--html".to_owned(), path.display().to_string()]);
     }
-    let outcome = worker.run(&plan, &words);
-    if outcome.lost {
+    let outcome = worker.run(&plan, &worker_arguments);
+    if outcome.is_lost {
         return Err(outcome.report.violation.into());
     }
-    print!("{}", outcome.printed);
+    print!("{}", outcome.output);
     if let Some(path) = &arguments.html {
         println!("\n{} has the picture", path.display());
     }
     Ok(outcome.code)
 }
 
-fn sum_up(path: &Path) -> Result<u8, Box<dyn Error>> {
+fn summarize_sweep(path: &Path) -> Result<u8, Box<dyn Error>> {
     let reports = results::read(path, |_| true)?;
     if reports.is_empty() {
         return Err(format!("{} has no results", path.display()).into());
     }
     print!("{}", summary(&reports));
-    let is_well = reports.values().all(|report| report.violation.is_empty());
-    Ok(if is_well { exit::OK } else { exit::CORRECTNESS })
+    let all_passed = reports.values().all(|report| report.violation.is_empty());
+    Ok(if all_passed { exit::OK } else { exit::CORRECTNESS })
 }
 
 /// Summary of a sweep, in a few lines.
-fn summary(reports: &BTreeMap<u64, Report>) -> String {
-    let mut counters = Counters::default();
+fn summary(reports: &BTreeMap<u64, RunReport>) -> String {
+    let mut counters = RunCounters::default();
     let mut millis = 0;
     let mut cpu_millis = 0;
     let mut failed: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (seed, report) in reports {
         counters.merge(&report.counters);
-        millis += report.millis;
+        millis += report.simulated_millis;
         cpu_millis += report.cpu_millis;
         if !report.violation.is_empty() {
             failed.entry(report.checker()).or_default().push(*seed);
@@ -58,9 +58,9 @@ fn summary(reports: &BTreeMap<u64, Report>) -> String {
     let count: usize = failed.values().map(Vec::len).sum();
     let mut text = format!("{} seeds, {count} failed\n", reports.len());
     for (checker, seeds) in &failed {
-        let some: Vec<String> = seeds.iter().take(10).map(u64::to_string).collect();
-        let more = if seeds.len() > some.len() { ", …" } else { "" };
-        text += &format!("  {checker}: {} (seeds {}{more})\n", seeds.len(), some.join(", "));
+        let first_seeds: Vec<String> = seeds.iter().take(10).map(u64::to_string).collect();
+        let more = if seeds.len() > first_seeds.len() { ", …" } else { "" };
+        text += &format!("  {checker}: {} (seeds {}{more})\n", seeds.len(), first_seeds.join(", "));
     }
     let operations = counters.operations();
     let cpu_seconds = (cpu_millis as f64 / 1000.0).max(0.001);
@@ -86,15 +86,15 @@ mod tests {
         let mut reports = BTreeMap::new();
         for seed in 1..=4 {
             let violation = if seed > 2 { "locks: two hold it" } else { "" }.to_owned();
-            let mut counters = Counters::default();
+            let mut counters = RunCounters::default();
             counters.add("reads", 100);
-            let report = Report {
+            let report = RunReport {
                 seed,
-                millis: 30_000,
+                simulated_millis: 30_000,
                 cpu_millis: 500,
                 counters,
                 violation,
-                ..Report::default()
+                ..RunReport::default()
             };
             reports.insert(seed, report);
         }

@@ -3,17 +3,17 @@
 use std::error::Error;
 
 use super::arguments::{Replay, Run};
-use super::worker_process::Worker;
-use super::{plans, profile, recording, verdict};
+use super::worker_process::WorkerProgram;
+use super::{plans, profile, recording, summary};
 use crate::plan::file::PlanFile;
 use crate::report::exit;
 
 pub fn run(arguments: &Run) -> Result<u8, Box<dyn Error>> {
-    let plan = plans::one(&arguments.one)?;
-    let worker = Worker::build()?;
+    let plan = plans::single_plan(&arguments.one)?;
+    let worker = WorkerProgram::build()?;
     if arguments.json {
         let outcome = worker.run(&plan, &[]);
-        println!("{}", verdict::json(&outcome.report)?);
+        println!("{}", summary::json(&outcome.report)?);
         return Ok(outcome.code);
     }
     eprint!("{plan}");
@@ -21,14 +21,14 @@ pub fn run(arguments: &Run) -> Result<u8, Box<dyn Error>> {
         return profile::run(&worker, &plan);
     }
     let trace = arguments.trace.then(|| "--trace".to_owned());
-    let outcome = worker.show(&plan, trace.as_slice())?;
-    if outcome.lost {
+    let outcome = worker.run_interactively(&plan, trace.as_slice())?;
+    if outcome.is_lost {
         eprintln!("{}", outcome.report.violation);
     } else if let Some(path) = &arguments.record {
         recording::write(path, &plan, &worker, &outcome.report)?;
     }
-    if !outcome.lost {
-        println!("{}", verdict::text(&outcome.report));
+    if !outcome.is_lost {
+        println!("{}", summary::text(&outcome.report));
     }
     Ok(outcome.code)
 }
@@ -41,9 +41,9 @@ pub fn replay(arguments: &Replay) -> Result<u8, Box<dyn Error>> {
         return Err(format!("{name} does not say what came of it: «run --record» does").into());
     };
     let plan = file.plan(None, None)?;
-    let worker = Worker::build()?;
+    let worker = WorkerProgram::build()?;
     let outcome = worker.run(&plan, &[]);
-    if outcome.lost {
+    if outcome.is_lost {
         return Err(outcome.report.violation.into());
     }
     let now = recording::recorded(&worker, &outcome.report)?;

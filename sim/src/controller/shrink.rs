@@ -8,63 +8,63 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::arguments::Shrink;
-use super::worker_process::{Outcome, Worker, seconds};
+use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
 use super::{plans, recording};
 use crate::plan::Plan;
 use crate::report::exit;
 
 /// Minimum duration of the faulty phase. Shorter runs fail only because nothing has happened.
-const SHORTEST: Duration = Duration::from_secs(3);
+const FAULT_PHASE_MIN: Duration = Duration::from_secs(3);
 
-struct Shrinker {
-    worker: Worker,
+struct PlanShrinker {
+    worker: WorkerProgram,
     jobs: usize,
     tries: u64,
     out: PathBuf,
-    begun: Instant,
+    started_at: Instant,
     runs: u64,
     /// The smallest plan so far, and its result.
     plan: Plan,
-    outcome: Outcome,
+    outcome: WorkerOutcome,
 }
 
 pub fn run(arguments: &Shrink) -> Result<u8, Box<dyn Error>> {
-    let plan = plans::one(&arguments.one)?;
-    let worker = Worker::build()?;
+    let plan = plans::single_plan(&arguments.one)?;
+    let worker = WorkerProgram::build()?;
     let outcome = worker.run(&plan, &[]);
     println!("{}: {}", outcome.kind(), outcome.report.violation);
-    if outcome.is_ok() || outcome.lost {
+    if outcome.is_ok() || outcome.is_lost {
         println!("there is nothing to shrink");
         return Ok(outcome.code);
     }
     let default = || PathBuf::from(format!("shrunk-{}.toml", plan.seed));
-    let mut shrinker = Shrinker {
+    let mut shrinker = PlanShrinker {
         out: arguments.out.clone().unwrap_or_else(default),
         jobs: arguments.jobs.max(1),
         tries: arguments.tries.max(1),
-        begun: Instant::now(),
+        started_at: Instant::now(),
         runs: 1,
         worker,
         plan,
         outcome,
     };
-    shrinker.tell();
+    shrinker.print_progress();
     shrinker.shrink()?;
-    shrinker.conclude()
+    shrinker.print_result()
 }
 
-impl Shrinker {
+impl PlanShrinker {
     fn shrink(&mut self) -> Result<(), Box<dyn Error>> {
         // With the same seed, the run is the same up to its end.
-        let end = Duration::from_millis(self.outcome.report.millis).max(SHORTEST);
-        self.first(&[self.plan.until(end)])?;
+        let end = Duration::from_millis(self.outcome.report.simulated_millis).max(FAULT_PHASE_MIN);
+        self.adopt_first_failing(&[self.plan.truncated_at(end)])?;
         self.reduce_faults()?;
         let fewer: Vec<Plan> = (1..self.plan.clients).map(|n| self.plan.with_clients(n)).collect();
-        self.first(&fewer)?;
+        self.adopt_first_failing(&fewer)?;
         if self.plan.nodes > 1 {
-            self.first(&[self.plan.with_one_node()])?;
+            self.adopt_first_failing(&[self.plan.with_one_node()])?;
         }
-        self.reduce(self.plan.oddities(), |plan, odd| plan.with_oddities(odd))?;
+        self.reduce(self.plan.overrides(), |plan, overrides| plan.with_overrides(overrides))?;
         self.shorten()?;
         self.reduce_faults()
     }
@@ -72,9 +72,10 @@ impl Shrinker {
     fn shorten(&mut self) -> Result<(), Box<dyn Error>> {
         loop {
             let whole = self.plan.faulty;
-            let shorter = [whole / 2, whole * 3 / 4].into_iter().filter(|end| *end >= SHORTEST);
-            let plans: Vec<Plan> = shorter.map(|end| self.plan.until(end)).collect();
-            if self.first(&plans)?.is_none() {
+            let shorter =
+                [whole / 2, whole * 3 / 4].into_iter().filter(|end| *end >= FAULT_PHASE_MIN);
+            let plans: Vec<Plan> = shorter.map(|end| self.plan.truncated_at(end)).collect();
+            if self.adopt_first_failing(&plans)?.is_none() {
                 return Ok(());
             }
         }
@@ -102,7 +103,7 @@ impl Shrinker {
                 })
                 .collect();
             let plans: Vec<Plan> = rests.iter().map(|rest| build(&self.plan, rest)).collect();
-            match self.first(&plans)? {
+            match self.adopt_first_failing(&plans)? {
                 Some(at) => {
                     items.clone_from(&rests[at]);
                     size = size.min(items.len());
@@ -114,20 +115,24 @@ impl Shrinker {
     }
 
     /// Runs the plans. The first one that fails in the same way becomes the smallest plan so far.
-    fn first(&mut self, plans: &[Plan]) -> Result<Option<usize>, Box<dyn Error>> {
-        let with_seed =
-            |plan: &Plan, more: u64| Plan { seed: plan.seed.wrapping_add(more), ..plan.clone() };
+    fn adopt_first_failing(&mut self, plans: &[Plan]) -> Result<Option<usize>, Box<dyn Error>> {
+        let with_seed = |plan: &Plan, seed_offset: u64| Plan {
+            seed: plan.seed.wrapping_add(seed_offset),
+            ..plan.clone()
+        };
         let all: Vec<(usize, Plan)> = (0..self.tries)
-            .flat_map(|more| plans.iter().map(move |plan| with_seed(plan, more)).enumerate())
+            .flat_map(|seed_offset| {
+                plans.iter().map(move |plan| with_seed(plan, seed_offset)).enumerate()
+            })
             .collect();
         for batch in all.chunks(self.jobs) {
-            let outcomes = self.run_together(batch);
+            let outcomes = self.run_in_parallel(batch);
             self.runs += batch.len() as u64;
             for ((at, plan), outcome) in batch.iter().zip(outcomes) {
-                if outcome.report.checker() == self.outcome.report.checker() && !outcome.lost {
+                if outcome.report.checker() == self.outcome.report.checker() && !outcome.is_lost {
                     self.plan = plan.clone();
                     self.outcome = outcome;
-                    self.tell();
+                    self.print_progress();
                     self.write(&self.out)?;
                     return Ok(Some(*at));
                 }
@@ -136,7 +141,7 @@ impl Shrinker {
         Ok(None)
     }
 
-    fn run_together(&self, batch: &[(usize, Plan)]) -> Vec<Outcome> {
+    fn run_in_parallel(&self, batch: &[(usize, Plan)]) -> Vec<WorkerOutcome> {
         std::thread::scope(|scope| {
             let runs: Vec<_> = batch
                 .iter()
@@ -146,16 +151,16 @@ impl Shrinker {
         })
     }
 
-    fn tell(&self) {
+    fn print_progress(&self) {
         println!(
             "{:>8}, {:>3} runs: {:>3} faults, {} clients, {} nodes, {:>2} unusual constants, {} with faults",
-            seconds(self.begun.elapsed()),
+            format_seconds(self.started_at.elapsed()),
             self.runs,
             self.plan.faults.len(),
             self.plan.clients,
             self.plan.nodes,
-            self.plan.oddities().len(),
-            seconds(self.plan.faulty)
+            self.plan.overrides().len(),
+            format_seconds(self.plan.faulty)
         );
     }
 
@@ -163,7 +168,7 @@ impl Shrinker {
         recording::write(path, &self.plan, &self.worker, &self.outcome.report)
     }
 
-    fn conclude(&self) -> Result<u8, Box<dyn Error>> {
+    fn print_result(&self) -> Result<u8, Box<dyn Error>> {
         self.write(&self.out)?;
         let out = self.out.display();
         println!("\n{}\n\n{}", self.plan, self.outcome.report.violation);

@@ -8,30 +8,30 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::arguments::Sweep;
-use super::plans::Plans;
-use super::results::{self, Maker, Results};
-use super::worker_process::{Outcome, Worker, seconds};
-use super::{minimums, recording, verdict};
-use crate::marks::Marks;
+use super::plans::PlanSource;
+use super::results::{self, ResultOrigin, ResultsFile};
+use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
+use super::{minimums, recording, summary};
+use crate::coverage::CoverageSummary;
 use crate::plan::Plan;
-use crate::report::{Counters, Report, exit};
+use crate::report::{RunCounters, RunReport, exit};
 
 /// Interval between two lines about the progress.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One in so many seeds of a sweep is run with histories, too.
 const HISTORIES_ONE_IN: u64 = 10;
 
 /// Totals of a sweep.
 #[derive(Default)]
-struct Sum {
+struct SweepTotals {
     done: u64,
     /// Number of seeds whose results were known before the sweep.
-    known: u64,
+    resumed: u64,
     /// Processor time of all runs.
     cpu: Duration,
-    counters: Counters,
-    marks: Marks,
+    counters: RunCounters,
+    coverage: CoverageSummary,
     simulated: Duration,
     failed: u64,
     run_twice: u64,
@@ -39,29 +39,33 @@ struct Sum {
 }
 
 /// A seed that was run, and its second run, if there was one.
-struct Ran {
+struct SeedRun {
     plan: Plan,
-    outcome: Outcome,
-    again: Option<Outcome>,
+    outcome: WorkerOutcome,
+    second_run: Option<WorkerOutcome>,
 }
 
-impl Ran {
+impl SeedRun {
     /// True if a worker was killed or hung. The result of the seed is then unknown.
     fn is_lost(&self) -> bool {
-        self.outcome.lost || self.again.as_ref().is_some_and(|again| again.lost)
+        self.outcome.is_lost
+            || self.second_run.as_ref().is_some_and(|second_run| second_run.is_lost)
     }
 
     /// The second run, if its result differs.
-    fn other(&self) -> Option<&Outcome> {
-        let end = |outcome: &Outcome| (outcome.code, outcome.report.hash);
-        self.again.as_ref().filter(|again| !again.lost && end(again) != end(&self.outcome))
+    fn differing_second_run(&self) -> Option<&WorkerOutcome> {
+        let end = |outcome: &WorkerOutcome| (outcome.code, outcome.report.trace_hash);
+        self.second_run
+            .as_ref()
+            .filter(|second_run| !second_run.is_lost && end(second_run) != end(&self.outcome))
     }
 
     /// The report to keep. A seed whose two runs differ has failed.
-    fn report(&self) -> Report {
+    fn report(&self) -> RunReport {
         let mut report = self.outcome.report.clone();
-        if let Some(other) = self.other() {
-            report.violation = format!("repeat: it came to {:016x} as well", other.report.hash);
+        if let Some(other) = self.differing_second_run() {
+            report.violation =
+                format!("repeat: it came to {:016x} as well", other.report.trace_hash);
         }
         report
     }
@@ -87,157 +91,165 @@ pub fn run(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
 }
 
 fn sweep(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
-    let plans = Plans::new(&arguments.source)?;
+    let plans = PlanSource::new(&arguments.source)?;
     // Mistakes in the plan file are reported before anything is built.
     plans.plan(Some(arguments.from))?;
-    let worker = Worker::build()?;
+    let worker = WorkerProgram::build()?;
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let (mut known, mut results) = match &arguments.resume {
         Some(path) => {
-            let maker = Maker { program: worker.hash()?.to_owned(), plans: plans.hash() };
-            let known = results::read(path, |by| maker.believes(by, arguments.any_build))?;
-            (known, Some(Results::open(path, maker)?))
+            let maker = ResultOrigin { program: worker.hash()?.to_owned(), plans: plans.hash() };
+            let known = results::read(path, |by| maker.accepts(by, arguments.any_build))?;
+            (known, Some(ResultsFile::open(path, maker)?))
         }
         None => (BTreeMap::new(), None),
     };
     known.retain(|seed, report| seeds.contains(seed) && report.violation.is_empty());
-    let mut sum = Sum::default();
+    let mut totals = SweepTotals::default();
     for report in known.values() {
-        sum.add_report(report);
+        totals.add_report(report);
     }
-    sum.known = sum.done;
+    totals.resumed = totals.done;
     let todo: Vec<u64> = seeds.filter(|seed| !known.contains_key(seed)).collect();
-    let begun = Instant::now();
-    let mut told = begun;
+    let started_at = Instant::now();
+    let mut last_progress_at = started_at;
     let mut worst = exit::OK;
-    let how = (arguments.jobs, arguments.twice_one_in);
-    each_seed(&worker, &plans, &todo, how, |ran| {
-        sum.add(&plans, ran);
-        worst = worst.max(ran.code());
+    let parallelism = (arguments.jobs, arguments.twice_one_in);
+    run_seeds(&worker, &plans, &todo, parallelism, |seed_run| {
+        totals.add(&plans, seed_run);
+        worst = worst.max(seed_run.code());
         // The seed of a lost worker has no result. The next sweep runs it again.
-        if let Some(results) = results.as_mut().filter(|_| !ran.is_lost()) {
-            results.add(&ran.report());
+        if let Some(results) = results.as_mut().filter(|_| !seed_run.is_lost()) {
+            results.add(&seed_run.report());
         }
-        if let Some(folder) = &arguments.keep
-            && !ran.outcome.is_ok()
-            && let Err(error) = keep(folder, &worker, ran)
+        if let Some(directory) = &arguments.keep
+            && !seed_run.outcome.is_ok()
+            && let Err(error) = record_failed_plan(directory, &worker, seed_run)
         {
             eprintln!("{error}");
         }
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
-            sum.tell(arguments.seeds, begun.elapsed());
+        if last_progress_at.elapsed() >= PROGRESS_INTERVAL {
+            last_progress_at = Instant::now();
+            totals.print_progress(arguments.seeds, started_at.elapsed());
         }
     })?;
-    sum.tell(arguments.seeds, begun.elapsed());
+    totals.print_progress(arguments.seeds, started_at.elapsed());
     // The minimums do not apply to a scenario from a file.
-    let missed = match plans.are_drawn() {
-        true => minimums::missed(&sum.counters, arguments.seeds),
+    let missed = match plans.is_seed_only() {
+        true => minimums::unmet_minimums(&totals.counters, arguments.seeds),
         false => Vec::new(),
     };
-    Ok(sum.verdict(worst, &missed, arguments.jobs))
+    Ok(totals.print_summary(worst, &missed, arguments.jobs))
 }
 
 /// Records the plan of a failed run.
-fn keep(folder: &Path, worker: &Worker, ran: &Ran) -> Result<(), Box<dyn Error>> {
-    std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let path = folder.join(format!("seed-{}.toml", ran.plan.seed));
-    recording::write(&path, &ran.plan, worker, &ran.outcome.report)
+fn record_failed_plan(
+    directory: &Path,
+    worker: &WorkerProgram,
+    seed_run: &SeedRun,
+) -> Result<(), Box<dyn Error>> {
+    std::fs::create_dir_all(directory)
+        .map_err(|error| format!("{}: {error}", directory.display()))?;
+    let path = directory.join(format!("seed-{}.toml", seed_run.plan.seed));
+    recording::write(&path, &seed_run.plan, worker, &seed_run.outcome.report)
 }
 
-/// Runs all seeds, `jobs` at a time, and one in `twice_one_in` twice. `heard` is called as each seed ends.
-fn each_seed(
-    worker: &Worker,
-    plans: &Plans,
+/// Runs all seeds, `jobs` at a time, and one in `twice_one_in` twice. `on_finished` is called as each seed ends.
+fn run_seeds(
+    worker: &WorkerProgram,
+    plans: &PlanSource,
     seeds: &[u64],
     (jobs, twice_one_in): (usize, u64),
-    mut heard: impl FnMut(&Ran),
+    mut on_finished: impl FnMut(&SeedRun),
 ) -> Result<(), Box<dyn Error>> {
     let next = AtomicU64::new(0);
-    let (ran_tx, ran_rx) = mpsc::channel();
+    let (results_tx, results_rx) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             let next = &next;
-            let ran_tx = ran_tx.clone();
+            let results_tx = results_tx.clone();
             scope.spawn(move || {
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed) as usize;
                     let Some(seed) = seeds.get(at) else { return };
-                    let ran = plans.plan(Some(*seed)).map(|plan| {
+                    let seed_run = plans.plan(Some(*seed)).map(|plan| {
                         let outcome = worker.run(&plan, &[]);
                         let twice = seed.is_multiple_of(twice_one_in) && outcome.is_ok();
                         // The diagnosis must not change the run. The second run therefore has one.
-                        let again = twice.then(|| worker.run(&plan, &["--account".to_owned()]));
-                        Ran { plan, outcome, again }
+                        let second_run =
+                            twice.then(|| worker.run(&plan, &["--account".to_owned()]));
+                        SeedRun { plan, outcome, second_run }
                     });
-                    if ran_tx.send(ran).is_err() {
+                    if results_tx.send(seed_run).is_err() {
                         return;
                     }
                 }
             });
         }
-        drop(ran_tx);
-        for ran in ran_rx {
-            heard(&ran?);
+        drop(results_tx);
+        for seed_run in results_rx {
+            on_finished(&seed_run?);
         }
         Ok(())
     })
 }
 
-impl Sum {
-    fn add_report(&mut self, report: &Report) {
+impl SweepTotals {
+    fn add_report(&mut self, report: &RunReport) {
         self.done += 1;
         self.counters.merge(&report.counters);
-        self.marks.add(&report.marks);
-        self.simulated += Duration::from_millis(report.millis);
+        self.coverage.add(&report.coverage);
+        self.simulated += Duration::from_millis(report.simulated_millis);
         self.cpu += Duration::from_millis(report.cpu_millis);
     }
 
-    fn add(&mut self, plans: &Plans, ran: &Ran) {
-        let seed = ran.plan.seed;
-        let outcome = &ran.outcome;
+    fn add(&mut self, plans: &PlanSource, seed_run: &SeedRun) {
+        let seed = seed_run.plan.seed;
+        let outcome = &seed_run.outcome;
         self.add_report(&outcome.report);
         if !outcome.is_ok() {
             self.failed += 1;
             println!("seed {seed} {}: {}", outcome.kind(), outcome.report.violation);
-            println!("  {}", plans.line(seed));
+            println!("  {}", plans.rerun_command(seed));
         }
-        match &ran.again {
-            Some(again) if again.lost => {
-                println!("seed {seed}, run again, {}", again.report.violation);
+        match &seed_run.second_run {
+            Some(second_run) if second_run.is_lost => {
+                println!("seed {seed}, run again, {}", second_run.report.violation);
             }
             Some(_) => self.run_twice += 1,
             None => {}
         }
-        if let Some(other) = ran.other() {
+        if let Some(other) = seed_run.differing_second_run() {
             self.differing += 1;
             println!(
                 "seed {seed} differs from itself: {:016x} and {:016x}",
-                outcome.report.hash, other.report.hash
+                outcome.report.trace_hash, other.report.trace_hash
             );
-            println!("  {}", plans.line(seed));
+            println!("  {}", plans.rerun_command(seed));
         }
     }
 
-    fn tell(&self, seeds: u64, took: Duration) {
-        let rate = (self.done - self.known) as f64 / took.as_secs_f64().max(0.001);
+    fn print_progress(&self, seeds: u64, elapsed: Duration) {
+        let rate = (self.done - self.resumed) as f64 / elapsed.as_secs_f64().max(0.001);
         println!(
             "{} of {seeds} seeds, {rate:.1} a second, {} simulated in {}, {} failed",
             self.done,
-            seconds(self.simulated),
-            seconds(took),
+            format_seconds(self.simulated),
+            format_seconds(elapsed),
             self.failed
         );
     }
 
     /// Prints the result first, and then what it rests on. Returns the exit status.
-    fn verdict(&self, worst: u8, missed: &[String], jobs: usize) -> u8 {
-        let simulated = seconds(self.simulated);
+    fn print_summary(&self, worst: u8, missed: &[String], jobs: usize) -> u8 {
+        let simulated = format_seconds(self.simulated);
         match self.failed + self.differing {
             0 => println!("\nEvery promise was kept in {} runs.", self.done),
-            broken => println!("\n{broken} of {} seeds failed. They are listed above.", self.done),
+            failures => {
+                println!("\n{failures} of {} seeds failed. They are listed above.", self.done)
+            }
         }
-        println!("{simulated} simulated: {}.", verdict::counts(&self.counters));
+        println!("{simulated} simulated: {}.", summary::counts(&self.counters));
         if self.run_twice > 0 {
             println!(
                 "{} seeds ran twice; {} differed from themselves.",
@@ -258,7 +270,7 @@ impl Sum {
             println!("  {name:<28} {count}");
         }
         println!("\nMarks are rare situations. What no run has met is not tested by these seeds.");
-        print!("{}", self.marks);
+        print!("{}", self.coverage);
         match worst {
             exit::OK if self.differing > 0 => exit::CORRECTNESS,
             exit::OK if !missed.is_empty() => exit::LIVENESS,
@@ -269,20 +281,21 @@ impl Sum {
 
 /// The first seed from `from` on whose run fails, with its result. Tries at most `limit` seeds.
 pub fn first_failure(
-    worker: &Worker,
-    plans: &Plans,
+    worker: &WorkerProgram,
+    plans: &PlanSource,
     from: u64,
     limit: u64,
     jobs: usize,
-) -> Result<Option<(Plan, Outcome)>, Box<dyn Error>> {
+) -> Result<Option<(Plan, WorkerOutcome)>, Box<dyn Error>> {
     let jobs = jobs.max(1) as u64;
     let mut seed = from;
     while seed < from + limit {
         let batch: Vec<u64> = (seed..(seed + jobs).min(from + limit)).collect();
         let mut failed = BTreeMap::new();
-        each_seed(worker, plans, &batch, (jobs as usize, 0), |ran| {
-            if !ran.outcome.is_ok() {
-                failed.insert(ran.plan.seed, (ran.plan.clone(), ran.outcome.clone()));
+        run_seeds(worker, plans, &batch, (jobs as usize, 0), |seed_run| {
+            if !seed_run.outcome.is_ok() {
+                failed
+                    .insert(seed_run.plan.seed, (seed_run.plan.clone(), seed_run.outcome.clone()));
             }
         })?;
         if let Some((_, failure)) = failed.pop_first() {
@@ -299,19 +312,31 @@ mod tests {
 
     #[test]
     fn a_seed_whose_runs_differ_is_a_violation() {
-        let outcome = |hash, lost| Outcome {
-            code: if lost { exit::CRASH } else { exit::OK },
-            report: Report { seed: 7, hash, ..Report::default() },
-            lost,
-            printed: String::new(),
+        let outcome = |trace_hash, is_lost| WorkerOutcome {
+            code: if is_lost { exit::CRASH } else { exit::OK },
+            report: RunReport { seed: 7, trace_hash, ..RunReport::default() },
+            is_lost,
+            output: String::new(),
         };
-        let ran = |again| Ran { plan: Plan::of(7, None), outcome: outcome(1, false), again };
-        let same = ran(Some(outcome(1, false)));
-        assert!(!same.is_lost() && same.other().is_none() && same.report().violation.is_empty());
-        let differs = ran(Some(outcome(2, false)));
-        assert!(!differs.is_lost() && differs.other().is_some());
+        let seed_run = |second_run| SeedRun {
+            plan: Plan::from_seed(7, None),
+            outcome: outcome(1, false),
+            second_run,
+        };
+        let same = seed_run(Some(outcome(1, false)));
+        assert!(
+            !same.is_lost()
+                && same.differing_second_run().is_none()
+                && same.report().violation.is_empty()
+        );
+        let differs = seed_run(Some(outcome(2, false)));
+        assert!(!differs.is_lost() && differs.differing_second_run().is_some());
         assert_eq!(differs.report().checker(), "repeat");
-        let killed = ran(Some(outcome(0, true)));
-        assert!(killed.is_lost() && killed.other().is_none() && killed.code() == exit::CRASH);
+        let killed = seed_run(Some(outcome(0, true)));
+        assert!(
+            killed.is_lost()
+                && killed.differing_second_run().is_none()
+                && killed.code() == exit::CRASH
+        );
     }
 }

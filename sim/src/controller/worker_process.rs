@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use super::build;
 use crate::plan::Plan;
-use crate::recorder::hash_of;
-use crate::report::{Report, exit};
+use crate::recorder::hash_of_bytes;
+use crate::report::{RunReport, exit};
 
 /// Result of a run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct WorkerOutcome {
     /// One of [`exit`].
     pub code: u8,
-    pub report: Report,
+    pub report: RunReport,
     /// True if the worker ended without a report because it was killed or hung. The result of the seed is
     /// unknown.
-    pub lost: bool,
+    pub is_lost: bool,
     /// What the worker printed before its report.
-    pub printed: String,
+    pub output: String,
 }
 
-impl Outcome {
+impl WorkerOutcome {
     pub fn is_ok(&self) -> bool {
         self.code == exit::OK
     }
@@ -42,24 +42,24 @@ impl Outcome {
 }
 
 /// Time limit of an unattended run, in real time. A longer one hangs.
-const LIMIT_SECONDS: u64 = 600;
+const TIMEOUT_SECONDS: u64 = 600;
 
 /// Starts worker processes.
 #[derive(Clone, Debug)]
-pub struct Worker {
+pub struct WorkerProgram {
     program: PathBuf,
     /// True if address space randomisation can be switched off. Runs then have one source of differences less.
     fixed_addresses: bool,
     hash: OnceLock<String>,
 }
 
-impl Worker {
+impl WorkerProgram {
     /// Builds the worker.
-    pub fn build() -> Result<Worker, Box<dyn Error>> {
-        let program = build::worker()?;
-        let tried = Command::new("setarch").args(["-R", "true"]).stderr(Stdio::null()).status();
-        let fixed_addresses = tried.is_ok_and(|status| status.success());
-        Ok(Worker { program, fixed_addresses, hash: OnceLock::new() })
+    pub fn build() -> Result<WorkerProgram, Box<dyn Error>> {
+        let program = build::build_worker()?;
+        let probe = Command::new("setarch").args(["-R", "true"]).stderr(Stdio::null()).status();
+        let fixed_addresses = probe.is_ok_and(|status| status.success());
+        Ok(WorkerProgram { program, fixed_addresses, hash: OnceLock::new() })
     }
 
     /// Hash of the worker program, which identifies its build.
@@ -67,7 +67,7 @@ impl Worker {
         if let Some(hash) = self.hash.get() {
             return Ok(hash);
         }
-        let hash = format!("{:016x}", hash_of(&std::fs::read(&self.program)?));
+        let hash = format!("{:016x}", hash_of_bytes(&std::fs::read(&self.program)?));
         Ok(self.hash.get_or_init(|| hash))
     }
 
@@ -76,18 +76,18 @@ impl Worker {
         &self,
         prefix: &[String],
         plan: &Plan,
-        words: &[String],
+        arguments: &[String],
         errors: Stdio,
     ) -> io::Result<Child> {
-        let mut line = prefix.to_vec();
+        let mut command_line = prefix.to_vec();
         if self.fixed_addresses {
-            line.extend(["setarch".to_owned(), "-R".to_owned()]);
+            command_line.extend(["setarch".to_owned(), "-R".to_owned()]);
         }
-        line.push(self.program.display().to_string());
-        line.push("worker".to_owned());
-        line.extend_from_slice(words);
-        let mut child = Command::new(&line[0])
-            .args(&line[1..])
+        command_line.push(self.program.display().to_string());
+        command_line.push("worker".to_owned());
+        command_line.extend_from_slice(arguments);
+        let mut child = Command::new(&command_line[0])
+            .args(&command_line[1..])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(errors)
@@ -99,28 +99,38 @@ impl Worker {
         Ok(child)
     }
 
-    /// Runs a plan to its end and collects the output. `words` are further arguments of the worker.
-    pub fn run(&self, plan: &Plan, words: &[String]) -> Outcome {
-        self.run_as(&[], plan, words)
+    /// Runs a plan to its end and collects the output. `arguments` are further arguments of the worker.
+    pub fn run(&self, plan: &Plan, arguments: &[String]) -> WorkerOutcome {
+        self.run_with_prefix(&[], plan, arguments)
     }
 
     /// Runs a plan unattended in a worker that another program starts, whose command line is `prefix`.
-    pub fn run_through(&self, prefix: &[String], plan: &Plan) -> Outcome {
-        self.run_as(prefix, plan, &[])
+    pub fn run_through(&self, prefix: &[String], plan: &Plan) -> WorkerOutcome {
+        self.run_with_prefix(prefix, plan, &[])
     }
 
-    fn run_as(&self, prefix: &[String], plan: &Plan, words: &[String]) -> Outcome {
-        self.try_run(prefix, plan, words).unwrap_or_else(|error| {
-            let why = format!("its worker cannot be run: {error}");
-            lost(plan.seed, why)
+    fn run_with_prefix(
+        &self,
+        prefix: &[String],
+        plan: &Plan,
+        arguments: &[String],
+    ) -> WorkerOutcome {
+        self.try_run(prefix, plan, arguments).unwrap_or_else(|error| {
+            let reason = format!("its worker cannot be run: {error}");
+            lost(plan.seed, reason)
         })
     }
 
-    fn try_run(&self, prefix: &[String], plan: &Plan, words: &[String]) -> io::Result<Outcome> {
-        let mut line =
-            ["timeout", "--foreground", &LIMIT_SECONDS.to_string()].map(str::to_owned).to_vec();
-        line.extend_from_slice(prefix);
-        let mut child = self.start(&line, plan, words, Stdio::piped())?;
+    fn try_run(
+        &self,
+        prefix: &[String],
+        plan: &Plan,
+        arguments: &[String],
+    ) -> io::Result<WorkerOutcome> {
+        let mut command_line =
+            ["timeout", "--foreground", &TIMEOUT_SECONDS.to_string()].map(str::to_owned).to_vec();
+        command_line.extend_from_slice(prefix);
+        let mut child = self.start(&command_line, plan, arguments, Stdio::piped())?;
         let mut stderr = child.stderr.take().ok_or_else(|| io::Error::other("no pipe"))?;
         let errors = std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -135,53 +145,57 @@ impl Worker {
     }
 
     /// Runs a plan and prints the worker's output at once, without its report.
-    pub fn show(&self, plan: &Plan, words: &[String]) -> io::Result<Outcome> {
-        let mut child = self.start(&[], plan, words, Stdio::inherit())?;
+    pub fn run_interactively(
+        &self,
+        plan: &Plan,
+        arguments: &[String],
+    ) -> io::Result<WorkerOutcome> {
+        let mut child = self.start(&[], plan, arguments, Stdio::inherit())?;
         let stdout = child.stdout.take().ok_or_else(|| io::Error::other("no pipe"))?;
         let mut last = String::new();
-        let mut shown = io::stdout().lock();
+        let mut terminal = io::stdout().lock();
         for line in BufReader::new(stdout).lines() {
             last = line?;
-            if Report::from_line(&last).is_none() {
-                writeln!(shown, "{last}")?;
+            if RunReport::from_line(&last).is_none() {
+                writeln!(terminal, "{last}")?;
             }
         }
         Ok(outcome(plan.seed, child.wait()?, last, ""))
     }
 }
 
-fn outcome(seed: u64, status: ExitStatus, mut stdout: String, errors: &str) -> Outcome {
+fn outcome(seed: u64, status: ExitStatus, mut stdout: String, errors: &str) -> WorkerOutcome {
     let end = stdout.trim_end().len();
     let last = stdout[..end].rfind('\n').map_or(0, |at| at + 1);
-    let Some(report) = Report::from_line(&stdout[last..end]) else {
-        let why = match status.code() {
-            Some(124) => format!("it had not ended after {LIMIT_SECONDS} s"),
-            _ => format!("its worker ended without a report ({status}): {}", gist(errors)),
+    let Some(report) = RunReport::from_line(&stdout[last..end]) else {
+        let reason = match status.code() {
+            Some(124) => format!("it had not ended after {TIMEOUT_SECONDS} s"),
+            _ => format!("its worker ended without a report ({status}): {}", error_excerpt(errors)),
         };
-        return lost(seed, why);
+        return lost(seed, reason);
     };
     stdout.truncate(last);
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::CRASH);
-    Outcome { code, report, lost: false, printed: stdout }
+    WorkerOutcome { code, report, is_lost: false, output: stdout }
 }
 
-fn lost(seed: u64, why: String) -> Outcome {
-    let report = Report { seed, violation: format!("lost: {why}"), ..Report::default() };
-    Outcome { code: exit::CRASH, report, lost: true, printed: String::new() }
+fn lost(seed: u64, reason: String) -> WorkerOutcome {
+    let report = RunReport { seed, violation: format!("lost: {reason}"), ..RunReport::default() };
+    WorkerOutcome { code: exit::CRASH, report, is_lost: true, output: String::new() }
 }
 
 /// The part of an error output that matters: the panic with its message, or the last lines.
-fn gist(text: &str) -> String {
+fn error_excerpt(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let panic = lines.iter().position(|line| line.contains("panicked at"));
     let from = panic.unwrap_or(lines.len().saturating_sub(12));
-    let told = &lines[from..];
-    let frames = told.iter().position(|line| line.starts_with("stack backtrace"));
-    told[..frames.unwrap_or(told.len()).min(12)].join("\n")
+    let excerpt = &lines[from..];
+    let frames = excerpt.iter().position(|line| line.starts_with("stack backtrace"));
+    excerpt[..frames.unwrap_or(excerpt.len()).min(12)].join("\n")
 }
 
 /// Formats a duration.
-pub fn seconds(time: Duration) -> String {
+pub fn format_seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
@@ -193,20 +207,21 @@ mod tests {
 
     #[test]
     fn a_panic_is_reported_without_its_backtrace() {
-        let said = "a log line\nthread 'n1' panicked at log.rs:3:\nlost an entry\nstack backtrace:\n  0: x";
-        assert_eq!(gist(said), "thread 'n1' panicked at log.rs:3:\nlost an entry");
-        assert_eq!(gist("one\ntwo"), "one\ntwo");
+        let output = "a log line\nthread 'n1' panicked at log.rs:3:\nlost an entry\nstack backtrace:\n  0: x";
+        assert_eq!(error_excerpt(output), "thread 'n1' panicked at log.rs:3:\nlost an entry");
+        assert_eq!(error_excerpt("one\ntwo"), "one\ntwo");
     }
 
     #[test]
     fn only_a_killed_worker_counts_as_lost() {
-        let report = Report { seed: 5, violation: "locks: two".to_owned(), ..Report::default() };
-        let said = format!("an account\nof two lines\n{}\n", report.to_line());
+        let report =
+            RunReport { seed: 5, violation: "locks: two".to_owned(), ..RunReport::default() };
+        let output = format!("an account\nof two lines\n{}\n", report.to_line());
         let broken = ExitStatus::from_raw(i32::from(exit::CORRECTNESS) << 8);
-        let known = outcome(5, broken, said.clone(), "");
-        assert_eq!((known.code, known.lost), (exit::CORRECTNESS, false));
-        assert_eq!((known.report, known.printed.as_str()), (report, "an account\nof two lines\n"));
-        let killed = outcome(5, ExitStatus::from_raw(9), said[..20].to_owned(), "");
-        assert!(killed.lost && killed.code == exit::CRASH);
+        let known = outcome(5, broken, output.clone(), "");
+        assert_eq!((known.code, known.is_lost), (exit::CORRECTNESS, false));
+        assert_eq!((known.report, known.output.as_str()), (report, "an account\nof two lines\n"));
+        let killed = outcome(5, ExitStatus::from_raw(9), output[..20].to_owned(), "");
+        assert!(killed.is_lost && killed.code == exit::CRASH);
     }
 }

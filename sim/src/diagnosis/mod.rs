@@ -6,7 +6,7 @@
 mod narrator;
 mod page;
 mod picture;
-mod story;
+mod report;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -14,89 +14,104 @@ mod world_view;
 
 use std::time::Duration;
 
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 use crate::plan::Plan;
-use crate::report::Report;
-use narrator::{Narration, Narrator};
-pub use story::{Line, Story, Who};
+use crate::report::RunReport;
+use narrator::{EventDescription, EventNarrator};
+pub use report::{DiagnosisLine, DiagnosisReport, EventActor};
 pub use world_view::{NodeCondition, NodeView, WorldView};
 
 /// Events that are older than this at the end are reported only if the violation mentions them.
-const BEFORE: Duration = Duration::from_secs(5);
+const RELEVANT_WINDOW: Duration = Duration::from_secs(5);
 /// Maximum number of lines in a report.
 const LINES_MAX: usize = 60;
 
 /// Collects events while the run continues, up to the first violation.
-pub struct Diagnosis {
+pub struct DiagnosisCollector {
     plan: Plan,
-    teller: Narrator,
-    told: Vec<(At, Narration)>,
+    narrator: EventNarrator,
+    narrations: Vec<(SimTime, EventDescription)>,
     /// States of the world, each with the time at which it began.
-    sights: Vec<(At, WorldView)>,
+    views: Vec<(SimTime, WorldView)>,
     /// True if the last event broke a promise.
-    broken: bool,
+    has_violation: bool,
 }
 
-impl Diagnosis {
-    pub fn new(plan: Plan) -> Diagnosis {
-        let told = Vec::new();
-        let sights = Vec::new();
-        Diagnosis { plan, teller: Narrator::default(), told, sights, broken: false }
+impl DiagnosisCollector {
+    pub fn new(plan: Plan) -> DiagnosisCollector {
+        let narrations = Vec::new();
+        let views = Vec::new();
+        DiagnosisCollector {
+            plan,
+            narrator: EventNarrator::default(),
+            narrations,
+            views,
+            has_violation: false,
+        }
     }
 
     /// Adds the next event.
-    pub fn observe(&mut self, at: At, event: &Event) {
+    pub fn observe(&mut self, at: SimTime, event: &SimEvent) {
         // A detail is reported only if it is the event that breaks a promise.
-        if self.told.last().is_some_and(|(_, last)| last.is_detail) {
-            self.told.pop();
+        if self.narrations.last().is_some_and(|(_, last)| last.is_detail) {
+            self.narrations.pop();
         }
-        self.told.push((at, self.teller.hear(event)));
+        self.narrations.push((at, self.narrator.describe(event)));
     }
 
     /// Adds the present state of the world.
-    pub fn see(&mut self, at: At, sight: WorldView) {
-        if self.sights.last().is_none_or(|(_, last)| *last != sight) {
-            self.sights.push((at, sight));
+    pub fn record_view(&mut self, at: SimTime, view: WorldView) {
+        if self.views.last().is_none_or(|(_, last)| *last != view) {
+            self.views.push((at, view));
         }
     }
 
     /// Records that the last event broke a promise.
-    pub fn note_broken(&mut self) {
-        self.broken = true;
+    pub fn record_violation(&mut self) {
+        self.has_violation = true;
     }
 
     /// Returns everything that concerns the end of the run.
-    pub fn tell(self, report: &Report) -> Story {
-        let last = self.told.last().filter(|_| self.broken).cloned();
+    pub fn into_report(self, report: &RunReport) -> DiagnosisReport {
+        let last = self.narrations.last().filter(|_| self.has_violation).cloned();
         let (end, subject) = match last {
-            Some((at, told)) => (at, Some(told)),
-            None => (Duration::from_millis(report.millis), None),
+            Some((at, narration)) => (at, Some(narration)),
+            None => (Duration::from_millis(report.simulated_millis), None),
         };
-        let faults = self.told.iter().filter(|(_, told)| told.who == Who::Fault);
-        let faults = faults.map(|(at, told)| (*at, told.what.clone())).collect();
-        let is_worth_telling = |at: At, told: &Narration| {
-            let is_late = at + BEFORE >= end;
-            (is_late && told.concerns(subject.as_ref()))
-                || told.is_mentioned(&report.violation, subject.as_ref())
+        let faults =
+            self.narrations.iter().filter(|(_, narration)| narration.actor == EventActor::Fault);
+        let faults = faults.map(|(at, narration)| (*at, narration.what.clone())).collect();
+        let is_relevant = |at: SimTime, narration: &EventDescription| {
+            let is_late = at + RELEVANT_WINDOW >= end;
+            (is_late && narration.concerns(subject.as_ref()))
+                || narration.is_mentioned(&report.violation, subject.as_ref())
         };
-        let mut lines: Vec<Line> = self
-            .told
+        let mut lines: Vec<DiagnosisLine> = self
+            .narrations
             .iter()
-            .filter(|(at, told)| !told.is_detail && is_worth_telling(*at, told))
-            .map(|(at, told)| Line { at: *at, who: told.who, what: told.what.clone() })
+            .filter(|(at, narration)| !narration.is_detail && is_relevant(*at, narration))
+            .map(|(at, narration)| DiagnosisLine {
+                at: *at,
+                actor: narration.actor,
+                what: narration.what.clone(),
+            })
             .collect();
-        if let Some(told) = subject.as_ref().filter(|told| told.is_detail) {
-            lines.push(Line { at: end, who: told.who, what: told.what.clone() });
+        if let Some(narration) = subject.as_ref().filter(|narration| narration.is_detail) {
+            lines.push(DiagnosisLine {
+                at: end,
+                actor: narration.actor,
+                what: narration.what.clone(),
+            });
         }
-        let left_out = lines.len().saturating_sub(LINES_MAX);
-        if left_out > 0 {
+        let omitted_lines = lines.len().saturating_sub(LINES_MAX);
+        if omitted_lines > 0 {
             // The first lines show where a value came from, the last ones what happened to it.
-            let kept = if subject.is_some() { LINES_MAX / 4 } else { 0 };
-            lines.drain(kept..kept + left_out);
+            let leading_lines = if subject.is_some() { LINES_MAX / 4 } else { 0 };
+            lines.drain(leading_lines..leading_lines + omitted_lines);
         }
         let plan = self.plan;
-        let sights = self.sights;
+        let views = self.views;
         let report = report.clone();
-        Story { plan, report, end, lines, left_out, faults, sights }
+        DiagnosisReport { plan, report, end, lines, omitted_lines, faults, views }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::story::Story;
+use super::report::DiagnosisReport;
 
 const STYLE: &str = include_str!("page.css");
 
@@ -24,11 +24,11 @@ pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-impl Story {
+impl DiagnosisReport {
     /// The diagnosis as an HTML page.
     pub fn to_html(&self) -> String {
         let headline = escaped(&self.headline());
-        let circumstances = escaped(&self.circumstances());
+        let circumstances = escaped(&self.run_summary());
         let (title, details) = headline.split_once(": ").unwrap_or((&headline, ""));
         let mut page = format!(
             r#"<!doctype html>
@@ -60,11 +60,11 @@ impl Story {
             let at = line.at.as_secs_f64();
             let what = escaped(&line.what);
             // Writing to a string cannot fail.
-            let _ = writeln!(page, "<tr><td>{at:.3} s<td>{}<td>{what}", line.who);
+            let _ = writeln!(page, "<tr><td>{at:.3} s<td>{}<td>{what}", line.actor);
         }
         page += "</table>\n";
-        if self.left_out > 0 {
-            let _ = writeln!(page, "<p>{} more lines are left out.</p>", self.left_out);
+        if self.omitted_lines > 0 {
+            let _ = writeln!(page, "<p>{} more lines are left out.</p>", self.omitted_lines);
         }
         let _ = write!(
             page,

@@ -2,24 +2,28 @@
 
 use super::*;
 use crate::checkers::testing::*;
-use crate::event::{HandleId, WriteEnd};
+use crate::event::{ClientWriteOutcome, SimHandleId};
 
-fn sight(standing: NodeCondition, client: u64) -> WorldView {
-    let other = NodeView { standing: NodeCondition::Up, leads: true };
-    WorldView { nodes: vec![NodeView { standing, leads: false }, other], clients: vec![client] }
+fn view(condition: NodeCondition, client: u64) -> WorldView {
+    let other = NodeView { condition: NodeCondition::Up, is_leader: true };
+    WorldView {
+        nodes: vec![NodeView { condition, is_leader: false }, other],
+        clients: vec![client],
+    }
 }
 
 /// A write is acknowledged, all machines lose power, and an older value is read again.
-fn story() -> Story {
-    let mut account = Diagnosis::new(Plan { nodes: 2, clients: 1, ..Plan::of(1, None) });
-    account.see(ms(500), sight(NodeCondition::Up, 1));
-    account.see(ms(9_000), sight(NodeCondition::Frozen, 0));
-    let fault = |what: &str| Event::Fault { what: what.to_owned() };
+fn sample_report() -> DiagnosisReport {
+    let mut diagnosis =
+        DiagnosisCollector::new(Plan { nodes: 2, clients: 1, ..Plan::from_seed(1, None) });
+    diagnosis.record_view(ms(500), view(NodeCondition::Up, 1));
+    diagnosis.record_view(ms(9_000), view(NodeCondition::Frozen, 0));
+    let fault = |what: &str| SimEvent::Fault { what: what.to_owned() };
     let events = [
         (600, write_invoked(1, 7, 11)),
-        (700, write_ended(1, WriteEnd::Acknowledged)),
+        (700, write_ended(1, ClientWriteOutcome::Acknowledged)),
         (800, write_invoked(2, 7, 12)),
-        (900, write_ended(2, WriteEnd::Acknowledged)),
+        (900, write_ended(2, ClientWriteOutcome::Acknowledged)),
         (950, write_invoked(3, 7, 13)),
         (1_000, fault("long ago <b>")),
         (9_000, fault("everything loses power")),
@@ -27,24 +31,24 @@ fn story() -> Story {
             9_100,
             client(
                 1,
-                crate::event::ClientEvent::Confirmed { handle: HandleId(7), sent: ms(9_050) },
+                crate::event::ClientEvent::Confirmed { handle: SimHandleId(7), sent: ms(9_050) },
             ),
         ),
         (9_500, read(8, 11, 9_400)),
     ];
     for (at, event) in &events {
-        account.observe(ms(*at), event);
+        diagnosis.observe(ms(*at), event);
     }
-    account.note_broken();
+    diagnosis.record_violation();
     let violation = "registers: it held Stamp(11), although Stamp(12) was sent".to_owned();
-    account.tell(&Report { seed: 1, violation, ..Report::default() })
+    diagnosis.into_report(&RunReport { seed: 1, violation, ..RunReport::default() })
 }
 
 #[test]
 fn only_events_related_to_the_violation_are_reported() {
-    let told: Vec<String> = story().lines.into_iter().map(|line| line.what).collect();
+    let lines: Vec<String> = sample_report().lines.into_iter().map(|line| line.what).collect();
     assert_eq!(
-        told,
+        lines,
         [
             "writes 11 to block 0 of f",
             "hears that 11 is written, in block 0 of f",
@@ -58,7 +62,7 @@ fn only_events_related_to_the_violation_are_reported() {
 
 #[test]
 fn the_text_marks_the_violation() {
-    let text = story().to_text();
+    let text = sample_report().to_text();
     assert!(text.starts_with("registers: it held Stamp(11)"), "{text}");
     assert!(text.contains("!    9.500 s  client 2   reads 11"), "{text}");
     assert!(text.contains("node 1 standing still; node 2 up, leads; client 0 nowhere"), "{text}");
@@ -66,7 +70,7 @@ fn the_text_marks_the_violation() {
 
 #[test]
 fn the_page_is_self_contained_and_well_formed() {
-    let page = story().to_html();
+    let page = sample_report().to_html();
     assert!(page.contains("long ago &lt;b&gt;") && !page.contains("long ago <b>"));
     for outside in ["http", "<script", "@import", "src="] {
         assert!(!page.contains(outside), "{outside}");

@@ -1,6 +1,6 @@
 //! The state of the world at a moment, as far as pictures show it.
 
-use crate::event::At;
+use crate::event::SimTime;
 
 /// State of a node. If several apply, the first one in this list is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,9 +39,9 @@ impl NodeCondition {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeView {
-    pub standing: NodeCondition,
+    pub condition: NodeCondition,
     /// True if the node believes that it leads.
-    pub leads: bool,
+    pub is_leader: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,25 +54,25 @@ pub struct WorldView {
 
 /// A time during which something did not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span<T> {
-    pub from: At,
-    pub to: At,
-    pub what: T,
+pub struct TimeSpan<T> {
+    pub from: SimTime,
+    pub to: SimTime,
+    pub value: T,
 }
 
-/// The times between two moments during which the result of `look` did not change.
+/// The times between two moments during which the result of `select` did not change.
 pub fn spans<T: Copy + PartialEq>(
-    sights: &[(At, WorldView)],
-    (from, to): (At, At),
-    look: impl Fn(&WorldView) -> Option<T>,
-) -> Vec<Span<T>> {
-    let mut spans: Vec<Span<T>> = Vec::new();
-    for (place, (at, sight)) in sights.iter().enumerate() {
-        let next = sights.get(place + 1).map_or(to, |(next, _)| *next).min(to);
-        let (Some(what), true) = (look(sight), next > from && *at < to) else { continue };
+    views: &[(SimTime, WorldView)],
+    (from, to): (SimTime, SimTime),
+    select: impl Fn(&WorldView) -> Option<T>,
+) -> Vec<TimeSpan<T>> {
+    let mut spans: Vec<TimeSpan<T>> = Vec::new();
+    for (index, (at, view)) in views.iter().enumerate() {
+        let next = views.get(index + 1).map_or(to, |(next, _)| *next).min(to);
+        let (Some(value), true) = (select(view), next > from && *at < to) else { continue };
         match spans.last_mut() {
-            Some(last) if last.what == what && last.to == *at => last.to = next,
-            _ => spans.push(Span { from: (*at).max(from), to: next, what }),
+            Some(last) if last.value == value && last.to == *at => last.to = next,
+            _ => spans.push(TimeSpan { from: (*at).max(from), to: next, value }),
         }
     }
     spans
@@ -85,14 +85,14 @@ mod tests {
 
     #[test]
     fn unchanged_states_are_merged_into_one_span() {
-        let sight = |node| WorldView { nodes: Vec::new(), clients: vec![node] };
-        let sights = [(ms(10), sight(1)), (ms(20), sight(1)), (ms(30), sight(2))];
-        let client = |sight: &WorldView| sight.clients.first().copied();
-        let span = |from, to, what| Span { from: ms(from), to: ms(to), what };
-        let all = spans(&sights, (ms(0), ms(50)), client);
+        let view = |node| WorldView { nodes: Vec::new(), clients: vec![node] };
+        let views = [(ms(10), view(1)), (ms(20), view(1)), (ms(30), view(2))];
+        let client = |view: &WorldView| view.clients.first().copied();
+        let span = |from, to, value| TimeSpan { from: ms(from), to: ms(to), value };
+        let all = spans(&views, (ms(0), ms(50)), client);
         assert_eq!(all, [span(10, 30, 1), span(30, 50, 2)]);
-        let part = spans(&sights, (ms(15), ms(25)), client);
+        let part = spans(&views, (ms(15), ms(25)), client);
         assert_eq!(part, [span(15, 25, 1)]);
-        assert!(spans(&sights, (ms(0), ms(50)), |_| None::<u8>).is_empty());
+        assert!(spans(&views, (ms(0), ms(50)), |_| None::<u8>).is_empty());
     }
 }

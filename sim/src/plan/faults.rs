@@ -7,14 +7,14 @@ use holdfast_cluster::gap::Gap;
 use holdfast_cluster::planted::PlantedBug;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, words};
+use super::{Plan, serde_formats};
 
 /// The modulus with which a fault chooses one kind of step, and hardly ever another one with it.
-pub const ONE_KIND: u32 = 1 << 16;
+pub const SINGLE_KIND_MODULUS: u32 = 1 << 16;
 
 /// The node that a fault strikes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Target {
+pub enum TargetNode {
     /// The node with this number, from 1.
     Node(u64),
     /// The node that leads when the fault begins.
@@ -25,11 +25,11 @@ pub enum Target {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GapFreeze {
-    #[serde(with = "words::gap")]
+    #[serde(with = "serde_formats::gap")]
     pub gap: Gap,
     /// How often the gap is passed before.
     pub skip: u32,
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub lasts: Duration,
     /// Cuts the node's clients off meanwhile, so that they connect to other nodes at once.
     pub cut_clients: bool,
@@ -38,7 +38,7 @@ pub struct GapFreeze {
 /// What a [`ReplyFault`] does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Effect {
+pub enum ReplyFaultEffect {
     /// Only the task that got the reply continues late.
     Delay,
     /// The whole node freezes.
@@ -62,8 +62,8 @@ pub struct ReplyFault {
     pub modulus: u32,
     /// How many such replies come before the fault.
     pub skip: u32,
-    pub effect: Effect,
-    #[serde(with = "words::time")]
+    pub effect: ReplyFaultEffect,
+    #[serde(with = "serde_formats::time")]
     pub lasts: Duration,
     /// While the node is frozen, its clients are cut off from it, so that they use another node at once.
     pub cut_clients: bool,
@@ -78,20 +78,20 @@ pub enum Fault {
         a: u64,
         b: u64,
         one_way: bool,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// No node reaches another one. Clients reach all nodes.
     NodesApart {
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// A node is cut off from the others, with or without its present clients.
     Isolate {
-        node: Target,
+        node: TargetNode,
         with_clients: bool,
         one_way: bool,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// A client cannot reach a node.
@@ -99,45 +99,45 @@ pub enum Fault {
         client: u8,
         node: u64,
         one_way: bool,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     Freeze {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     FreezeAtGap(GapFreeze),
     AfterReply(ReplyFault),
     /// A node's machine is virtual and is paused by its host. The clocks of its kernel stand still, too.
     Pause {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// A node is frozen after it has reached a coverage mark that was rare in this run. It stops when its task
     /// next yields. `skip`: how many such marks are passed before.
     FreezeAtMark {
         skip: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
         cut_clients: bool,
     },
     /// For a while, a node applies log entries late by this time.
     AppliesLate {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         by: Duration,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// For a while, one in so many steps of a node's tasks takes up to this much longer.
     SlowTasks {
-        node: Target,
+        node: TargetNode,
         one_in: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         by: Duration,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// For a while, each second step of some kinds takes up to this much longer, on all nodes. The kinds are chosen by
@@ -145,65 +145,65 @@ pub enum Fault {
     SlowKinds {
         remainder: u32,
         modulus: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         by: Duration,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// For a while, one in so many replies from one node to another is lost, although the request was carried out.
     LosesReplies {
         one_in: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// For a while, a node or all nodes do not reach a volume. Their operations get an error that does not say whether the
     /// storage has carried them out.
     StorageLost {
-        #[serde(with = "words::node_or_all")]
-        node: Option<Target>,
+        #[serde(with = "serde_formats::node_or_all")]
+        node: Option<TargetNode>,
         /// Number of the volume, from 1. Without such a volume, nothing happens.
         volume: u64,
         /// How many of a hundred operations the storage carries out nevertheless.
         carried_out_percent: u32,
         /// How long an operation waits for its error.
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         timeout: Duration,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// For a while, the storage calls of a node or of all nodes hang. Then they are carried out, even if their process has
     /// ended.
     StorageStalls {
-        #[serde(with = "words::node_or_all")]
-        node: Option<Target>,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::node_or_all")]
+        node: Option<TargetNode>,
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// A node's mount of a volume dies with its cache. The host mounts the volume again after this time.
     MountDies {
-        node: Target,
+        node: TargetNode,
         /// Number of the volume, from 1. Without such a volume, nothing happens.
         volume: u64,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// The process ends. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
-        node: Target,
+        node: TargetNode,
         power: bool,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// The node's service is stopped: the node drains, leaves the cluster, and its process ends. It starts again after
     /// this time.
     Stop {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// All nodes and the storage lose power.
     PowerCut {
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// All nodes and the storage lose power when a client learns that an open, lock or close is done.
@@ -212,38 +212,38 @@ pub enum Fault {
         /// Only answers about names count that were created, moved or removed.
         #[serde(default)]
         names: bool,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// A node's host loses power just after its log has reported that a vote is durable.
     PowerCutAtVote {
         skip: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// A node's host loses power shortly after the node has begun to remove a part of its log.
     PowerCutAtRemoval {
         skip: u32,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         after: Duration,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// The disk of a node's log completes no sync for a while.
     DiskStalls {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// The disk of a node's log is full for a while.
     DiskFills {
-        node: Target,
-        #[serde(with = "words::time")]
+        node: TargetNode,
+        #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
     /// A sync of a node's log fails. A little later the host loses power.
     SyncFails {
-        node: Target,
+        node: TargetNode,
     },
     /// A bit of an old log entry decays, and the process restarts.
     LogRots {
@@ -257,20 +257,20 @@ pub enum Fault {
     /// restored after this time.
     FolderRestored {
         node: u64,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         after: Duration,
     },
     /// A node's program is replaced by a newer one, and its process restarts. Before that, it has the first
     /// version.
     Update {
         node: u64,
-        #[serde(with = "words::time")]
+        #[serde(with = "serde_formats::time")]
         down: Duration,
     },
     /// If the node leads, it hands leadership over to another one, as before an update. Commands that are under way
     /// are then submitted again.
     HandsOver {
-        node: Target,
+        node: TargetNode,
     },
     /// A node's wall clock is set.
     WallClockJumps {
@@ -289,36 +289,36 @@ impl Fault {
     }
 
     /// Applies the fault to other nodes.
-    pub(super) fn move_to(&mut self, other: impl Fn(u64) -> u64) {
+    pub(super) fn remap_nodes(&mut self, remap: impl Fn(u64) -> u64) {
         match self {
-            Fault::PartNodes { a, b, .. } => (*a, *b) = (other(*a), other(*b)),
+            Fault::PartNodes { a, b, .. } => (*a, *b) = (remap(*a), remap(*b)),
             Fault::PartClient { node, .. }
             | Fault::LogRots { node }
             | Fault::FolderLost { node }
             | Fault::FolderRestored { node, .. }
             | Fault::WallClockJumps { node, .. }
             | Fault::Update { node, .. }
-            | Fault::Isolate { node: Target::Node(node), .. }
-            | Fault::Freeze { node: Target::Node(node), .. }
-            | Fault::Pause { node: Target::Node(node), .. }
-            | Fault::AppliesLate { node: Target::Node(node), .. }
-            | Fault::SlowTasks { node: Target::Node(node), .. }
-            | Fault::StorageLost { node: Some(Target::Node(node)), .. }
-            | Fault::StorageStalls { node: Some(Target::Node(node)), .. }
-            | Fault::MountDies { node: Target::Node(node), .. }
-            | Fault::Crash { node: Target::Node(node), .. }
-            | Fault::Stop { node: Target::Node(node), .. }
-            | Fault::DiskStalls { node: Target::Node(node), .. }
-            | Fault::DiskFills { node: Target::Node(node), .. }
-            | Fault::HandsOver { node: Target::Node(node) }
-            | Fault::SyncFails { node: Target::Node(node) } => *node = other(*node),
+            | Fault::Isolate { node: TargetNode::Node(node), .. }
+            | Fault::Freeze { node: TargetNode::Node(node), .. }
+            | Fault::Pause { node: TargetNode::Node(node), .. }
+            | Fault::AppliesLate { node: TargetNode::Node(node), .. }
+            | Fault::SlowTasks { node: TargetNode::Node(node), .. }
+            | Fault::StorageLost { node: Some(TargetNode::Node(node)), .. }
+            | Fault::StorageStalls { node: Some(TargetNode::Node(node)), .. }
+            | Fault::MountDies { node: TargetNode::Node(node), .. }
+            | Fault::Crash { node: TargetNode::Node(node), .. }
+            | Fault::Stop { node: TargetNode::Node(node), .. }
+            | Fault::DiskStalls { node: TargetNode::Node(node), .. }
+            | Fault::DiskFills { node: TargetNode::Node(node), .. }
+            | Fault::HandsOver { node: TargetNode::Node(node) }
+            | Fault::SyncFails { node: TargetNode::Node(node) } => *node = remap(*node),
             _ => {}
         }
     }
 }
 
 /// Gaps that every run passes often.
-pub(super) const GAPS: [Gap; 9] = [
+pub(super) const FREQUENT_GAPS: [Gap; 9] = [
     Gap::Queued,
     Gap::GateToStorage,
     Gap::StorageToGate,
@@ -331,13 +331,13 @@ pub(super) const GAPS: [Gap; 9] = [
 ];
 
 /// Kinds of faults in a run and how often they occur, as weights.
-pub(super) struct Style {
+pub(super) struct FaultProfile {
     part_nodes: u32,
     isolate: u32,
     part_client: u32,
     freeze: u32,
-    gaps: u32,
-    gap_choice: Vec<Gap>,
+    freeze_at_gap: u32,
+    enabled_gaps: Vec<Gap>,
     /// Every freeze at a gap cuts the node's clients off, so that they use other nodes when it ends.
     gaps_cut_clients: bool,
     crash: u32,
@@ -345,7 +345,7 @@ pub(super) struct Style {
     power_cut: u32,
     power_cut_at_answer: u32,
     /// Mean time between two faults.
-    every: Duration,
+    mean_interval: Duration,
     pub(super) slow_log_disks: bool,
     /// Fencing takes seconds.
     pub(super) slow_fencer: bool,
@@ -353,48 +353,50 @@ pub(super) struct Style {
     pub(super) slow_storage: bool,
 }
 
-impl Style {
-    pub(super) fn draw(random: &mut SimRandom, planted: Option<PlantedBug>) -> Style {
+impl FaultProfile {
+    pub(super) fn draw(random: &mut SimRandom, planted: Option<PlantedBug>) -> FaultProfile {
         let mut weight = |percent: u32| {
             if random.percent(percent) { 1 + random.below(4) as u32 } else { 0 }
         };
-        let mut style = Style {
+        let mut profile = FaultProfile {
             part_nodes: weight(50),
             isolate: weight(50),
             part_client: weight(50),
             freeze: weight(40),
-            gaps: weight(60) * 2,
-            gap_choice: Vec::new(),
+            freeze_at_gap: weight(60) * 2,
+            enabled_gaps: Vec::new(),
             gaps_cut_clients: false,
             crash: weight(60),
             restart_leader: weight(20),
             power_cut: weight(15),
             power_cut_at_answer: weight(20),
-            every: Duration::ZERO,
+            mean_interval: Duration::ZERO,
             slow_log_disks: false,
             slow_fencer: false,
             slow_storage: false,
         };
-        style.gap_choice = GAPS.into_iter().filter(|_| random.percent(45)).collect();
-        if style.gap_choice.is_empty() {
-            style.gap_choice.push(GAPS[random.below(GAPS.len() as u64) as usize]);
+        profile.enabled_gaps = FREQUENT_GAPS.into_iter().filter(|_| random.percent(45)).collect();
+        if profile.enabled_gaps.is_empty() {
+            profile
+                .enabled_gaps
+                .push(FREQUENT_GAPS[random.below(FREQUENT_GAPS.len() as u64) as usize]);
         }
-        style.every = Duration::from_millis(400 + random.below(2_500));
-        style.slow_log_disks = random.percent(30);
-        style.slow_storage = random.percent(8);
+        profile.mean_interval = Duration::from_millis(400 + random.below(2_500));
+        profile.slow_log_disks = random.percent(30);
+        profile.slow_storage = random.percent(8);
         // Half of the seeds for a planted bug get an ordinary run. The other half gets one in which the bug
         // shows more easily.
         if random.percent(50)
             && let Some(bug) = planted
         {
-            style.lean_towards(bug);
+            profile.bias_towards(bug);
         }
-        style
+        profile
     }
 
     /// Chooses the kind of run in which the bug shows. Every such run could also have been drawn without it.
     #[expect(clippy::too_many_lines, reason = "one match over the planted bugs")]
-    fn lean_towards(&mut self, bug: PlantedBug) {
+    fn bias_towards(&mut self, bug: PlantedBug) {
         match bug {
             PlantedBug::AckBeforeSync => {
                 self.power_cut_at_answer = 8;
@@ -403,27 +405,27 @@ impl Style {
             PlantedBug::EnableLeaderRestore => {
                 self.restart_leader = 10;
                 self.slow_log_disks = true;
-                self.every = Duration::from_millis(700);
+                self.mean_interval = Duration::from_millis(700);
             }
             // The bug shows between suspicion and proof, in operations that the suspected node has under way.
             PlantedBug::ReclaimBeforeFence => {
-                self.gaps = 8;
-                self.gap_choice = vec![Gap::GateToStorage];
+                self.freeze_at_gap = 8;
+                self.enabled_gaps = vec![Gap::GateToStorage];
                 self.gaps_cut_clients = true;
                 self.slow_fencer = true;
             }
             PlantedBug::LeaseCheckedAtEnqueue => {
-                self.gaps = 8;
-                self.gap_choice = vec![Gap::Queued];
+                self.freeze_at_gap = 8;
+                self.enabled_gaps = vec![Gap::Queued];
             }
             PlantedBug::ReplyAfterLeaseEnd => {
-                self.gaps = 8;
-                self.gap_choice = vec![Gap::StorageToGate];
+                self.freeze_at_gap = 8;
+                self.enabled_gaps = vec![Gap::StorageToGate];
             }
             PlantedBug::NoGrantBarrier => {
                 self.part_nodes = 8;
-                self.gaps = 4;
-                self.gap_choice = vec![Gap::GateToStorage, Gap::GrantToBarrier];
+                self.freeze_at_gap = 4;
+                self.enabled_gaps = vec![Gap::GateToStorage, Gap::GrantToBarrier];
             }
             PlantedBug::NoCreateGuidDedupe | PlantedBug::ScavengerWithoutGeneration => {
                 self.part_client = 8;
@@ -438,8 +440,8 @@ impl Style {
             }
             // The bugs show in operations that were under way when their node released the open.
             PlantedBug::NoDrainAtRelease | PlantedBug::ApplicationClosedUnasked => {
-                self.gaps = 8;
-                self.gap_choice = vec![Gap::GateToStorage];
+                self.freeze_at_gap = 8;
+                self.enabled_gaps = vec![Gap::GateToStorage];
                 self.gaps_cut_clients = true;
                 self.slow_storage = true;
             }
@@ -470,9 +472,9 @@ impl Style {
                 self.restart_leader = 0;
                 self.power_cut = 0;
                 self.power_cut_at_answer = 0;
-                self.gaps = 10;
-                self.gap_choice = vec![Gap::Queued];
-                self.every = Duration::from_millis(3_000);
+                self.freeze_at_gap = 10;
+                self.enabled_gaps = vec![Gap::Queued];
+                self.mean_interval = Duration::from_millis(3_000);
             }
             PlantedBug::VoteNotSynced => {
                 self.restart_leader = 8;
@@ -489,32 +491,32 @@ impl Style {
         let mut at = Duration::from_millis(1_500 + random.below(1_500));
         let end = plan.faulty.saturating_sub(Duration::from_secs(1));
         while at < end && faults.len() < 120 {
-            if let Some(fault) = self.one(random, plan) {
+            if let Some(fault) = self.draw_fault(random, plan) {
                 faults.push((at, fault));
             }
-            let every = self.every.as_millis() as u64;
+            let every = self.mean_interval.as_millis() as u64;
             at += Duration::from_millis(every / 4 + random.below(every * 3 / 2));
         }
         faults
     }
 
-    fn one(&self, random: &mut SimRandom, plan: &Plan) -> Option<Fault> {
+    fn draw_fault(&self, random: &mut SimRandom, plan: &Plan) -> Option<Fault> {
         let weights = [
             self.part_nodes,
             self.isolate,
             self.part_client,
             self.freeze,
-            self.gaps,
+            self.freeze_at_gap,
             self.crash,
             self.restart_leader,
             self.power_cut,
             self.power_cut_at_answer,
         ];
-        let all: u32 = weights.iter().sum();
-        if all == 0 {
+        let total_weight: u32 = weights.iter().sum();
+        if total_weight == 0 {
             return None;
         }
-        let mut ticket = random.below(u64::from(all)) as u32;
+        let mut ticket = random.below(u64::from(total_weight)) as u32;
         let kind = weights.iter().position(|weight| {
             let hit = ticket < *weight;
             if !hit {
@@ -524,8 +526,8 @@ impl Style {
         })?;
         let node = |random: &mut SimRandom| 1 + random.below(plan.nodes);
         let target = |random: &mut SimRandom| match random.percent(40) {
-            true => Target::Leader,
-            false => Target::Node(1 + random.below(plan.nodes)),
+            true => TargetNode::Leader,
+            false => TargetNode::Node(1 + random.below(plan.nodes)),
         };
         let lasts = Duration::from_millis(match random.below(3) {
             0 => 100 + random.below(900),
@@ -555,14 +557,14 @@ impl Style {
             },
             3 => Fault::Freeze { node: target(random), lasts },
             4 => Fault::FreezeAtGap(GapFreeze {
-                gap: self.gap_choice[random.below(self.gap_choice.len() as u64) as usize],
+                gap: self.enabled_gaps[random.below(self.enabled_gaps.len() as u64) as usize],
                 skip: random.below(12) as u32,
                 lasts: Duration::from_millis(1_200 + random.below(3_800)),
                 cut_clients: random.percent(50) || self.gaps_cut_clients,
             }),
             5 => Fault::Crash { node: target(random), power: random.percent(50), down },
             6 => Fault::Crash {
-                node: Target::Leader,
+                node: TargetNode::Leader,
                 power: true,
                 down: Duration::from_millis(1 + random.below(40)),
             },

@@ -12,7 +12,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 
 use super::faults::Fault;
-use super::{Fencing, Plan, words};
+use super::{Plan, SimFencingMode, serde_formats};
 
 /// A short scenario, shown in the help as an example.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -20,7 +20,7 @@ pub const EXAMPLE: &str = include_str!("example.toml");
 /// The recorded result of a run, for `replay`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Recorded {
+pub struct RecordedResult {
     /// Hash of the trace, in hexadecimal.
     pub trace: String,
     /// Hash of the worker program. Another program may run the plan differently.
@@ -63,49 +63,49 @@ impl PlanFile {
     ///
     /// A mistake in the file, with its line and key; or there is no seed.
     pub fn plan(&self, seed: Option<u64>, planted: Option<PlantedBug>) -> Result<Plan, String> {
-        let mut said = self.parse()?;
-        said.remove("recorded");
+        let mut given = self.parse()?;
+        given.remove("recorded");
         if planted.is_some() {
-            said.remove("planted");
+            given.remove("planted");
         }
         let planted =
-            planted.or_else(|| PlantedBug::from_name(said.get("planted")?.get_ref().as_str()?));
-        let seed = match (seed, said.remove("seed")) {
+            planted.or_else(|| PlantedBug::from_name(given.get("planted")?.get_ref().as_str()?));
+        let seed = match (seed, given.remove("seed")) {
             (Some(seed), _) => seed,
-            (None, Some(value)) => self.value(value)?,
+            (None, Some(value)) => self.deserialize(value)?,
             (None, None) => return Err(format!("{} says no seed: say it with --seed", self.name)),
         };
-        let faults = said.remove("faults");
-        let drawn = match said.get("histories").and_then(|value| value.get_ref().as_bool()) {
-            Some(true) => Plan::of(seed, planted).for_histories(),
-            Some(false) | None => Plan::of(seed, planted),
+        let faults = given.remove("faults");
+        let drawn = match given.get("histories").and_then(|value| value.get_ref().as_bool()) {
+            Some(true) => Plan::from_seed(seed, planted).for_histories(),
+            Some(false) | None => Plan::from_seed(seed, planted),
         };
-        let drawn_text = drawn.settings();
+        let drawn_text = drawn.settings_toml();
         let mut all = DeTable::parse(&drawn_text).map_err(|error| error.to_string())?.into_inner();
-        lay_over(&mut all, &said);
-        let mut plan: Plan = self.value(Spanned::new(0..0, DeValue::Table(all)))?;
-        let is_said = |key: &str| said.contains_key(key);
-        if plan.fencing != Fencing::Storage && !is_said("second_fence_takes") {
+        overlay(&mut all, &given);
+        let mut plan: Plan = self.deserialize(Spanned::new(0..0, DeValue::Table(all)))?;
+        let is_given = |key: &str| given.contains_key(key);
+        if plan.fencing != SimFencingMode::Storage && !is_given("second_fence_takes") {
             plan.second_fence_takes = None;
         }
         match faults {
             None => plan.draw_faults(&drawn),
             Some(faults) => {
-                plan.faults = self.faults(faults, &plan, is_said("nodes"))?;
+                plan.faults = self.parse_faults(faults, &plan, is_given("nodes"))?;
                 // The cluster must have the nodes and clients that the file names.
-                let (node, client) = plan.named();
-                if !is_said("nodes") {
+                let (node, client) = plan.required_nodes_and_clients();
+                if !is_given("nodes") {
                     plan.nodes = plan.nodes.max(node);
                 }
-                if !is_said("clients") {
+                if !is_given("clients") {
                     plan.clients = plan.clients.max(client);
                 }
             }
         }
-        if let Some((key, what)) = plan.conflict() {
-            return Err(format!("{}{key}: {what}", self.place(key)));
+        if let Some((key, what)) = plan.find_invalid_setting() {
+            return Err(format!("{}{key}: {what}", self.key_location(key)));
         }
-        plan.fit_clocks();
+        plan.resize_clock_skews();
         Ok(plan)
     }
 
@@ -114,57 +114,61 @@ impl PlanFile {
     /// # Errors
     ///
     /// A mistake in the file.
-    pub fn recorded(&self) -> Result<Option<Recorded>, String> {
-        self.parse()?.remove("recorded").map(|value| self.value(value)).transpose()
+    pub fn recorded(&self) -> Result<Option<RecordedResult>, String> {
+        self.parse()?.remove("recorded").map(|value| self.deserialize(value)).transpose()
     }
 
     fn parse(&self) -> Result<DeTable<'_>, String> {
-        Ok(DeTable::parse(&self.text).map_err(|error| self.tell(&error))?.into_inner())
+        Ok(DeTable::parse(&self.text).map_err(|error| self.describe_error(&error))?.into_inner())
     }
 
-    fn value<'t, T: Deserialize<'t>>(&self, value: Spanned<DeValue<'t>>) -> Result<T, String> {
-        T::deserialize(ValueDeserializer::from(value)).map_err(|error| self.tell(&error))
-    }
-
-    fn faults(
+    fn deserialize<'t, T: Deserialize<'t>>(
         &self,
-        said: Spanned<DeValue<'_>>,
+        value: Spanned<DeValue<'t>>,
+    ) -> Result<T, String> {
+        T::deserialize(ValueDeserializer::from(value)).map_err(|error| self.describe_error(&error))
+    }
+
+    fn parse_faults(
+        &self,
+        given: Spanned<DeValue<'_>>,
         plan: &Plan,
-        nodes_said: bool,
+        is_node_count_given: bool,
     ) -> Result<Vec<(Duration, Fault)>, String> {
         // For a single node, some kinds of faults are never drawn.
-        let nodes = if nodes_said { plan.nodes } else { plan.nodes.max(3) };
+        let nodes = if is_node_count_given { plan.nodes } else { plan.nodes.max(3) };
         let plan = &Plan { nodes, ..plan.clone() };
         let mut random = SimRandom::new(plan.seed ^ 0x00fa_0175);
-        let form = "write a list of faults, each like { at = \"3s\", crash = { node = 2 } }";
-        let wrong = |at: usize| format!("{}:{}: faults: {form}", self.name, self.line(at));
-        let at = said.span().start;
-        let DeValue::Array(entries) = said.into_inner() else { return Err(wrong(at)) };
+        let hint = "write a list of faults, each like { at = \"3s\", crash = { node = 2 } }";
+        let format_error =
+            |at: usize| format!("{}:{}: faults: {hint}", self.name, self.line_number(at));
+        let at = given.span().start;
+        let DeValue::Array(entries) = given.into_inner() else { return Err(format_error(at)) };
         let mut faults = Vec::new();
         for entry in entries {
             let span = entry.span();
             let DeValue::Table(mut entry) = entry.into_inner() else {
-                return Err(wrong(span.start));
+                return Err(format_error(span.start));
             };
             let at = match entry.remove("at") {
-                Some(at) => self.value::<words::Time>(at)?.0,
-                None => some_moment(&mut random, plan),
+                Some(at) => self.deserialize::<serde_formats::DurationText>(at)?.0,
+                None => draw_fault_time(&mut random, plan),
             };
             let Some(kind) = entry.keys().next().filter(|_| entry.len() == 1) else {
-                return Err(wrong(span.start));
+                return Err(format_error(span.start));
             };
-            let said = Spanned::new(span.clone(), DeValue::Table(entry.clone()));
-            let fault = match Fault::deserialize(ValueDeserializer::from(said)) {
+            let given = Spanned::new(span.clone(), DeValue::Table(entry.clone()));
+            let fault = match Fault::deserialize(ValueDeserializer::from(given)) {
                 Ok(whole) => whole,
                 Err(_) => {
                     // Missing settings of the fault come from one that another seed has drawn.
-                    let like = plan.some_fault(kind.get_ref(), &mut random);
-                    let like = like.map_or("{}".to_owned(), |fault| inline(&fault));
-                    let mut all = DeValue::parse(&like).map_err(|error| error.to_string())?;
+                    let template = plan.find_fault_template(kind.get_ref(), &mut random);
+                    let template = template.map_or("{}".to_owned(), |fault| to_inline_toml(&fault));
+                    let mut all = DeValue::parse(&template).map_err(|error| error.to_string())?;
                     if let DeValue::Table(all) = all.get_mut() {
-                        lay_over(all, &entry);
+                        overlay(all, &entry);
                     }
-                    self.value(Spanned::new(span, all.into_inner()))?
+                    self.deserialize(Spanned::new(span, all.into_inner()))?
                 }
             };
             faults.push((at, fault));
@@ -174,25 +178,25 @@ impl PlanFile {
     }
 
     /// Describes a mistake with its line and key.
-    fn tell(&self, error: &Error) -> String {
+    fn describe_error(&self, error: &Error) -> String {
         let at = error.span().map_or(0, |span| span.start);
-        let key = self.parse_quietly().and_then(|table| path_to(&table, at));
+        let key = self.try_parse().and_then(|table| key_path_at(&table, at));
         let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
-        format!("{}:{}: {key}{}", self.name, self.line(at), error.message())
+        format!("{}:{}: {key}{}", self.name, self.line_number(at), error.message())
     }
 
-    fn parse_quietly(&self) -> Option<DeTable<'_>> {
+    fn try_parse(&self) -> Option<DeTable<'_>> {
         DeTable::parse(&self.text).ok().map(Spanned::into_inner)
     }
 
-    fn line(&self, at: usize) -> usize {
+    fn line_number(&self, at: usize) -> usize {
         1 + self.text.bytes().take(at).filter(|byte| *byte == b'\n').count()
     }
 
     /// Line of a key, for messages.
-    fn place(&self, key: &str) -> String {
+    fn key_location(&self, key: &str) -> String {
         let mut at = 0;
-        let table = self.parse_quietly().unwrap_or_default();
+        let table = self.try_parse().unwrap_or_default();
         let mut below = Some(&table);
         for name in key.split('.') {
             let Some((key, value)) = below.and_then(|table| table.get_key_value(name)) else {
@@ -201,18 +205,18 @@ impl PlanFile {
             at = key.span().start;
             below = value.get_ref().as_table();
         }
-        format!("{}:{}: ", self.name, self.line(at))
+        format!("{}:{}: ", self.name, self.line_number(at))
     }
 }
 
 /// Names of the keys that lead to a position in the file.
-fn path_to(table: &DeTable<'_>, at: usize) -> Option<String> {
+fn key_path_at(table: &DeTable<'_>, at: usize) -> Option<String> {
     table.iter().find_map(|(key, value)| {
         let name = key.get_ref();
         let below = match value.get_ref() {
-            DeValue::Table(below) => path_to(below, at),
+            DeValue::Table(below) => key_path_at(below, at),
             DeValue::Array(entries) => {
-                entries.iter().find_map(|entry| path_to(entry.get_ref().as_table()?, at))
+                entries.iter().find_map(|entry| key_path_at(entry.get_ref().as_table()?, at))
             }
             _ => None,
         };
@@ -222,11 +226,11 @@ fn path_to(table: &DeTable<'_>, at: usize) -> Option<String> {
 }
 
 /// Replaces drawn settings by those of the file.
-fn lay_over<'t>(drawn: &mut DeTable<'t>, said: &DeTable<'t>) {
-    for (key, value) in said.iter() {
+fn overlay<'t>(drawn: &mut DeTable<'t>, given: &DeTable<'t>) {
+    for (key, value) in given.iter() {
         let name: &str = key.get_ref();
         match (drawn.get_mut(name).map(Spanned::get_mut), value.get_ref()) {
-            (Some(DeValue::Table(drawn)), DeValue::Table(said)) => lay_over(drawn, said),
+            (Some(DeValue::Table(drawn)), DeValue::Table(given)) => overlay(drawn, given),
             _ => {
                 // The key is replaced, too, because it has its position in the file.
                 drawn.remove(name);
@@ -238,7 +242,7 @@ fn lay_over<'t>(drawn: &mut DeTable<'t>, said: &DeTable<'t>) {
 
 /// A random time for a fault: after the cluster and the clients have started, and early enough to have an
 /// effect.
-fn some_moment(random: &mut SimRandom, plan: &Plan) -> Duration {
+fn draw_fault_time(random: &mut SimRandom, plan: &Plan) -> Duration {
     let first = Duration::from_millis(1_500);
     let last = plan.faulty.saturating_sub(Duration::from_secs(1));
     first + Duration::from_millis(random.below(last.saturating_sub(first).as_millis() as u64))
@@ -246,14 +250,14 @@ fn some_moment(random: &mut SimRandom, plan: &Plan) -> Duration {
 
 /// A fault as it appears in the list.
 #[derive(Serialize)]
-struct Entry<'f> {
-    #[serde(with = "words::time")]
+struct FaultEntry<'f> {
+    #[serde(with = "serde_formats::time")]
     at: Duration,
     #[serde(flatten)]
     fault: &'f Fault,
 }
 
-fn inline(value: &impl Serialize) -> String {
+fn to_inline_toml(value: &impl Serialize) -> String {
     let mut text = String::new();
     value.serialize(toml::ser::ValueSerializer::new(&mut text)).expect("a fault has a text");
     text
@@ -262,23 +266,24 @@ fn inline(value: &impl Serialize) -> String {
 impl Plan {
     /// The whole plan as a file.
     pub fn to_toml(&self) -> String {
-        let all = self.settings();
+        let all = self.settings_toml();
         // In TOML, a section ends where the next one begins. The list must therefore precede all sections.
         let (settings, sections) = all.split_at(all.find("\n[").unwrap_or(all.len()));
-        let entries = self.faults.iter().map(|(at, fault)| inline(&Entry { at: *at, fault }));
+        let entries =
+            self.faults.iter().map(|(at, fault)| to_inline_toml(&FaultEntry { at: *at, fault }));
         let faults: String = entries.map(|entry| format!("    {entry},\n")).collect();
         format!("{settings}faults = [\n{faults}]\n{sections}")
     }
 
     /// All settings except for the faults.
-    fn settings(&self) -> String {
+    fn settings_toml(&self) -> String {
         toml::to_string(self).expect("a plan has a text")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Target;
+    use super::super::TargetNode;
     use super::*;
 
     fn plan(text: &str, seed: u64) -> Result<Plan, String> {
@@ -290,7 +295,7 @@ mod tests {
         for seed in 0..100 {
             let bug = PlantedBug::ALL.into_iter().cycle().nth(seed as usize);
             for planted in [None, bug] {
-                let plan = Plan::of(seed, planted);
+                let plan = Plan::from_seed(seed, planted);
                 let file = PlanFile::new("plan.toml", plan.to_toml());
                 assert_eq!(file.plan(None, None).as_ref(), Ok(&plan), "{}", plan.to_toml());
             }
@@ -300,10 +305,10 @@ mod tests {
     #[test]
     fn fields_missing_in_a_plan_file_are_drawn_at_random() {
         for seed in 0..100 {
-            assert_eq!(plan("", seed), Ok(Plan::of(seed, None)));
+            assert_eq!(plan("", seed), Ok(Plan::from_seed(seed, None)));
             let five = plan("nodes = 5\n[workload]\nfiles = 7", seed).expect("a plan");
             assert_eq!((five.nodes, five.skew.len(), five.workload.files), (5, 5, 7));
-            assert_eq!(five.workload.write, Plan::of(seed, None).workload.write);
+            assert_eq!(five.workload.write, Plan::from_seed(seed, None).workload.write);
         }
     }
 
@@ -314,7 +319,7 @@ mod tests {
             let plan = plan(text, seed).expect("a plan");
             assert_eq!(plan.faults.len(), 2);
             let crash = plan.faults.iter().find(|(at, _)| *at == Duration::from_secs(2));
-            assert!(matches!(crash, Some((_, Fault::Crash { node: Target::Node(4), .. }))));
+            assert!(matches!(crash, Some((_, Fault::Crash { node: TargetNode::Node(4), .. }))));
             assert!(plan.nodes >= 4, "who is named is there");
         }
     }
@@ -344,10 +349,10 @@ mod tests {
             ("planted = 'such'", "plan.toml:1: planted: invalid value"),
         ];
         for (text, expected) in cases {
-            let told = plan(text, 1).expect_err(text);
-            assert!(told.starts_with(expected), "{told}");
+            let message = plan(text, 1).expect_err(text);
+            assert!(message.starts_with(expected), "{message}");
         }
-        let told = PlanFile::new("plan.toml", String::new()).plan(None, None);
-        assert!(told.is_err_and(|told| told.contains("--seed")));
+        let message = PlanFile::new("plan.toml", String::new()).plan(None, None);
+        assert!(message.is_err_and(|message| message.contains("--seed")));
     }
 }

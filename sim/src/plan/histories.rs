@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::command::Timers;
+use holdfast_cluster::command::ClusterTimers;
 
 use super::{Fault, Plan};
 
 /// For how long clients begin new histories.
-const PLAYING: Duration = Duration::from_secs(10);
+const PLAY_DURATION: Duration = Duration::from_secs(10);
 /// Every timeout of the server. The model knows no time, so none may run out.
 const TIMEOUT_MILLIS: u64 = 3_600_000;
 /// Hosts that play histories. Each history has clients of its own.
-const HOSTS: u8 = 2;
+const CLIENT_HOSTS: u8 = 2;
 /// One in so many seeds has no faults, so that each answer is judged exactly.
 const HEALTHY_ONE_IN: u64 = 3;
 
@@ -19,7 +19,7 @@ impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
     pub(super) fn for_histories(mut self) -> Plan {
         self.histories = true;
-        self.timers = Timers {
+        self.timers = ClusterTimers {
             break_ack_millis: TIMEOUT_MILLIS,
             break_ack_persistent_millis: TIMEOUT_MILLIS,
             contender_wait_millis: TIMEOUT_MILLIS,
@@ -27,7 +27,7 @@ impl Plan {
             durable_millis: TIMEOUT_MILLIS,
             durable_max_millis: TIMEOUT_MILLIS,
         };
-        self.faulty = self.faulty.min(PLAYING);
+        self.faulty = self.faulty.min(PLAY_DURATION);
         // Leaves time to shrink a violation.
         self.calm = Duration::from_secs(3_600);
         self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
@@ -38,7 +38,7 @@ impl Plan {
         self.faults.retain(|(at, fault)| {
             !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
         });
-        self.with_clients(HOSTS)
+        self.with_clients(CLIENT_HOSTS)
     }
 
     /// True if the storage may lose what was not made stable.
@@ -60,7 +60,7 @@ mod tests {
     fn a_plan_with_histories_is_read_back_as_it_was() {
         for seed in 0..30 {
             let plan = plan("histories = true", seed);
-            assert_eq!(plan, Plan::of(seed, None).for_histories());
+            assert_eq!(plan, Plan::from_seed(seed, None).for_histories());
             assert_eq!(self::plan(&plan.to_toml(), seed), plan);
         }
     }

@@ -5,31 +5,31 @@
 //! therefore have only freezes, others only power cuts. A run has a phase with faults, and then a phase without
 //! them, in which everything must continue.
 
+pub mod display;
 mod extras;
 mod faults;
 pub mod file;
-mod fit;
 mod histories;
-pub mod sentences;
+mod serde_formats;
+mod shrinking;
 mod situations;
-mod smaller;
 mod stops;
 mod storage_losses;
 mod storage_trouble;
-mod words;
+mod validation;
 
 use std::time::Duration;
 
-use holdfast_cluster::command::Timers;
+use holdfast_cluster::command::ClusterTimers;
 use holdfast_cluster::disk::sim::{SimLatency, SimRandom};
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_host::config::Timers as Elections;
+use holdfast_host::config::NodeTimers as Elections;
 use holdfast_proto::types::VolumeId;
 use serde::{Deserialize, Serialize};
 
-pub use extras::{Extras, Role};
-pub use faults::{Effect, Fault, GapFreeze, ONE_KIND, ReplyFault, Target};
-pub use smaller::Oddity;
+pub use extras::{ClientRole, PlanOptions};
+pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
+pub use shrinking::SettingOverride;
 
 /// Planted bugs that show only where nodes decide alone.
 const DELEGATION_BUGS: [PlantedBug; 12] = [
@@ -73,7 +73,7 @@ const STORAGE_BUGS: [PlantedBug; 2] = [PlantedBug::SilentDuringStall, PlantedBug
 /// How the simulated cluster fences nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fencing {
+pub enum SimFencingMode {
     /// The fencer kills the process and waits until none of its operations is under way, as on one host.
     Kill,
     /// The storage refuses the incarnation from then on. Its process continues as a zombie.
@@ -85,7 +85,7 @@ pub enum Fencing {
 /// Work of the clients. The first numbers are weights of their operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Workload {
+pub struct ClientWorkload {
     pub open: u32,
     pub write: u32,
     pub read: u32,
@@ -95,7 +95,7 @@ pub struct Workload {
     /// Leave the node and continue through another one.
     pub wander: u32,
     /// Longest pause between two operations.
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub think: Duration,
     /// Files that all clients share.
     pub files: u32,
@@ -110,7 +110,7 @@ pub struct Workload {
     /// How many of a hundred leases ask for WRITE, too.
     pub write_lease_percent: u32,
     /// How long a client waits for a response before it closes the connection.
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub patience: Duration,
 }
 
@@ -120,83 +120,83 @@ pub struct Workload {
 pub struct Plan {
     pub seed: u64,
     /// The planted bug.
-    #[serde(with = "words::bug_or_none")]
+    #[serde(with = "serde_formats::bug_or_none")]
     pub planted: Option<PlantedBug>,
     pub nodes: u64,
     pub clients: u8,
     /// Each client is a host that plays histories for the reference model, instead of the workload.
     #[serde(default)]
     pub histories: bool,
-    #[serde(with = "words::TimersInFile")]
-    pub timers: Timers,
+    #[serde(with = "serde_formats::TimersInFile")]
+    pub timers: ClusterTimers,
     /// Timing of Raft, as an administrator may set it.
-    #[serde(with = "words::ElectionsInFile")]
+    #[serde(with = "serde_formats::ElectionsInFile")]
     pub elections: Elections,
     /// Timeout that clients request for their handles, in milliseconds.
     pub handle_timeout_millis: u32,
     /// Duration of the phase with faults.
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub faulty: Duration,
     /// Time limit for everything to finish after that.
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub calm: Duration,
     /// Shortest and longest delay of a packet.
-    #[serde(with = "words::times")]
+    #[serde(with = "serde_formats::times")]
     pub network: (Duration, Duration),
-    #[serde(with = "words::LatencyInFile")]
+    #[serde(with = "serde_formats::LatencyInFile")]
     pub log_disk: SimLatency,
     /// Shortest and longest duration of a storage operation.
-    #[serde(with = "words::times")]
+    #[serde(with = "serde_formats::times")]
     pub storage: (Duration, Duration),
     /// One in so many storage operations is slow.
     pub slow_storage_one_in: u64,
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub slow_storage: Duration,
     /// How much faster than the world's clock each node's clock runs, in millionths.
     pub skew: Vec<i64>,
     pub snapshot_every: u64,
     pub snapshot_keep: u64,
-    pub fencing: Fencing,
+    pub fencing: SimFencingMode,
     /// How long fencing takes.
-    #[serde(with = "words::time")]
+    #[serde(with = "serde_formats::time")]
     pub fence_takes: Duration,
     /// How long the fencer of the second volume takes, if there is a second volume.
-    #[serde(with = "words::time_or_none")]
+    #[serde(with = "serde_formats::time_or_none")]
     pub second_fence_takes: Option<Duration>,
     /// Faults with their times. Files have a special form for them.
     #[serde(skip_serializing, default)]
     pub faults: Vec<(Duration, Fault)>,
-    pub workload: Workload,
+    pub workload: ClientWorkload,
     /// Limit of file descriptors for the opens of each node.
-    #[serde(with = "words::count_or_unlimited")]
+    #[serde(with = "serde_formats::count_or_unlimited")]
     pub descriptors: usize,
-    pub extras: Extras,
+    pub extras: PlanOptions,
 }
 
 impl Plan {
     /// The plan of a seed. A planted bug only changes the probabilities, in favour of runs in which it shows.
     /// Newer bugs change nothing, because ordinary runs show them often enough.
-    pub fn of(seed: u64, planted: Option<PlantedBug>) -> Plan {
-        let asks = planted.filter(|bug| *bug < PlantedBug::PausesUnseen);
+    pub fn from_seed(seed: u64, planted: Option<PlantedBug>) -> Plan {
+        let biasing_bug = planted.filter(|bug| *bug < PlantedBug::PausesUnseen);
         // Nodes rarely decide alone where clients crowd together, as they do in most situations.
-        let is_alone = planted.is_some_and(|bug| DELEGATION_BUGS.contains(&bug));
-        let mut plan = Plan { planted, ..Plan::draw(seed, asks, !is_alone) };
-        if is_alone || planted == Some(PlantedBug::DeletionEndsLaterEverywhere) {
+        let needs_delegation = planted.is_some_and(|bug| DELEGATION_BUGS.contains(&bug));
+        let mut plan = Plan { planted, ..Plan::draw(seed, biasing_bug, !needs_delegation) };
+        if needs_delegation || planted == Some(PlantedBug::DeletionEndsLaterEverywhere) {
             plan.extras.delegation = Some(Duration::from_millis(10));
         }
         if planted.is_some_and(|bug| PROBED_BUGS.contains(&bug)) {
-            plan.extras.further.push(Role::Probes);
+            plan.extras.further.push(ClientRole::Probes);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
             // A restored folder is noticed only if the other nodes keep running.
             plan.faults.retain(|(_, fault)| !matches!(fault, Fault::FolderRestored { .. }));
-            plan.cut_power_at_syncs(100);
+            plan.add_power_cuts_at_syncs(100);
         }
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
-            plan.wait_after_breaks();
+            plan.add_delays_after_breaks();
         }
         if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
-            plan.add_storage_trouble();
+            plan.add_storage_faults();
         }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan
@@ -206,17 +206,17 @@ impl Plan {
         let mut random = SimRandom::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5eed);
         let random = &mut random;
         // They cost as much as ten others.
-        let is_worth_it = planted.is_some() || SimRandom::new(seed ^ 0x10_4600).percent(30);
-        let default_timers = random.below(10) == 9 && is_worth_it;
+        let allows_long_run = planted.is_some() || SimRandom::new(seed ^ 0x10_4600).percent(30);
+        let default_timers = random.below(10) == 9 && allows_long_run;
         let nodes = if random.percent(90) { 3 } else { 1 };
         let clients = 3 + random.below(5) as u8;
-        let timers = if default_timers { Timers::default() } else { timers(random) };
+        let timers = if default_timers { ClusterTimers::default() } else { timers(random) };
         let faulty = match default_timers {
             true => Duration::from_secs(360),
             false => Duration::from_millis(8_000 + random.below(12_000)),
         };
         let calm = Duration::from_secs(40);
-        let style = faults::Style::draw(random, planted);
+        let profile = faults::FaultProfile::draw(random, planted);
         let handle_timeout_millis = timers.persistent_millis as u32;
         let mut plan = Plan {
             seed,
@@ -230,51 +230,56 @@ impl Plan {
             faulty,
             calm,
             network: network(random),
-            log_disk: log_disk(random, style.slow_log_disks),
+            log_disk: log_disk(random, profile.slow_log_disks),
             storage: storage(random),
             slow_storage_one_in: 1 << (3 + random.below(6)),
             slow_storage: Duration::from_millis(10 + random.below(400)),
             skew: (0..nodes).map(|_| random.below(8_000) as i64 - 4_000).collect(),
             snapshot_every: [50, 200, 1_000, 20_000][random.below(4) as usize],
             snapshot_keep: random.below(40),
-            fencing: if random.percent(50) { Fencing::Kill } else { Fencing::Storage },
+            fencing: if random.percent(50) {
+                SimFencingMode::Kill
+            } else {
+                SimFencingMode::Storage
+            },
             fence_takes: Duration::ZERO,
             second_fence_takes: None,
             faults: Vec::new(),
             workload: workload(random),
             descriptors: usize::MAX,
-            extras: Extras::default(),
+            extras: PlanOptions::default(),
         };
-        plan.fence_takes = fence_takes(random, style.slow_fencer);
-        if style.slow_storage {
+        plan.fence_takes = fence_takes(random, profile.slow_fencer);
+        if profile.slow_storage {
             plan.slow_storage_one_in = plan.slow_storage_one_in.min(16);
             plan.slow_storage *= 8;
         }
-        plan.faults = style.schedule(random, &plan);
+        plan.faults = profile.schedule(random, &plan);
         if random.percent(40) {
             plan.descriptors = 1 + random.below(4) as usize;
         }
         if default_timers {
             // Nodes restart so often that long logs would take most of the time. But snapshots are large by
             // then, and frequent ones take half a GiB per run.
-            let least = if planted.is_none() { 200 } else { 0 };
-            plan.snapshot_every = plan.snapshot_every.clamp(least, 1_000);
+            let min = if planted.is_none() { 200 } else { 0 };
+            plan.snapshot_every = plan.snapshot_every.clamp(min, 1_000);
         }
-        plan.vary(planted);
-        plan.add_extras(planted, has_situations);
+        plan.draw_fencing_and_timing(planted);
+        plan.add_options_and_faults(planted, has_situations);
         plan
     }
 
     /// Adds settings that were introduced later. They have random numbers of their own, so that other runs do
     /// not change.
-    fn vary(&mut self, planted: Option<PlantedBug>) {
+    fn draw_fencing_and_timing(&mut self, planted: Option<PlantedBug>) {
         let mut random = SimRandom::new(self.seed ^ 0x0002_f01d);
-        let second = random.percent(40) || planted == Some(PlantedBug::ProofForAnotherVolume);
-        let takes = Duration::from_millis(random.below(4_000));
-        if second && self.fencing == Fencing::Storage {
-            self.second_fence_takes = Some(takes);
+        let has_second_volume =
+            random.percent(40) || planted == Some(PlantedBug::ProofForAnotherVolume);
+        let fence_duration = Duration::from_millis(random.below(4_000));
+        if has_second_volume && self.fencing == SimFencingMode::Storage {
+            self.second_fence_takes = Some(fence_duration);
         } else if random.percent(15) && planted.is_none() {
-            self.trust_time();
+            self.use_timed_fencing();
         }
         if planted.is_none() {
             self.elections = elections(&mut SimRandom::new(self.seed ^ 0x00e1_ec70));
@@ -284,24 +289,24 @@ impl Plan {
             let random = &mut SimRandom::new(self.seed ^ 0x51_0fe7);
             if random.percent(15) {
                 // Everything that takes several messages takes long, so that more happens meanwhile.
-                let least = Duration::from_millis(1 + random.below(8));
-                self.network = (least, least + Duration::from_millis(10 + random.below(25)));
+                let min = Duration::from_millis(1 + random.below(8));
+                self.network = (min, min + Duration::from_millis(10 + random.below(25)));
             }
         }
     }
 
     /// Relies on the end of the node lease. This is safe only if no node is frozen between a check and its
     /// operation, and if the storage is fast.
-    fn trust_time(&mut self) {
-        self.fencing = Fencing::Time;
+    fn use_timed_fencing(&mut self) {
+        self.fencing = SimFencingMode::Time;
         self.slow_storage = self.slow_storage.min(Duration::from_millis(400));
-        self.without_stops();
+        self.remove_freezing_faults();
     }
 
-    fn without_stops(&mut self) {
-        let stops = |fault: &Fault| match fault {
+    fn remove_freezing_faults(&mut self) {
+        let freezes_node = |fault: &Fault| match fault {
             // Only the task that got the reply is late.
-            Fault::AfterReply(fault) => fault.effect != Effect::CutOff,
+            Fault::AfterReply(fault) => fault.effect != ReplyFaultEffect::CutOff,
             Fault::Freeze { .. }
             | Fault::FreezeAtGap(_)
             | Fault::FreezeAtMark { .. }
@@ -309,7 +314,7 @@ impl Plan {
             | Fault::StorageStalls { .. } => true,
             _ => false,
         };
-        self.faults.retain(|(_, fault)| !stops(fault));
+        self.faults.retain(|(_, fault)| !freezes_node(fault));
     }
 
     /// Ids of all volumes.
@@ -320,8 +325,8 @@ impl Plan {
 
 /// Draws each timer from half a second to five seconds. A waiting request waits at least as long as an
 /// acknowledgement may take. Persistent handles usually outlive a takeover.
-fn timers(random: &mut SimRandom) -> Timers {
-    let mut draw = |least: u64, most: u64| least + random.below(most - least + 1);
+fn timers(random: &mut SimRandom) -> ClusterTimers {
+    let mut draw = |min: u64, max: u64| min + random.below(max - min + 1);
     let break_ack_millis = draw(500, 5_000);
     let break_ack_persistent_millis = draw(500, 5_000);
     let contender_wait_millis =
@@ -329,7 +334,7 @@ fn timers(random: &mut SimRandom) -> Timers {
     let impatient = draw(0, 2) == 0;
     let persistent_millis = if impatient { draw(500, 5_000) } else { draw(15_000, 40_000) };
     let durable_millis = draw(500, 5_000);
-    Timers {
+    ClusterTimers {
         break_ack_millis,
         break_ack_persistent_millis,
         contender_wait_millis,
@@ -345,7 +350,7 @@ fn elections(random: &mut SimRandom) -> Elections {
     if random.percent(30) {
         return Elections::default();
     }
-    let mut draw = |least: u64, most: u64| least + random.below(most - least + 1);
+    let mut draw = |min: u64, max: u64| min + random.below(max - min + 1);
     let heartbeat = draw(40, 180);
     let election_min = draw(heartbeat * 3, 580);
     let election_max = draw(election_min + 20, 625);
@@ -362,13 +367,13 @@ fn fence_takes(random: &mut SimRandom, slow: bool) -> Duration {
 }
 
 fn network(random: &mut SimRandom) -> (Duration, Duration) {
-    let least = Duration::from_micros(50 + random.below(1_000));
-    let most = match random.below(4) {
+    let min = Duration::from_micros(50 + random.below(1_000));
+    let max = match random.below(4) {
         0 => Duration::from_millis(8),
         1 => Duration::from_millis(3),
         _ => Duration::from_micros(1_500),
     };
-    (least, most.max(least * 2))
+    (min, max.max(min * 2))
 }
 
 fn log_disk(random: &mut SimRandom, slow: bool) -> SimLatency {
@@ -377,13 +382,13 @@ fn log_disk(random: &mut SimRandom, slow: bool) -> SimLatency {
 }
 
 fn storage(random: &mut SimRandom) -> (Duration, Duration) {
-    let least = Duration::from_micros(100 + random.below(1_900));
-    (least, least + Duration::from_millis(random.below(12)))
+    let min = Duration::from_micros(100 + random.below(1_900));
+    (min, min + Duration::from_millis(random.below(12)))
 }
 
-fn workload(random: &mut SimRandom) -> Workload {
-    let mut draw = |least: u64, most: u64| (least + random.below(most - least + 1)) as u32;
-    Workload {
+fn workload(random: &mut SimRandom) -> ClientWorkload {
+    let mut draw = |min: u64, max: u64| (min + random.below(max - min + 1)) as u32;
+    ClientWorkload {
         open: draw(5, 15),
         write: draw(10, 40),
         read: draw(10, 40),
@@ -408,26 +413,26 @@ mod tests {
 
     #[test]
     fn equal_seeds_give_equal_plans_and_others_differ() {
-        assert_eq!(Plan::of(7, None), Plan::of(7, None));
-        assert_ne!(Plan::of(7, None).faults, Plan::of(8, None).faults);
+        assert_eq!(Plan::from_seed(7, None), Plan::from_seed(7, None));
+        assert_ne!(Plan::from_seed(7, None).faults, Plan::from_seed(8, None).faults);
     }
 
     #[test]
     fn some_plans_have_two_volumes_and_some_use_timed_fencing() {
-        let plans: Vec<Plan> = (0..400).map(|seed| Plan::of(seed, None)).collect();
+        let plans: Vec<Plan> = (0..400).map(|seed| Plan::from_seed(seed, None)).collect();
         let two = plans.iter().filter(|plan| plan.volumes().count() == 2).count();
-        let timed = plans.iter().filter(|plan| plan.fencing == Fencing::Time).count();
+        let timed = plans.iter().filter(|plan| plan.fencing == SimFencingMode::Time).count();
         assert!((40..=120).contains(&two) && (20..=80).contains(&timed), "{two} and {timed}");
     }
 
     #[test]
     fn some_keep_the_defaults_and_run_long() {
-        let plans: Vec<Plan> = (0..400).map(|seed| Plan::of(seed, None)).collect();
-        let long = plans.iter().filter(|plan| plan.timers == Timers::default()).count();
+        let plans: Vec<Plan> = (0..400).map(|seed| Plan::from_seed(seed, None)).collect();
+        let long = plans.iter().filter(|plan| plan.timers == ClusterTimers::default()).count();
         assert!((5..=25).contains(&long), "{long} of 400");
         for plan in plans {
             let whole = plan.faulty + plan.calm;
-            let default_timers = plan.timers == Timers::default();
+            let default_timers = plan.timers == ClusterTimers::default();
             assert_eq!(default_timers, whole == Duration::from_secs(400));
             if !default_timers {
                 assert!((500..=5_000).contains(&plan.timers.break_ack_millis));

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
-use holdfast_host::config::Timers as Elections;
+use holdfast_host::config::NodeTimers as Elections;
 
-use super::extras::{LONG, after, millis};
-use super::{Effect, Fault, Fencing, GapFreeze, ONE_KIND, Plan, ReplyFault, Role};
-use crate::recorder::hash_of;
+use super::extras::{LONG_RUN, after, draw_millis};
+use super::{
+    ClientRole, Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS,
+    SimFencingMode,
+};
+use crate::recorder::hash_of_bytes;
 
 /// Replies with which the steps end that create, move or remove a name, and moments before such a step is recorded.
-const STEPS_OF_NAMES: [&str; 7] = [
+const NAME_CHANGE_STEPS: [&str; 7] = [
     "PutInPlace",
     "SyncDir",
     "ClearMark",
@@ -25,20 +28,20 @@ const STEPS_OF_NAMES: [&str; 7] = [
 ];
 
 /// When the troubles begin that last for the whole run.
-const BEGINS: Duration = Duration::from_secs(2);
+const SITUATION_START: Duration = Duration::from_secs(2);
 
 impl Plan {
     /// Adds a situation to a run in which no node is lost.
     pub(super) fn add_quiet_situation(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x0051_70a7);
-        if self.faulty >= LONG {
+        if self.faulty >= LONG_RUN {
             return;
         }
         match random.below(24) {
-            0..3 => self.hurry_locks(random),
-            3..14 => self.notify_late(random),
-            14..19 => self.change_what_is_listed(random),
-            19..23 => self.hurry_about(random),
+            0..3 => self.cancel_lock_waits(random),
+            3..14 => self.delay_break_notifications(random),
+            14..19 => self.change_listed_directory(random),
+            19..23 => self.switch_nodes_rapidly(random),
             _ => self.overtake_writes(random),
         }
     }
@@ -46,60 +49,60 @@ impl Plan {
     /// Adds a situation to an ordinary run.
     pub(super) fn add_situation(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x0051_70a8);
-        if self.faulty >= LONG || self.has_updates() {
+        if self.faulty >= LONG_RUN || self.has_updates() {
             return;
         }
         // Few runs have a node that loses its log. They keep their faults.
         let loses_log = self.faults.iter().any(|(_, fault)| fault.loses_log());
         match random.below(10) {
-            0..4 => self.interrupt_changes_of_names(random),
-            4..7 if !loses_log => self.miss_entries(random),
-            7..9 if self.fencing != Fencing::Time => self.write_while_cut_off(random),
-            9 if !loses_log && self.fencing != Fencing::Kill => self.isolate_readers(random),
+            0..4 => self.interrupt_name_changes(random),
+            4..7 if !loses_log => self.force_snapshot_catch_up(random),
+            7..9 if self.fencing != SimFencingMode::Time => self.write_while_cut_off(random),
+            9 if !loses_log && self.fencing != SimFencingMode::Kill => self.isolate_readers(random),
             _ => {}
         }
     }
 
     /// Clients lock a few blocks all the time, and often give up waiting just when they get the lock.
-    fn hurry_locks(&mut self, random: &mut SimRandom) {
+    fn cancel_lock_waits(&mut self, random: &mut SimRandom) {
         self.extras.impatient = true;
         let workload = &mut self.workload;
         workload.lock = 40 + random.below(60) as u32;
         workload.files = 1;
         workload.blocks = 1 + random.below(2) as u32;
-        workload.think = millis(random, 1, 12);
+        workload.think = draw_millis(random, 1, 12);
         // Commands whose replies are lost are submitted again. By then, the lock may be free.
-        self.faults.push((BEGINS, Fault::LosesReplies { one_in: 2, lasts: self.faulty }));
+        self.faults.push((SITUATION_START, Fault::LosesReplies { one_in: 2, lasts: self.faulty }));
     }
 
     /// Clients leave a node without a word as soon as they have logged on, and come to nodes that do not know of that
     /// yet.
-    fn hurry_about(&mut self, random: &mut SimRandom) {
+    fn switch_nodes_rapidly(&mut self, random: &mut SimRandom) {
         self.extras.restless = true;
         self.extras.half_open = true;
         self.workload.wander = 10 + random.below(20) as u32;
-        self.workload.think = millis(random, 1, 12);
+        self.workload.think = draw_millis(random, 1, 12);
     }
 
     /// Notifications of lease breaks take long, and are recorded late. Clients have leases that break in two steps.
-    fn notify_late(&mut self, random: &mut SimRandom) {
-        let is_hasty = random.percent(50);
+    fn delay_break_notifications(&mut self, random: &mut SimRandom) {
+        let is_crowded = random.percent(50);
         for kind in ["BreakToSocket", "submits_BreakSent"] {
-            let (least, most) = match is_hasty {
+            let (min, max) = match is_crowded {
                 true => (250, 500),
                 false => (40, [80, 200, 400][random.below(3) as usize]),
             };
-            self.slow_all_along(kind, millis(random, least, most));
+            self.slow_step_throughout(kind, draw_millis(random, min, max));
         }
         // Several clients want a file at the same time, or write what they have cached when one comes.
-        self.extras.crowds |= is_hasty;
-        self.extras.write_back |= !is_hasty;
+        self.extras.crowds |= is_crowded;
+        self.extras.write_back |= !is_crowded;
         // Only the sole user of a file gets a lease with WRITE.
         let workload = &mut self.workload;
         workload.lease_percent = 100;
         workload.write_lease_percent = 90;
         workload.files = 3 + random.below(3) as u32;
-        workload.think = millis(random, 1, 6);
+        workload.think = draw_millis(random, 1, 6);
         workload.open = 40;
         workload.write = 50;
         workload.close = 40;
@@ -107,36 +110,41 @@ impl Plan {
 
     /// Clients show a directory while others change names there. The steps of such a change take long, or clients are
     /// notified late.
-    fn change_what_is_listed(&mut self, random: &mut SimRandom) {
-        self.need(&[Role::Names, Role::Names, Role::Shows, Role::Shows]);
+    fn change_listed_directory(&mut self, random: &mut SimRandom) {
+        self.ensure_roles(&[
+            ClientRole::Names,
+            ClientRole::Names,
+            ClientRole::Shows,
+            ClientRole::Shows,
+        ]);
         self.extras.restless = true;
         self.workload.lease_percent = 100;
-        self.slow_all_along("DecisionToStorage", millis(random, 10, 80));
+        self.slow_step_throughout("DecisionToStorage", draw_millis(random, 10, 80));
         if random.percent(60) {
-            self.slow_all_along("BreakToSocket", millis(random, 5, 60));
+            self.slow_step_throughout("BreakToSocket", draw_millis(random, 5, 60));
         }
     }
 
     /// Nodes end or stand still, or everything loses power, while names are created, moved and removed.
-    fn interrupt_changes_of_names(&mut self, random: &mut SimRandom) {
-        self.need(&[Role::Names; 3]);
+    fn interrupt_name_changes(&mut self, random: &mut SimRandom) {
+        self.ensure_roles(&[ClientRole::Names; 3]);
         // Where time alone fences, no task may stop between a check and its step.
-        let times = if self.fencing == Fencing::Time { 0 } else { 4 + random.below(4) };
-        let faults = self.scattered(random, times, |random| {
-            let kind = STEPS_OF_NAMES[random.below(STEPS_OF_NAMES.len() as u64) as usize];
+        let count = if self.fencing == SimFencingMode::Time { 0 } else { 4 + random.below(4) };
+        let faults = self.scatter_faults(random, count, |random| {
+            let kind = NAME_CHANGE_STEPS[random.below(NAME_CHANGE_STEPS.len() as u64) as usize];
             let (effect, lasts) = match random.below(10) {
-                0..5 => (Effect::Crash, millis(random, 20, 2_000)),
-                5..7 => (Effect::PowerLoss, millis(random, 20, 2_000)),
-                _ => (Effect::Freeze, millis(random, 2_500, 5_000)),
+                0..5 => (ReplyFaultEffect::Crash, draw_millis(random, 20, 2_000)),
+                5..7 => (ReplyFaultEffect::PowerLoss, draw_millis(random, 20, 2_000)),
+                _ => (ReplyFaultEffect::Freeze, draw_millis(random, 2_500, 5_000)),
             };
             after(kind, random.below(4) as u32, effect, lasts)
         });
         self.faults.extend(faults);
-        let times = 1 + random.below(3);
-        let cuts = self.scattered(random, times, |random| Fault::PowerCutAtAnswer {
+        let count = 1 + random.below(3);
+        let cuts = self.scatter_faults(random, count, |random| Fault::PowerCutAtAnswer {
             skip: random.below(4) as u32,
             names: true,
-            down: millis(random, 20, 800),
+            down: draw_millis(random, 20, 800),
         });
         self.faults.extend(cuts);
     }
@@ -144,27 +152,33 @@ impl Plan {
     /// Nodes are cut off again and again, but too briefly to be fenced. Snapshots take the place of what they missed
     /// while clients use them. The log consists of many short files, of which a node finds only the last ones when it
     /// starts again.
-    fn miss_entries(&mut self, random: &mut SimRandom) {
-        self.need(&[Role::Names, Role::Names, Role::Names, Role::Watches, Role::Watches]);
+    fn force_snapshot_catch_up(&mut self, random: &mut SimRandom) {
+        self.ensure_roles(&[
+            ClientRole::Names,
+            ClientRole::Names,
+            ClientRole::Names,
+            ClientRole::Watches,
+            ClientRole::Watches,
+        ]);
         self.extras.new_names = true;
         self.extras.short_segments = true;
         self.snapshot_every = 50;
         self.snapshot_keep = 0;
-        self.workload.think = millis(random, 1, 9);
+        self.workload.think = draw_millis(random, 1, 9);
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         let mut at = Duration::from_millis(2_000 + random.below(500));
         while at + Duration::from_secs(2) < self.faulty {
-            let lasts = millis(random, 500, 1_350);
-            let node = self.some_node(random);
-            let absence = Fault::Isolate { node, with_clients: true, one_way: false, lasts };
-            self.faults.push((at, absence));
-            at += lasts + millis(random, 300, 1_200);
+            let lasts = draw_millis(random, 500, 1_350);
+            let node = self.draw_target(random);
+            let isolation = Fault::Isolate { node, with_clients: true, one_way: false, lasts };
+            self.faults.push((at, isolation));
+            at += lasts + draw_millis(random, 300, 1_200);
         }
-        let times = 2 + random.below(3);
-        let crashes = self.scattered(random, times, |random| {
-            let node = self.some_node(random);
+        let count = 2 + random.below(3);
+        let crashes = self.scatter_faults(random, count, |random| {
+            let node = self.draw_target(random);
             let power = random.percent(50);
-            Fault::Crash { node, power, down: millis(random, 20, 800) }
+            Fault::Crash { node, power, down: draw_millis(random, 20, 800) }
         });
         self.faults.extend(crashes);
     }
@@ -182,28 +196,28 @@ impl Plan {
         workload.lock = 40;
         workload.write = 60;
         workload.read = 20;
-        workload.think = millis(random, 1, 9);
-        self.fence_takes = millis(random, 2_500, 4_000);
+        workload.think = draw_millis(random, 1, 9);
+        self.fence_takes = draw_millis(random, 2_500, 4_000);
         self.faults.clear();
-        let times = 4 + random.below(4);
-        let stops = self.scattered(random, times, |random| {
+        let count = 4 + random.below(4);
+        let stops = self.scatter_faults(random, count, |random| {
             Fault::FreezeAtGap(GapFreeze {
                 gap: Gap::GateToStorage,
                 skip: random.below(12) as u32,
                 // Longer than a node lease, and over before the fence is.
-                lasts: millis(random, 1_900, 3_200),
+                lasts: draw_millis(random, 1_900, 3_200),
                 cut_clients: true,
             })
         });
         self.faults.extend(stops);
-        let cut = Fault::PowerCut { down: millis(random, 20, 800) };
+        let cut = Fault::PowerCut { down: draw_millis(random, 20, 800) };
         self.faults.push((self.faulty.saturating_sub(Duration::from_millis(100)), cut));
     }
 
     /// Some clients only read a file, and get a new lease after each break. The others write it, on average once in
-    /// `every`.
-    fn write_beside_readers(&mut self, every: Duration) {
-        self.need(&[Role::Reads; 3]);
+    /// `write_interval`.
+    fn mix_writers_and_readers(&mut self, write_interval: Duration) {
+        self.ensure_roles(&[ClientRole::Reads; 3]);
         self.extras.crowds = false;
         let workload = &mut self.workload;
         workload.files = 1;
@@ -218,36 +232,36 @@ impl Plan {
         workload.write = 20;
         workload.read = 0;
         workload.lock = 0;
-        workload.think = every * 2 * u32::from(self.clients);
+        workload.think = write_interval * 2 * u32::from(self.clients);
     }
 
     /// Nodes are cut off together with their readers, and answer them until their node leases end. They are suspected
     /// before that, while other nodes write.
     fn isolate_readers(&mut self, random: &mut SimRandom) {
-        self.write_beside_readers(millis(random, 200, 500));
+        self.mix_writers_and_readers(draw_millis(random, 200, 500));
         self.faults.clear();
-        let mut at = BEGINS + millis(random, 0, 500);
+        let mut at = SITUATION_START + draw_millis(random, 0, 500);
         while at + Duration::from_secs(2) < self.faulty {
-            let node = self.some_node(random);
-            let lasts = millis(random, 1_000, 1_600);
+            let node = self.draw_target(random);
+            let lasts = draw_millis(random, 1_000, 1_600);
             self.faults
                 .push((at, Fault::Isolate { node, with_clients: true, one_way: false, lasts }));
-            at += lasts + millis(random, 800, 1_400);
+            at += lasts + draw_millis(random, 800, 1_400);
         }
     }
 
     /// Writes go on so long after they have broken leases that readers get new ones meanwhile, and lose them to other
     /// writes.
     fn overtake_writes(&mut self, random: &mut SimRandom) {
-        self.write_beside_readers(millis(random, 40, 150));
+        self.mix_writers_and_readers(draw_millis(random, 40, 150));
         self.faults.clear();
-        self.slow_all_along("decided_BreakForIo", millis(random, 200, 600));
-        self.slow_all_along("BreakToSocket", millis(random, 100, 400));
+        self.slow_step_throughout("decided_BreakForIo", draw_millis(random, 200, 600));
+        self.slow_step_throughout("BreakToSocket", draw_millis(random, 100, 400));
     }
 
     /// Varies runs in which nodes are lost often: leaders are elected as soon as an administrator may have it, file
     /// descriptors are opened for nearly each operation, and there is a second volume with a fence of its own.
-    pub(super) fn lose_nodes_in_other_ways(&mut self) {
+    pub(super) fn vary_frequent_fencing_run(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x0051_70a9);
         if random.percent(60) {
             let [heartbeat, election_min, election_max] = [40, 120, 140].map(Duration::from_millis);
@@ -258,26 +272,28 @@ impl Plan {
             self.descriptors = 1;
             self.workload.files = 3;
         }
-        if self.fencing == Fencing::Time {
+        if self.fencing == SimFencingMode::Time {
             // Many operations are under way when a node lease ends.
-            self.slow_storage = millis(random, 250, 400);
+            self.slow_storage = draw_millis(random, 250, 400);
             self.slow_storage_one_in = 1 + random.below(4);
         }
-        if self.fencing == Fencing::Storage && random.percent(50) {
-            self.fail_to_fence(random);
+        if self.fencing == SimFencingMode::Storage && random.percent(50) {
+            self.make_fences_fail(random);
         }
     }
 
     /// Lost nodes come back while they are being cut off from their storage, which fails for one volume and takes long for
     /// another one.
-    fn fail_to_fence(&mut self, random: &mut SimRandom) {
-        self.second_fence_takes = Some(millis(random, 1_500, 4_000));
+    fn make_fences_fail(&mut self, random: &mut SimRandom) {
+        self.second_fence_takes = Some(draw_millis(random, 1_500, 4_000));
         self.extras.fences_fail_percent = 90;
         for (_, fault) in &mut self.faults {
             match fault {
                 Fault::Isolate { lasts, .. }
-                | Fault::AfterReply(ReplyFault { effect: Effect::CutOff, lasts, .. }) => {
-                    *lasts = millis(random, 1_650, 2_500);
+                | Fault::AfterReply(ReplyFault {
+                    effect: ReplyFaultEffect::CutOff, lasts, ..
+                }) => {
+                    *lasts = draw_millis(random, 1_650, 2_500);
                 }
                 _ => {}
             }
@@ -285,9 +301,9 @@ impl Plan {
     }
 
     /// Gives the run clients with these roles, unless it has some.
-    pub(super) fn need(&mut self, roles: &[Role]) {
+    pub(super) fn ensure_roles(&mut self, roles: &[ClientRole]) {
         for role in roles {
-            let count = |all: &[Role]| all.iter().filter(|other| *other == role).count();
+            let count = |all: &[ClientRole]| all.iter().filter(|other| *other == role).count();
             if count(&self.extras.further) < count(roles) {
                 self.extras.further.push(*role);
             }
@@ -295,10 +311,10 @@ impl Plan {
     }
 
     /// Makes each second step of one kind slow from the beginning to the end of the run.
-    fn slow_all_along(&mut self, kind: &str, by: Duration) {
-        let modulus = ONE_KIND;
-        let remainder = (hash_of(kind.as_bytes()) % u64::from(modulus)) as u32;
+    fn slow_step_throughout(&mut self, kind: &str, by: Duration) {
+        let modulus = SINGLE_KIND_MODULUS;
+        let remainder = (hash_of_bytes(kind.as_bytes()) % u64::from(modulus)) as u32;
         let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.faulty };
-        self.faults.push((BEGINS, slow));
+        self.faults.push((SITUATION_START, slow));
     }
 }

@@ -4,28 +4,28 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 
-use super::extras::{LONG, millis};
-use super::{Fault, Fencing, Plan};
+use super::extras::{LONG_RUN, draw_millis};
+use super::{Fault, Plan, SimFencingMode};
 
 impl Plan {
     /// In some runs, one node after the other is stopped in order and starts again. Often some storage operations take
     /// longer than a node waits for them before it ends. Uses random numbers of its own.
-    pub(super) fn stop_nodes(&mut self) {
+    pub(super) fn add_graceful_stops(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x0057_0bed);
-        if self.faulty >= LONG || !random.percent(15) {
+        if self.faulty >= LONG_RUN || !random.percent(15) {
             return;
         }
         // Where time alone fences, the storage must be fast.
-        if random.percent(70) && self.fencing != Fencing::Time {
-            self.slow_storage = millis(random, 1_500, 5_000);
+        if random.percent(70) && self.fencing != SimFencingMode::Time {
+            self.slow_storage = draw_millis(random, 1_500, 5_000);
             self.slow_storage_one_in = 8 + random.below(40);
         }
         let mut at = Duration::from_millis(2_000 + random.below(1_500));
         while at + Duration::from_secs(2) < self.faulty {
-            let node = self.some_node(random);
-            let down = millis(random, 20, 1_500);
+            let node = self.draw_target(random);
+            let down = draw_millis(random, 20, 1_500);
             self.faults.push((at, Fault::Stop { node, down }));
-            at += millis(random, 1_500, 5_000);
+            at += draw_millis(random, 1_500, 5_000);
         }
     }
 }

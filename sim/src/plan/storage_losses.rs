@@ -2,30 +2,30 @@
 
 use holdfast_cluster::disk::sim::SimRandom;
 
-use super::extras::{LONG, millis};
-use super::{Fault, Plan, Role};
+use super::extras::{LONG_RUN, draw_millis};
+use super::{ClientRole, Fault, Plan};
 
 impl Plan {
     /// In some runs, a node or all nodes do not reach a volume for a while. Often clients change names meanwhile: such a
     /// step must be repeated until the storage says what has become of it. Uses random numbers of its own.
-    pub(super) fn lose_storage(&mut self) {
+    pub(super) fn add_storage_path_losses(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x0070_4a6e);
-        if self.faulty >= LONG || !random.percent(15) {
+        if self.faulty >= LONG_RUN || !random.percent(15) {
             return;
         }
         if random.percent(70) {
-            self.need(&[Role::Names; 3]);
+            self.ensure_roles(&[ClientRole::Names; 3]);
         }
         let volumes = self.volumes().count() as u64;
-        let times = 2 + random.below(6);
-        let losses = self.scattered(random, times, |random| {
+        let count = 2 + random.below(6);
+        let losses = self.scatter_faults(random, count, |random| {
             let timeout_max = [10, 100, 1_000][random.below(3) as usize];
             Fault::StorageLost {
-                node: (!random.percent(30)).then(|| self.some_node(random)),
+                node: (!random.percent(30)).then(|| self.draw_target(random)),
                 volume: 1 + random.below(volumes),
                 carried_out_percent: 20 + random.below(80) as u32,
-                timeout: millis(random, 1, timeout_max),
-                lasts: millis(random, 100, 3_000),
+                timeout: draw_millis(random, 1, timeout_max),
+                lasts: draw_millis(random, 100, 3_000),
             }
         });
         self.faults.extend(losses);

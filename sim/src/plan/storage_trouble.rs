@@ -4,47 +4,47 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 
-use super::extras::{LONG, millis};
-use super::{Fault, Fencing, Plan};
+use super::extras::{LONG_RUN, draw_millis};
+use super::{Fault, Plan, SimFencingMode};
 
 /// When a stall begins at the earliest. Clients have their opens by then.
 const FIRST_STALL: Duration = Duration::from_millis(2_500);
 
 impl Plan {
     /// Chooses the kind of storage and its faults. Uses random numbers of its own.
-    pub(super) fn add_storage_trouble(&mut self) {
+    pub(super) fn add_storage_faults(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x00ce_9f50);
         // Where time alone fences, the storage must be fast.
-        if self.nodes == 1 || self.fencing == Fencing::Time {
+        if self.nodes == 1 || self.fencing == SimFencingMode::Time {
             return;
         }
-        self.extras.host_caches = random.percent(60) && self.fencing == Fencing::Storage;
+        self.extras.host_caches = random.percent(60) && self.fencing == SimFencingMode::Storage;
         if self.extras.host_caches && random.percent(70) {
-            self.extras.remount_takes = Some(millis(random, 50, 3_000));
+            self.extras.remount_takes = Some(draw_millis(random, 50, 3_000));
         }
-        let needs_its_faults =
+        let must_keep_faults =
             self.has_updates() || self.faults.iter().any(|(_, fault)| fault.loses_log());
-        if self.faulty >= LONG || needs_its_faults {
+        if self.faulty >= LONG_RUN || must_keep_faults {
             return;
         }
         match random.below(100) {
             0..8 => self.stall_whole_storage(random),
             8..25 => {
-                let times = 1 + random.below(3);
-                let stalls = self.scattered(random, times, |random| Fault::StorageStalls {
-                    node: random.percent(70).then(|| self.some_node(random)),
-                    lasts: millis(random, 300, 9_000),
+                let count = 1 + random.below(3);
+                let stalls = self.scatter_faults(random, count, |random| Fault::StorageStalls {
+                    node: random.percent(70).then(|| self.draw_target(random)),
+                    lasts: draw_millis(random, 300, 9_000),
                 });
                 self.faults.extend(stalls);
             }
             25..30 => self.stall_one_host(random),
             30..70 if self.extras.host_caches => {
-                let times = 1 + random.below(4);
+                let count = 1 + random.below(4);
                 let volumes = self.volumes().count() as u64;
-                let deaths = self.scattered(random, times, |random| Fault::MountDies {
-                    node: self.some_node(random),
+                let deaths = self.scatter_faults(random, count, |random| Fault::MountDies {
+                    node: self.draw_target(random),
                     volume: 1 + random.below(volumes),
-                    lasts: millis(random, 50, 5_000),
+                    lasts: draw_millis(random, 50, 5_000),
                 });
                 self.faults.extend(deaths);
             }
@@ -55,8 +55,8 @@ impl Plan {
     /// The storage stalls for all nodes while clients write and lock one file. Nothing else fails.
     fn stall_whole_storage(&mut self, random: &mut SimRandom) {
         let longest = [12_000, 12_000, 35_000, 70_000][random.below(4) as usize];
-        let lasts = millis(random, 6_000, longest);
-        let at = FIRST_STALL + millis(random, 0, 2_000);
+        let lasts = draw_millis(random, 6_000, longest);
+        let at = FIRST_STALL + draw_millis(random, 0, 2_000);
         self.faults = vec![(at, Fault::StorageStalls { node: None, lasts })];
         self.faulty = at + lasts + Duration::from_secs(3);
         self.log_disk.slow_percent = 0;
@@ -67,20 +67,21 @@ impl Plan {
 
     /// The storage calls of one host hang for so long that the others replace it.
     fn stall_one_host(&mut self, random: &mut SimRandom) {
-        let at = FIRST_STALL + millis(random, 0, 2_000);
-        let lasts = millis(random, 12_000, 30_000);
-        self.faults.push((at, Fault::StorageStalls { node: Some(self.some_node(random)), lasts }));
+        let at = FIRST_STALL + draw_millis(random, 0, 2_000);
+        let lasts = draw_millis(random, 12_000, 30_000);
+        self.faults
+            .push((at, Fault::StorageStalls { node: Some(self.draw_target(random)), lasts }));
         self.faulty = self.faulty.max(at + lasts);
     }
 
     /// True if each host has a cache of its own. Nodes that fence each other by a signal share one host.
     pub fn has_host_caches(&self) -> bool {
-        self.extras.host_caches && self.fencing == Fencing::Storage
+        self.extras.host_caches && self.fencing == SimFencingMode::Storage
     }
 
     /// True if a fence ends one mount, and its host returns by itself, as with the built-in fence for CephFS.
     pub fn evicts_mounts(&self) -> bool {
-        self.extras.remount_takes.is_some() && self.fencing == Fencing::Storage
+        self.extras.remount_takes.is_some() && self.fencing == SimFencingMode::Storage
     }
 
     /// True if the only faults are stalls of the whole storage, against which no fence helps.
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn some_plans_have_caches_and_some_only_stall_the_storage() {
-        let plans: Vec<Plan> = (0..400).map(|seed| Plan::of(seed, None)).collect();
+        let plans: Vec<Plan> = (0..400).map(|seed| Plan::from_seed(seed, None)).collect();
         let caches = plans.iter().filter(|plan| plan.has_host_caches()).count();
         let stalls = plans.iter().filter(|plan| plan.only_stalls_storage()).count();
         assert!((60..=140).contains(&caches) && stalls >= 10, "{caches} and {stalls}");

@@ -11,55 +11,55 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::initial_setup::set_up;
-use super::newcomer::wants_what_is_new;
+use super::upgrade_probe::spawn;
 use super::{final_checks, histories, view_recorder};
-use crate::clients::{Client, Surroundings};
-use crate::event::{Block, ClientEvent, ClientId, HandleId, Stamp};
-use crate::faults::{AtAnswer, Faults};
+use crate::clients::{ClientContext, SimClient};
+use crate::event::{BlockAddress, ClientEvent, SimClientId, SimHandleId, Stamp};
+use crate::faults::{PowerCutTrigger, SimFaultInjector};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::client_ip;
-use crate::world::{Storage, World};
+use crate::world::{SimStorage, SimWorld};
 
 /// Time limit for a cluster without faults to start.
-const BEGIN_LIMIT: Duration = Duration::from_secs(20);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval for checks whether a promise was broken.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Client number of the final checks, which read the storage itself.
-const OBSERVER: ClientId = ClientId(u8::MAX);
+const FINAL_CHECK_CLIENT: SimClientId = SimClientId(u8::MAX);
 
 /// Runs the plan to its end, or to the first broken promise.
 pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
-    let world = World::begin(plan.clone(), recorder.clone()).await;
-    timeout(BEGIN_LIMIT, set_up(&world)).await.expect("the cluster comes up");
-    let at_answer = Arc::new(AtAnswer::new());
-    let around = surroundings(&world, &at_answer);
-    view_recorder::keep(&world, &around);
-    wants_what_is_new(&world);
-    let (clients, runs) = start_clients(&world, &around);
-    let faults = Arc::new(Faults {
+    let world = SimWorld::start(plan.clone(), recorder.clone()).await;
+    timeout(STARTUP_TIMEOUT, set_up(&world)).await.expect("the cluster comes up");
+    let power_cut_trigger = Arc::new(PowerCutTrigger::new());
+    let context = client_context(&world, &power_cut_trigger);
+    view_recorder::install(&world, &context);
+    spawn(&world);
+    let (clients, tasks) = start_clients(&world, &context);
+    let faults = Arc::new(SimFaultInjector {
         world: world.clone(),
-        around: around.clone(),
+        context: context.clone(),
         clients,
-        at_answer: at_answer.clone(),
+        power_cut_trigger: power_cut_trigger.clone(),
     });
-    let cutter = OnceLock::<Weak<Faults>>::new();
-    let _ = cutter.set(Arc::downgrade(&faults));
-    world.freezer.on_cut(Arc::new(move |node, lasts| {
-        if let Some(faults) = cutter.get().and_then(Weak::upgrade) {
+    let weak_faults = OnceLock::<Weak<SimFaultInjector>>::new();
+    let _ = weak_faults.set(Arc::downgrade(&faults));
+    world.freezer.set_client_cutter(Arc::new(move |node, lasts| {
+        if let Some(faults) = weak_faults.get().and_then(Weak::upgrade) {
             faults.cut_clients(node, lasts);
         }
     }));
     tokio::spawn(faults.clone().run());
 
-    while recorder.now() < plan.faulty && !recorder.is_over() {
-        sleep(LOOK_EVERY).await;
+    while recorder.now() < plan.faulty && !recorder.has_violation() {
+        sleep(POLL_INTERVAL).await;
     }
-    around.calm.store(true, Ordering::Relaxed);
-    at_answer.disarm();
-    if !recorder.is_over() {
+    context.faults_ended.store(true, Ordering::Relaxed);
+    power_cut_trigger.disarm();
+    if !recorder.has_violation() {
         world.heal().await;
-        finish(&world, &around, runs).await;
+        finish(&world, &context, tasks).await;
     }
     for storage in &world.storages {
         let counters = storage.control.counters();
@@ -71,18 +71,21 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
 }
 
 /// A client's task, with its current step.
-struct Run {
-    client: ClientId,
+struct ClientTask {
+    client: SimClientId,
     step: Arc<Mutex<String>>,
-    ended: madsim::task::JoinHandle<()>,
+    join_handle: madsim::task::JoinHandle<()>,
 }
 
-fn surroundings(world: &Arc<World>, at_answer: &Arc<AtAnswer>) -> Arc<Surroundings> {
-    let cutting = |names: bool| {
+fn client_context(
+    world: &Arc<SimWorld>,
+    power_cut_trigger: &Arc<PowerCutTrigger>,
+) -> Arc<ClientContext> {
+    let power_cut_hook = |names: bool| {
         let weak = Arc::downgrade(world);
-        let at_answer = at_answer.clone();
+        let power_cut_trigger = power_cut_trigger.clone();
         Box::new(move || {
-            if let Some(down) = at_answer.heard(names)
+            if let Some(down) = power_cut_trigger.on_response(names)
                 && let Some(world) = weak.upgrade()
             {
                 world.power_cut(down);
@@ -91,67 +94,67 @@ fn surroundings(world: &Arc<World>, at_answer: &Arc<AtAnswer>) -> Arc<Surroundin
     };
     let plan = world.plan.clone();
     let recorder = world.recorder.clone();
-    Arc::new(Surroundings::new(plan, recorder, cutting(false), cutting(true)))
+    Arc::new(ClientContext::new(plan, recorder, power_cut_hook(false), power_cut_hook(true)))
 }
 
 fn start_clients(
-    world: &Arc<World>,
-    around: &Arc<Surroundings>,
-) -> (Vec<madsim::task::NodeId>, Vec<Run>) {
+    world: &Arc<SimWorld>,
+    context: &Arc<ClientContext>,
+) -> (Vec<madsim::task::NodeId>, Vec<ClientTask>) {
     let mut nodes = Vec::new();
-    let mut runs = Vec::new();
+    let mut tasks = Vec::new();
     let is_violated = Arc::default();
-    for number in 0..world.plan.all_clients() {
+    for number in 0..world.plan.total_clients() {
         let sim = world
             .handle
             .create_node()
             .name(format!("client{number}"))
             .ip(client_ip(number))
             .build();
-        let client = ClientId(number);
+        let client = SimClientId(number);
         let step = Arc::<Mutex<String>>::default();
-        let ended = match world.plan.histories {
+        let join_handle = match world.plan.histories {
             true => sim.spawn(histories::play(
                 client,
-                around.clone(),
+                context.clone(),
                 step.clone(),
                 Arc::clone(&is_violated),
             )),
-            false => sim.spawn(Client::new(client, around.clone(), step.clone()).run()),
+            false => sim.spawn(SimClient::new(client, context.clone(), step.clone()).run()),
         };
         nodes.push(sim.id());
-        runs.push(Run { client, step, ended });
+        tasks.push(ClientTask { client, step, join_handle });
     }
-    (nodes, runs)
+    (nodes, tasks)
 }
 
 /// Waits until all clients have ended, and then checks what is left.
-async fn finish(world: &Arc<World>, around: &Arc<Surroundings>, runs: Vec<Run>) {
+async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<ClientTask>) {
     let recorder = &world.recorder;
-    let deadline = recorder.now() + around.plan.calm;
-    while recorder.now() < deadline && !recorder.is_over() {
-        if runs.iter().all(|run| run.ended.is_finished()) {
+    let deadline = recorder.now() + context.plan.calm;
+    while recorder.now() < deadline && !recorder.has_violation() {
+        if tasks.iter().all(|task| task.join_handle.is_finished()) {
             break;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
-    for run in &runs {
-        if !run.ended.is_finished() {
-            let why = format!("still {}", run.step.lock());
-            recorder.client(run.client, ClientEvent::Done { finished: false, why });
+    for task in &tasks {
+        if !task.join_handle.is_finished() {
+            let why = format!("still {}", task.step.lock());
+            recorder.record_client_event(task.client, ClientEvent::Done { finished: false, why });
         }
     }
-    if !recorder.is_over() {
+    if !recorder.has_violation() {
         // Each history has read its own files.
         if !world.plan.histories {
-            world.storages.iter().for_each(|storage| look_at_storage(world, storage));
+            world.storages.iter().for_each(|storage| check_stable_contents(world, storage));
         }
-        final_checks::wait(world).await;
+        final_checks::wait_until_settled(world).await;
     }
 }
 
 /// Checks the contents that would remain after a power cut now. They must include every acknowledged write.
-fn look_at_storage(world: &World, storage: &Storage) {
+fn check_stable_contents(world: &SimWorld, storage: &SimStorage) {
     let now = world.recorder.now();
     for (path, stat) in storage.control.tree() {
         if stat.kind != FileKind::File {
@@ -162,7 +165,7 @@ fn look_at_storage(world: &World, storage: &Storage) {
         for index in 0..world.plan.workload.blocks {
             let start = (index as usize * 512).min(content.len());
             let end = (start + 512).min(content.len());
-            let block = Block { file: file.clone(), index };
+            let block = BlockAddress { file: file.clone(), index };
             let mut words = content[start..end].chunks(8).map(|word| {
                 let mut bytes = [0; 8];
                 bytes[..word.len()].copy_from_slice(word);
@@ -171,7 +174,7 @@ fn look_at_storage(world: &World, storage: &Storage) {
             let first = words.next().unwrap_or(0);
             let event = match words.all(|word| word == first) {
                 true => ClientEvent::ReadReturned {
-                    handle: HandleId(0),
+                    handle: SimHandleId(0),
                     block,
                     stamp: Stamp(first),
                     invoked: now,
@@ -179,7 +182,7 @@ fn look_at_storage(world: &World, storage: &Storage) {
                 },
                 false => ClientEvent::TornBlock { block },
             };
-            world.recorder.client(OBSERVER, event);
+            world.recorder.record_client_event(FINAL_CHECK_CLIENT, event);
         }
     }
 }

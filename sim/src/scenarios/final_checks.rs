@@ -6,85 +6,87 @@ use std::time::Duration;
 use holdfast_cluster::handle::Cluster;
 use tokio::time::sleep;
 
-use crate::event::Event;
+use crate::event::SimEvent;
 use crate::plan::Plan;
-use crate::world::{Machine, World};
+use crate::world::{SimMachine, SimWorld};
 
 /// Time limit for this. A network path that was cut delivers waiting packets up to ten seconds late.
-const ENOUGH: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until everything is in order. What is not in order after the time limit is recorded.
-pub async fn wait(world: &World) {
-    let deadline = world.recorder.now() + ENOUGH;
-    let members = world.machines.iter().filter_map(Machine::member);
-    let newest = members.map(|member| member.applied()).max().unwrap_or(0);
+pub async fn wait_until_settled(world: &SimWorld) {
+    let deadline = world.recorder.now() + SETTLE_TIMEOUT;
+    let raft_nodes = world.machines.iter().filter_map(SimMachine::raft_node);
+    let newest = raft_nodes.map(|raft_node| raft_node.applied_index()).max().unwrap_or(0);
     // A node that was in order once is not checked again: its node lease may lapse for a moment because of a
     // slow disk.
-    let mut away: Vec<&Machine> =
+    let mut unrecovered: Vec<&SimMachine> =
         world.machines.iter().filter(|machine| machine.number <= world.plan.nodes).collect();
     // Something that is left behind. Empty before the first check, none if there is nothing.
-    let mut left = lets_go_soon(&world.plan).then(String::new);
+    let mut leftover = releases_state_in_time(&world.plan).then(String::new);
     loop {
-        away.retain(|machine| {
-            !may_stay_away(machine) && !(follows(machine, newest) && has_storage(world, machine))
+        unrecovered.retain(|machine| {
+            !is_replaced(machine) && !(is_caught_up(machine, newest) && has_storage(world, machine))
         });
-        left = left.and_then(|_| left_behind(world));
-        if (away.is_empty() && left.is_none()) || world.recorder.is_over() {
+        leftover = leftover.and_then(|_| find_leftover(world));
+        if (unrecovered.is_empty() && leftover.is_none()) || world.recorder.has_violation() {
             return;
         }
         if world.recorder.now() >= deadline {
             break;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
-    let away = away.into_iter().map(|machine| format!("node {} is not back", machine.number));
-    for what in away.chain(left) {
-        world.recorder.record(Event::Unsettled { what });
+    let unrecovered =
+        unrecovered.into_iter().map(|machine| format!("node {} is not back", machine.number));
+    for what in unrecovered.chain(leftover) {
+        world.recorder.record(SimEvent::Unsettled { what });
     }
 }
 
 /// True for a node that lost saved data. It is refused, and another machine has its place.
-fn may_stay_away(machine: &Machine) -> bool {
-    machine.is_retired() || machine.is_spoilt()
+fn is_replaced(machine: &SimMachine) -> bool {
+    machine.is_retired() || machine.has_lost_data()
 }
 
 /// True if the node may serve and has applied all entries that the others had.
-fn follows(machine: &Machine, newest: u64) -> bool {
-    machine.life().is_some_and(|life| {
-        machine.rights(life.life) == Some((true, false)) && life.member.applied() >= newest
+fn is_caught_up(machine: &SimMachine, newest: u64) -> bool {
+    machine.running().is_some_and(|running| {
+        machine.lease_status(running.life) == Some((true, false))
+            && running.raft_node.applied_index() >= newest
     })
 }
 
 /// True if the mounts of the node work, and the log says so.
-fn has_storage(world: &World, machine: &Machine) -> bool {
-    machine.life().is_some_and(|life| {
-        let state = life.member.state();
+fn has_storage(world: &SimWorld, machine: &SimMachine) -> bool {
+    machine.running().is_some_and(|running| {
+        let state = running.raft_node.state();
         let has_dead_mount =
-            world.plan.volumes().any(|volume| world.mounts.is_dead(life.life, volume));
+            world.plan.volumes().any(|volume| world.mounts.is_dead(running.life, volume));
         !has_dead_mount
-            && state.node(life.life.node).is_some_and(|record| record.volume_troubles.is_empty())
+            && state.node(running.life.node).is_some_and(|record| record.volume_troubles.is_empty())
     })
 }
 
 /// False if opens and sessions may outlive the time limit. In this simulation half-open connections are never
 /// closed, and a request that waits for a lease break keeps its session.
-fn lets_go_soon(plan: &Plan) -> bool {
+fn releases_state_in_time(plan: &Plan) -> bool {
     let timers = plan.timers;
-    let answer = timers.break_ack_millis.max(timers.break_ack_persistent_millis);
-    !plan.extras.half_open && Duration::from_millis(answer) * 3 < ENOUGH
+    let break_timeout_millis = timers.break_ack_millis.max(timers.break_ack_persistent_millis);
+    !plan.extras.half_open && Duration::from_millis(break_timeout_millis) * 3 < SETTLE_TIMEOUT
 }
 
 /// A session or open that is still served according to the log, although its client is gone.
-fn left_behind(world: &World) -> Option<String> {
-    let members = world.machines.iter().filter_map(Machine::member);
-    let Some(member) = members.max_by_key(|member| member.applied()) else {
+fn find_leftover(world: &SimWorld) -> Option<String> {
+    let raft_nodes = world.machines.iter().filter_map(SimMachine::raft_node);
+    let Some(raft_node) = raft_nodes.max_by_key(|raft_node| raft_node.applied_index()) else {
         return Some("no node can say what is left of the clients".to_owned());
     };
-    let state = member.state();
+    let state = raft_node.state();
     if let Some((id, session)) = state.sessions().next() {
-        return Some(format!("session {id} at {:?} has outlived its client", session.life));
+        return Some(format!("session {id} at {:?} has outlived its client", session.incarnation));
     }
     let (open, (life, _)) =
         state.opens().find_map(|(_, open)| Some((open.id, open.bound_to()?)))?;

@@ -5,84 +5,93 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_model::campaign::Campaign;
-use holdfast_model::deviation::{Deviation, Tolerances};
-use holdfast_model::history::{Features, Mode, generate};
-use holdfast_model::player::{Doubt, Limits, Share, Target, Verdict, Workspace, WorkspaceError};
+use holdfast_model::campaign::HistoryCampaign;
+use holdfast_model::deviation::{Deviation, ModelTolerances};
+use holdfast_model::history::{GenerationMode, ServerFeatures, generate};
+use holdfast_model::player::{
+    DirectorySession, HistoryVerdict, PlayerTimeouts, TargetServer, TargetShare, UndecidedReason,
+    WorkspaceError,
+};
 use holdfast_proto::types::VolumeId;
 use madsim::rand::RngCore;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::clients::{PASSWORD, SMB_PORT, Surroundings, USER, ordinary_share_of, share_of};
-use crate::event::{ClientEvent, ClientId, Event};
+use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of, share_of};
+use crate::event::{ClientEvent, SimClientId, SimEvent};
 use crate::plan::Plan;
 use crate::world::address::node_ip;
 
-const START_POLL: Duration = Duration::from_millis(50);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Histories that are played to shrink a violation.
 const SHRINK_ATTEMPTS: usize = 80;
 /// Plays histories until the faults have ended. `is_violated` is set by the first host that finds a violation.
 pub async fn play(
-    host: ClientId,
-    around: Arc<Surroundings>,
+    host: SimClientId,
+    context: Arc<ClientContext>,
     step: Arc<Mutex<String>>,
     is_violated: Arc<AtomicBool>,
 ) {
     *step.lock() = "playing a history".to_owned();
     // A host does not report a regular end, which would be timed. Each history limits its own waits.
-    if let Err(error) = play_all(host, &around, &is_violated).await {
-        around.recorder.client(host, ClientEvent::Done { finished: false, why: error.to_string() });
+    if let Err(error) = play_all(host, &context, &is_violated).await {
+        context.recorder.record_client_event(
+            host,
+            ClientEvent::Done { finished: false, why: error.to_string() },
+        );
     }
 }
 
 async fn play_all(
-    host: ClientId,
-    around: &Surroundings,
+    host: SimClientId,
+    context: &ClientContext,
     is_violated: &AtomicBool,
 ) -> Result<(), WorkspaceError> {
-    let plan = &around.plan;
-    let recorder = &around.recorder;
-    let mut tolerances = Tolerances {
+    let plan = &context.plan;
+    let recorder = &context.recorder;
+    let mut tolerances = ModelTolerances {
         failures: !plan.faults.is_empty(),
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
-        ..Tolerances::of_holdfast()
+        ..ModelTolerances::of_holdfast()
     };
     if plan.extras.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
     }
-    let campaign = Campaign::new(target(plan), tolerances, format!("host{}", host.0));
-    let topology = campaign.topology(Features::ALL);
+    let campaign = HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0));
+    let topology = campaign.topology(ServerFeatures::ALL);
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
-        while Workspace::connect(&campaign.target, node, 0).await.is_err() {
-            sleep(START_POLL).await;
+        while DirectorySession::connect(&campaign.target, node, 0).await.is_err() {
+            sleep(STARTUP_POLL_INTERVAL).await;
         }
     }
     campaign.create_directory().await?;
     for number in 0u64.. {
         // Each host plays at least one history, whatever the faults leave of the time.
-        if number > 0 && around.is_calm() || is_violated.load(Ordering::Relaxed) {
+        if number > 0 && context.have_faults_ended() || is_violated.load(Ordering::Relaxed) {
             break;
         }
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
-        let outcome = campaign.play(&generate(seed, Mode::of_seed(seed), &topology)).await?;
+        let outcome =
+            campaign.play(&generate(seed, GenerationMode::of_seed(seed), &topology)).await?;
         recorder.count("connections_failed", outcome.failures as u64);
         match outcome.verdict {
-            Verdict::Passed => {
-                recorder.record(Event::HistoryPassed { operations: outcome.operations as u64 })
+            HistoryVerdict::Passed => {
+                recorder.record(SimEvent::HistoryPassed { operations: outcome.operations as u64 })
             }
-            Verdict::Undecided(Doubt::NoSession(error)) => return Err(error.into()),
-            Verdict::Undecided(doubt) => {
-                println!("# a history is not decided: {doubt}");
+            HistoryVerdict::Undecided(UndecidedReason::NoSession(error)) => {
+                return Err(error.into());
+            }
+            HistoryVerdict::Undecided(reason) => {
+                println!("# a history is not decided: {reason}");
                 recorder.count("histories_undecided", 1);
             }
-            Verdict::Violated(violation) => {
+            HistoryVerdict::Violated(violation) => {
                 if !is_violated.swap(true, Ordering::Relaxed) {
                     let dialogue = campaign.shrink(violation, SHRINK_ATTEMPTS).await.dialogue;
                     // The report has only one line.
                     print!("{dialogue}");
-                    recorder.record(Event::HistoryViolated { dialogue });
+                    recorder.record(SimEvent::HistoryViolated { dialogue });
                 }
             }
         }
@@ -90,20 +99,24 @@ async fn play_all(
     Ok(())
 }
 
-fn target(plan: &Plan) -> Target {
-    let mut shares = vec![Share { name: share_of(VolumeId(1)), continuously_available: true }];
+fn target(plan: &Plan) -> TargetServer {
+    let mut shares =
+        vec![TargetShare { name: share_of(VolumeId(1)), continuously_available: true }];
     // Other shares may lose acknowledged changes at a power cut, which the model does not describe.
     if !plan.cuts_storage_power() {
-        shares.push(Share { name: ordinary_share_of(VolumeId(1)), continuously_available: false });
+        shares.push(TargetShare {
+            name: ordinary_share_of(VolumeId(1)),
+            continuously_available: false,
+        });
     }
-    Target {
+    TargetServer {
         nodes: (1..=plan.nodes).map(|node| SocketAddr::new(node_ip(node), SMB_PORT)).collect(),
         shares,
         user: USER.to_owned(),
         domain: String::new(),
         password: PASSWORD.to_owned(),
         fill_random: |bytes| madsim::rand::thread_rng().fill_bytes(bytes),
-        limits: Limits {
+        timeouts: PlayerTimeouts {
             grace: Duration::from_millis(30),
             response: if plan.faults.is_empty() {
                 Duration::from_secs(5)

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use tokio::time::sleep;
 
-use crate::clients::{PASSWORD, STRANGER, USER, ordinary_share_of, share_of};
-use crate::plan::{Fencing, Role};
-use crate::world::World;
+use crate::clients::{OTHER_USER, PASSWORD, USER, ordinary_share_of, share_of};
+use crate::plan::{ClientRole, SimFencingMode};
+use crate::world::SimWorld;
 
 /// Waits until the shares and users exist.
-pub async fn set_up(world: &Arc<World>) {
+pub async fn set_up(world: &Arc<SimWorld>) {
     let share = |volume, is_available| Command::PutShare {
         settings: ShareSettings {
             name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
@@ -25,7 +25,7 @@ pub async fn set_up(world: &Arc<World>) {
             encrypt: false,
             read_only: false,
             ca_timeout_millis: world.plan.timers.persistent_millis,
-            timed: world.plan.fencing == Fencing::Time,
+            timed: world.plan.fencing == SimFencingMode::Time,
             accept_unsigned: false,
             follow_links: false,
             record_durable_first: false,
@@ -43,17 +43,19 @@ pub async fn set_up(world: &Arc<World>) {
         },
         replace: false,
     };
-    let stranger = world.plan.extras.further.contains(&Role::Steals).then(|| user(STRANGER));
-    let needs_ordinary = world.plan.histories || world.plan.extras.further.contains(&Role::Probes);
+    let other_user =
+        world.plan.extras.further.contains(&ClientRole::Steals).then(|| user(OTHER_USER));
+    let needs_ordinary =
+        world.plan.histories || world.plan.extras.further.contains(&ClientRole::Probes);
     let ordinary =
         world.plan.volumes().filter(|_| needs_ordinary).map(|volume| share(volume, false));
     let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);
-    for command in shares.chain([user(USER)]).chain(stranger) {
+    for command in shares.chain([user(USER)]).chain(other_user) {
         loop {
-            let member = world.machines.iter().find_map(|machine| machine.member());
-            if let Some(member) = member {
-                match member.submit(command.clone()).await {
-                    Ok(Outcome::Done | Outcome::Refused(Refusal::Exists)) => break,
+            let raft_node = world.machines.iter().find_map(|machine| machine.raft_node());
+            if let Some(raft_node) = raft_node {
+                match raft_node.submit(command.clone()).await {
+                    Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => break,
                     Ok(other) => panic!("shares and user are refused: {other:?}"),
                     Err(_) => {}
                 }

@@ -4,7 +4,7 @@ mod contention;
 mod final_checks;
 mod histories;
 mod initial_setup;
-mod newcomer;
+mod upgrade_probe;
 mod view_recorder;
 
 pub use contention::run;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::mark;
-use holdfast_cluster::pauses::{Look, Pauses};
+use holdfast_cluster::coverage;
+use holdfast_cluster::pauses::{CounterReading, PauseDetector};
 use holdfast_cluster::ports::Clock;
 use parking_lot::Mutex;
 
@@ -13,89 +13,90 @@ use parking_lot::Mutex;
 #[derive(Clone, Debug)]
 pub struct SimClock {
     /// Time that the clock showed when the world began.
-    since: Duration,
+    initial_time: Duration,
     /// How much faster than the world's time it runs, in millionths.
-    skew: i64,
+    skew_ppm: i64,
     /// How long the clock has stood still in total, in nanoseconds.
-    stood: Arc<AtomicU64>,
+    stopped_nanos: Arc<AtomicU64>,
     /// How long the clock has stood still while the processor's counter continued.
-    paused: Arc<Mutex<Paused>>,
+    paused: Arc<Mutex<PauseState>>,
     /// Pauses that the machine has noticed.
-    noticed: Arc<Mutex<Pauses>>,
+    detected_pauses: Arc<Mutex<PauseDetector>>,
     /// By how many seconds the wall clock was set forward.
-    set: Arc<AtomicI64>,
+    wall_offset_seconds: Arc<AtomicI64>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
-struct Paused {
-    before: Duration,
+struct PauseState {
+    completed: Duration,
     /// When the present pause began, in the world's time.
-    since: Option<Duration>,
+    started_at: Option<Duration>,
 }
 
 /// Steps of the processor's counter per nanosecond.
-const COUNTER: u64 = 3;
+const COUNTER_TICKS_PER_NANO: u64 = 3;
 
 /// Wall clock time when the world begins: a day in 2026.
-const WALL: Duration = Duration::from_secs(1_790_000_000);
+const INITIAL_WALL_TIME: Duration = Duration::from_secs(1_790_000_000);
 
 impl SimClock {
-    pub fn new(since: Duration, skew: i64) -> SimClock {
+    pub fn new(initial_time: Duration, skew_ppm: i64) -> SimClock {
         SimClock {
-            since,
-            skew,
-            stood: Arc::default(),
+            initial_time,
+            skew_ppm,
+            stopped_nanos: Arc::default(),
             paused: Arc::default(),
-            noticed: Arc::default(),
-            set: Arc::default(),
+            detected_pauses: Arc::default(),
+            wall_offset_seconds: Arc::default(),
         }
     }
 
     /// Stops the clock of a virtual machine for the given time. The machine does not notice it.
-    pub fn stand_still(&self, lasted: Duration) {
-        self.stood.fetch_add(lasted.as_nanos() as u64, Ordering::Relaxed);
+    pub fn add_stopped_time(&self, duration: Duration) {
+        self.stopped_nanos.fetch_add(duration.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Pauses the machine with its clock.
     pub fn pause(&self) {
-        self.paused.lock().since = Some(world_time());
+        self.paused.lock().started_at = Some(world_time());
     }
 
     /// Ends the pause, if there is one.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         let mut paused = self.paused.lock();
-        if let Some(since) = paused.since.take() {
-            paused.before += world_time() - since;
+        if let Some(since) = paused.started_at.take() {
+            paused.completed += world_time() - since;
         }
     }
 
     /// The time that the machine would read now.
     pub fn peek(&self) -> Duration {
-        let mut noticed = *self.noticed.lock();
-        mark::trying(|| noticed.count(self.look()))
+        let mut pauses = *self.detected_pauses.lock();
+        coverage::without_recording(|| pauses.corrected_time(self.sample()))
     }
 
     /// Sets the wall clock forward or back.
-    pub fn set_wall(&self, seconds: i64) {
-        self.set.fetch_add(seconds, Ordering::Relaxed);
+    pub fn shift_wall_clock(&self, seconds: i64) {
+        self.wall_offset_seconds.fetch_add(seconds, Ordering::Relaxed);
     }
 
     /// Reads the clock and the processor's counter. The counter continues while the machine is paused.
-    fn look(&self) -> Look {
-        let stood = Duration::from_nanos(self.stood.load(Ordering::Relaxed));
-        let steps = self.skewed(world_time().saturating_sub(stood)).as_nanos() as u64 * COUNTER;
-        Look { boot: self.since + self.elapsed(), counter: (steps, steps) }
+    fn sample(&self) -> CounterReading {
+        let stopped = Duration::from_nanos(self.stopped_nanos.load(Ordering::Relaxed));
+        let ticks = self.skewed(world_time().saturating_sub(stopped)).as_nanos() as u64
+            * COUNTER_TICKS_PER_NANO;
+        CounterReading { boot: self.initial_time + self.elapsed(), counter: (ticks, ticks) }
     }
 
     fn elapsed(&self) -> Duration {
-        let Paused { before, since } = *self.paused.lock();
-        let stood = Duration::from_nanos(self.stood.load(Ordering::Relaxed)) + before;
-        self.skewed(since.unwrap_or_else(world_time).saturating_sub(stood))
+        let PauseState { completed, started_at } = *self.paused.lock();
+        let stopped = Duration::from_nanos(self.stopped_nanos.load(Ordering::Relaxed)) + completed;
+        self.skewed(started_at.unwrap_or_else(world_time).saturating_sub(stopped))
     }
 
     fn skewed(&self, time: Duration) -> Duration {
         let nanos = time.as_nanos() as i128;
-        Duration::from_nanos((nanos + nanos * i128::from(self.skew) / 1_000_000) as u64)
+        Duration::from_nanos((nanos + nanos * i128::from(self.skew_ppm) / 1_000_000) as u64)
     }
 }
 
@@ -105,13 +106,13 @@ fn world_time() -> Duration {
 
 impl Clock for SimClock {
     fn boot(&self) -> Duration {
-        self.noticed.lock().count(self.look())
+        self.detected_pauses.lock().corrected_time(self.sample())
     }
 
     fn wall(&self) -> Duration {
-        let set = self.set.load(Ordering::Relaxed);
-        let shift = Duration::from_secs(set.unsigned_abs());
-        let shown = WALL + self.elapsed();
-        if set < 0 { shown.saturating_sub(shift) } else { shown + shift }
+        let offset = self.wall_offset_seconds.load(Ordering::Relaxed);
+        let shift = Duration::from_secs(offset.unsigned_abs());
+        let unshifted = INITIAL_WALL_TIME + self.elapsed();
+        if offset < 0 { unshifted.saturating_sub(shift) } else { unshifted + shift }
     }
 }

@@ -9,147 +9,156 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::change::ChangeFeed;
-use holdfast_cluster::command::{Command, DutyId, NodeLife, SubmitId};
+use holdfast_cluster::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use holdfast_cluster::coverage;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::handle::{Cluster, NodeLease, SubmitError};
-use holdfast_cluster::mark;
-use holdfast_cluster::members::{ChangeStep, Member, MemberChange};
+use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest, PeerSilent};
-use holdfast_cluster::state::State;
+use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{FileKey, NodeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{World, reply_faults};
-use crate::event::At;
+use super::{SimWorld, reply_faults};
+use crate::event::SimTime;
 
 /// A mark is rare until it was reached this often in the run.
-const RARE: u64 = 3;
+const RARE_HITS_MAX: u64 = 3;
 
 /// The mark that a node reaches when it removes a part of its log.
-const REMOVES_LOG: &str = "part_of_the_log_is_removed";
+const LOG_REMOVAL_POINT: &str = "part_of_the_log_is_removed";
 
 /// Entries that come so soon after a late node has caught up with the log are applied without another delay.
-const CATCHES_UP: Duration = Duration::from_millis(1);
+const CATCH_UP_WINDOW: Duration = Duration::from_millis(1);
 
 /// A node that applies the log late.
 #[derive(Clone, Copy)]
-struct Late {
-    until: At,
-    by: Duration,
+struct ApplyLag {
+    until: SimTime,
+    lag: Duration,
     /// When it has caught up with the log, or will have.
-    up_to_date: At,
+    caught_up_at: SimTime,
 }
 
 /// Delays of a node's tasks.
 #[derive(Clone, Copy)]
-struct Slow {
-    until: At,
+struct TaskSlowdown {
+    until: SimTime,
     one_in: u64,
-    by: Duration,
+    max_delay: Duration,
 }
 
 /// A stop at a rare mark.
 #[derive(Clone, Copy)]
-struct Stop {
+struct CoverageFreeze {
     skip: u32,
     lasts: Duration,
     cut_clients: bool,
 }
 
-impl Late {
+impl ApplyLag {
     /// Returns how long the node waits before it applies what comes now. Entries that come during a delay are applied
     /// together at its end: a node that waited for each of them would fall behind for ever, and be fenced.
-    fn delay(&mut self, now: At) -> Duration {
-        if now <= self.up_to_date + CATCHES_UP {
+    fn delay(&mut self, now: SimTime) -> Duration {
+        if now <= self.caught_up_at + CATCH_UP_WINDOW {
             return Duration::ZERO;
         }
-        self.up_to_date = now + self.by;
-        self.by
+        self.caught_up_at = now + self.lag;
+        self.lag
     }
 }
 
 #[derive(Default)]
-struct Plans {
-    late: BTreeMap<u64, Late>,
-    slow: BTreeMap<u64, Slow>,
-    stops: Vec<Stop>,
+struct DelayState {
+    apply_lags: BTreeMap<u64, ApplyLag>,
+    slowdowns: BTreeMap<u64, TaskSlowdown>,
+    armed_freezes: Vec<CoverageFreeze>,
     /// Nodes that are stopped at a mark. It is unknown between which steps they are.
-    stopped: BTreeSet<u64>,
+    frozen_at_point: BTreeSet<u64>,
 }
 
 /// All present delays. They have random numbers of their own, which are drawn only while there are delays.
-pub struct Delays {
-    plans: Mutex<Plans>,
+pub struct DelayInjector {
+    state: Mutex<DelayState>,
     random: Mutex<SimRandom>,
 }
 
-impl Delays {
-    pub fn new(seed: u64) -> Delays {
-        Delays { plans: Mutex::default(), random: Mutex::new(SimRandom::new(seed ^ 0x00de_1a15)) }
+impl DelayInjector {
+    pub fn new(seed: u64) -> DelayInjector {
+        DelayInjector {
+            state: Mutex::default(),
+            random: Mutex::new(SimRandom::new(seed ^ 0x00de_1a15)),
+        }
     }
 
-    fn apply_late(&self, node: u64, until: At, by: Duration) {
-        self.plans.lock().late.insert(node, Late { until, by, up_to_date: At::ZERO });
+    fn apply_late(&self, node: u64, until: SimTime, lag: Duration) {
+        self.state
+            .lock()
+            .apply_lags
+            .insert(node, ApplyLag { until, lag, caught_up_at: SimTime::ZERO });
     }
 
-    fn slow_down(&self, node: u64, until: At, one_in: u32, by: Duration) {
+    fn slow_down(&self, node: u64, until: SimTime, one_in: u32, max_delay: Duration) {
         let one_in = u64::from(one_in.max(1));
-        self.plans.lock().slow.insert(node, Slow { until, one_in, by });
+        self.state.lock().slowdowns.insert(node, TaskSlowdown { until, one_in, max_delay });
     }
 
-    pub fn stop_at_mark(&self, skip: u32, lasts: Duration, cut_clients: bool) {
-        self.plans.lock().stops.push(Stop { skip, lasts, cut_clients });
+    pub fn arm_coverage_freeze(&self, skip: u32, lasts: Duration, cut_clients: bool) {
+        self.state.lock().armed_freezes.push(CoverageFreeze { skip, lasts, cut_clients });
     }
 
     /// Ends all delays.
-    pub fn end(&self) {
-        let mut plans = self.plans.lock();
-        let stopped = std::mem::take(&mut plans.stopped);
-        *plans = Plans { stopped, ..Plans::default() };
+    pub fn clear(&self) {
+        let mut state = self.state.lock();
+        let frozen_at_point = std::mem::take(&mut state.frozen_at_point);
+        *state = DelayState { frozen_at_point, ..DelayState::default() };
     }
 
     /// Lets a node continue. Returns true if it was stopped at a mark.
-    pub fn goes_on(&self, node: u64) -> bool {
-        self.plans.lock().stopped.remove(&node)
+    pub fn take_frozen_at_point(&self, node: u64) -> bool {
+        self.state.lock().frozen_at_point.remove(&node)
     }
 
     /// How long a task of a node waits at a gap. Zero for most tasks.
-    pub fn at(&self, node: u64, gap: Gap, now: At) -> Duration {
-        let mut plans = self.plans.lock();
+    pub fn delay_at_gap(&self, node: u64, gap: Gap, now: SimTime) -> Duration {
+        let mut state = self.state.lock();
         if gap == Gap::LogToState {
-            let late = plans.late.get_mut(&node).filter(|late| now < late.until);
+            let late = state.apply_lags.get_mut(&node).filter(|late| now < late.until);
             return late.map_or(Duration::ZERO, |late| late.delay(now));
         }
-        let slow = plans.slow.get(&node).filter(|slow| now < slow.until);
-        let Some(Slow { one_in, by, .. }) = slow.copied() else { return Duration::ZERO };
-        drop(plans);
+        let slow = state.slowdowns.get(&node).filter(|slow| now < slow.until);
+        let Some(TaskSlowdown { one_in, max_delay, .. }) = slow.copied() else {
+            return Duration::ZERO;
+        };
+        drop(state);
         let mut random = self.random.lock();
         match random.below(one_in) {
-            0 => Duration::from_micros(random.below(1 + by.as_micros() as u64)),
+            0 => Duration::from_micros(random.below(1 + max_delay.as_micros() as u64)),
             _ => Duration::ZERO,
         }
     }
 
-    /// The stop that begins at a mark, if there is one. `times`: how often the mark was reached.
-    fn stop(&self, times: u64) -> Option<Stop> {
-        let mut plans = self.plans.lock();
-        let stop = plans.stops.first_mut().filter(|_| times <= RARE)?;
-        if stop.skip > 0 {
-            stop.skip -= 1;
+    /// The stop that begins at a mark, if there is one. `hits`: how often the mark was reached.
+    fn take_due_freeze(&self, hits: u64) -> Option<CoverageFreeze> {
+        let mut state = self.state.lock();
+        let freeze = state.armed_freezes.first_mut().filter(|_| hits <= RARE_HITS_MAX)?;
+        if freeze.skip > 0 {
+            freeze.skip -= 1;
             return None;
         }
-        Some(plans.stops.remove(0))
+        Some(state.armed_freezes.remove(0))
     }
 }
 
-impl World {
+impl SimWorld {
     /// For a while, a node applies log entries late.
     pub fn apply_late(&self, node: u64, by: Duration, lasts: Duration) {
         let until = self.recorder.now() + lasts;
-        self.recorder.fault(format!("node {node} applies the log {by:?} late for {lasts:?}"));
+        self.recorder
+            .record_fault(format!("node {node} applies the log {by:?} late for {lasts:?}"));
         self.delays.apply_late(node, until, by);
     }
 
@@ -157,69 +166,70 @@ impl World {
     pub fn slow_down(&self, node: u64, one_in: u32, by: Duration, lasts: Duration) {
         let until = self.recorder.now() + lasts;
         let what = format!("one in {one_in} steps of node {node} takes up to {by:?} longer");
-        self.recorder.fault(format!("{what} for {lasts:?}"));
+        self.recorder.record_fault(format!("{what} for {lasts:?}"));
         self.delays.slow_down(node, until, one_in, by);
     }
 }
 
 /// Makes nodes stop at marks. A task that reaches a mark may hold any lock. Therefore the rest runs outside the
 /// node.
-pub fn install(world: &Arc<World>) {
+pub fn install(world: &Arc<SimWorld>) {
     let weak = Arc::downgrade(world);
-    mark::set_watcher(Rc::new(move |name, times| {
+    coverage::set_hit_observer(Rc::new(move |name, hits| {
         let Some(world) = weak.upgrade() else { return };
-        let Some(number) = world.here().map(|machine| machine.number) else { return };
-        if name == REMOVES_LOG {
-            world.removes_log(number);
+        let Some(number) = world.current_machine().map(|machine| machine.number) else { return };
+        if name == LOG_REMOVAL_POINT {
+            world.on_log_removal(number);
         }
-        let Some(stop) = world.delays.stop(times) else { return };
+        let Some(freeze) = world.delays.take_due_freeze(hits) else { return };
         let since = world.recorder.now();
-        if !world.freezer.begin(number, since) {
+        if !world.freezer.try_freeze(number, since) {
             return;
         }
-        world.delays.plans.lock().stopped.insert(number);
+        world.delays.state.lock().frozen_at_point.insert(number);
         world.handle.pause(world.machine(number).id());
-        let outside = weak.clone();
-        world.on_the_outside(async move {
-            let Some(world) = outside.upgrade() else { return };
-            world
-                .recorder
-                .fault(format!("node {number} stands still at {name} for {:?}", stop.lasts));
+        let weak_world = weak.clone();
+        world.spawn_outside_nodes(async move {
+            let Some(world) = weak_world.upgrade() else { return };
+            world.recorder.record_fault(format!(
+                "node {number} stands still at {name} for {:?}",
+                freeze.lasts
+            ));
             world.recorder.count("frozen_at_marks", 1);
-            world.stood_still(number, since, stop.lasts, stop.cut_clients);
+            world.schedule_thaw(number, since, freeze.lasts, freeze.cut_clients);
         });
     }));
 }
 
 /// The moment before a command is submitted. It has a kind of its own for each command.
-struct Submits<'a>(&'a Command);
+struct BeforeSubmit<'a>(&'a Command);
 
-impl fmt::Debug for Submits<'_> {
+impl fmt::Debug for BeforeSubmit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "submits_{:?}", self.0)
     }
 }
 
 /// The moment after a command was decided, by the name of the command.
-struct Decided(String);
+struct AfterDecision(String);
 
-impl fmt::Debug for Decided {
+impl fmt::Debug for AfterDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "decided_{}", self.0)
     }
 }
 
 /// The cluster as the tasks of a node use it. Some calls take longer than others.
-pub struct Slowed<C> {
+pub struct DelayedCluster<C> {
     pub inner: Arc<C>,
-    pub world: std::sync::Weak<World>,
+    pub world: std::sync::Weak<SimWorld>,
     pub node: u64,
 }
 
-impl<C> Slowed<C> {
-    async fn step(&self) {
+impl<C> DelayedCluster<C> {
+    async fn maybe_delay(&self) {
         let delay = self.world.upgrade().map_or(Duration::ZERO, |world| {
-            world.delays.at(self.node, Gap::Queued, world.recorder.now())
+            world.delays.delay_at_gap(self.node, Gap::Queued, world.recorder.now())
         });
         if !delay.is_zero() {
             sleep(delay).await;
@@ -228,91 +238,91 @@ impl<C> Slowed<C> {
 }
 
 #[async_trait]
-impl<C: Cluster> Cluster for Slowed<C> {
-    fn life(&self) -> NodeLife {
-        self.inner.life()
+impl<C: Cluster> Cluster for DelayedCluster<C> {
+    fn incarnation(&self) -> NodeIncarnation {
+        self.inner.incarnation()
     }
 
     fn session_prefix(&self) -> u32 {
         self.inner.session_prefix()
     }
 
-    fn state(&self) -> Arc<State> {
+    fn state(&self) -> Arc<ClusterState> {
         self.inner.state()
     }
 
-    fn applied(&self) -> u64 {
-        self.inner.applied()
+    fn applied_index(&self) -> u64 {
+        self.inner.applied_index()
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
-        self.step().await;
-        reply_faults::passed(&self.world, &Submits(&command)).await;
-        let decided = Decided(reply_faults::first_word(&command));
+        self.maybe_delay().await;
+        reply_faults::after_reply(&self.world, &BeforeSubmit(&command)).await;
+        let decided = AfterDecision(reply_faults::first_word(&command));
         let outcome = self.inner.submit(command).await;
-        reply_faults::passed_if_named(&self.world, &decided).await;
-        self.step().await;
+        reply_faults::delay_if_targeted(&self.world, &decided).await;
+        self.maybe_delay().await;
         outcome
     }
 
-    async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
-        let outcome = self.inner.settled(wait).await;
-        reply_faults::passed(&self.world, &"settled").await;
-        self.step().await;
+    async fn wait_settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
+        let outcome = self.inner.wait_settled(wait).await;
+        reply_faults::after_reply(&self.world, &"settled").await;
+        self.maybe_delay().await;
         outcome
     }
 
-    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
-        let allowed = self.inner.allows_transient(command).await;
-        self.step().await;
+    async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
+        let allowed = self.inner.allows_transient_open(command).await;
+        self.maybe_delay().await;
         allowed
     }
 
-    fn may_end_later(&self, duty: DutyId) -> bool {
-        self.inner.may_end_later(duty)
+    fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
+        self.inner.may_respond_before_end_duty(duty)
     }
 
-    async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError> {
-        self.inner.give_back(dir).await
+    async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {
+        self.inner.return_delegation(dir).await
     }
 
     async fn read_index(&self) -> Result<(), SubmitError> {
         let read = self.inner.read_index().await;
-        self.step().await;
+        self.maybe_delay().await;
         read
     }
 
     async fn wait_applied(&self, index: u64) {
         self.inner.wait_applied(index).await;
-        reply_faults::passed(&self.world, &"applied").await;
-        self.step().await;
+        reply_faults::after_reply(&self.world, &"applied").await;
+        self.maybe_delay().await;
     }
 
-    async fn ask(
+    async fn request_peer(
         &self,
         peer: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerSilent> {
-        self.step().await;
-        let reply = self.inner.ask(peer, request, timeout).await;
-        self.step().await;
+    ) -> Result<PeerReply, NoPeerReply> {
+        self.maybe_delay().await;
+        let reply = self.inner.request_peer(peer, request, timeout).await;
+        self.maybe_delay().await;
         reply
     }
 
-    fn report_stuck(&self, life: NodeLife) {
+    fn report_stuck(&self, life: NodeIncarnation) {
         self.inner.report_stuck(life);
     }
 
-    async fn hand_over(&self) {
-        self.inner.hand_over().await;
+    async fn transfer_leadership(&self) {
+        self.inner.transfer_leadership().await;
     }
 
-    fn members(&self) -> Vec<Member> {
+    fn members(&self) -> Vec<MemberInfo> {
         self.inner.members()
     }
 
-    async fn change_members(&self, change: MemberChange) -> Option<ChangeStep> {
+    async fn change_members(&self, change: MemberChange) -> Option<MemberChangeStatus> {
         self.inner.change_members(change).await
     }
 
@@ -326,15 +336,15 @@ impl<C: Cluster> Cluster for Slowed<C> {
 }
 
 /// A node's side of requests from other nodes, which may be delayed on their way.
-pub struct SlowToAnswer<H> {
+pub struct DelayedPeerHandler<H> {
     pub inner: Arc<H>,
-    pub world: std::sync::Weak<World>,
+    pub world: std::sync::Weak<SimWorld>,
 }
 
 #[async_trait]
-impl<H: PeerHandler> PeerHandler for SlowToAnswer<H> {
-    async fn handle(&self, from: NodeLife, request: PeerRequest) -> PeerReply {
-        reply_faults::passed(&self.world, &request).await;
+impl<H: PeerHandler> PeerHandler for DelayedPeerHandler<H> {
+    async fn handle(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply {
+        reply_faults::after_reply(&self.world, &request).await;
         self.inner.handle(from, request).await
     }
 }
@@ -346,9 +356,9 @@ mod tests {
     #[test]
     fn what_comes_while_a_node_is_late_waits_no_longer() {
         let ms = Duration::from_millis;
-        let delays = Delays::new(1);
+        let delays = DelayInjector::new(1);
         delays.apply_late(1, ms(1_000), ms(100));
-        let at = |now| delays.at(1, Gap::LogToState, ms(now));
+        let at = |now| delays.delay_at_gap(1, Gap::LogToState, ms(now));
         assert_eq!(at(10), ms(100));
         assert_eq!(at(110), Duration::ZERO, "it came at 50");
         assert_eq!(at(200), ms(100));

@@ -6,55 +6,55 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeLife};
+use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::{FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
-use super::World;
-use crate::plan::Fencing;
+use super::SimWorld;
+use crate::plan::SimFencingMode;
 
 /// Interval for checks whether a process has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after which the service manager restarts a killed process.
-const AGAIN_AFTER: Duration = Duration::from_millis(300);
+const RESTART_DELAY: Duration = Duration::from_millis(300);
 
 pub struct SimFencer {
-    world: Weak<World>,
+    world: Weak<SimWorld>,
 }
 
 impl SimFencer {
-    pub fn new(world: Weak<World>) -> SimFencer {
+    pub fn new(world: Weak<SimWorld>) -> SimFencer {
         SimFencer { world }
     }
 }
 
 #[async_trait]
 impl Fencer for SimFencer {
-    fn prepare(&self, _life: NodeLife, _identity: &NodeIdentity) {}
+    fn prepare(&self, _life: NodeIncarnation, _identity: &NodeIdentity) {}
 
-    async fn ended(&self, life: NodeLife, _identity: &NodeIdentity) {
+    async fn wait_for_exit(&self, life: NodeIncarnation, _identity: &NodeIdentity) {
         loop {
             {
                 let Some(world) = self.world.upgrade() else { return };
                 // Only a fencer on the same host notices the end of a process.
-                let sees = world.plan.fencing == Fencing::Kill;
-                if sees && !world.machine(life.node.0).runs(life) {
+                let can_observe_exit = world.plan.fencing == SimFencingMode::Kill;
+                if can_observe_exit && !world.machine(life.node.0).is_running(life) {
                     return;
                 }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn groups(&self, held: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
+    fn volume_groups(&self, volumes_in_use: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
         let Some(world) = self.world.upgrade() else { return Vec::new() };
         let all: Vec<VolumeId> = world.plan.volumes().collect();
         if all.len() == 1 {
             return vec![Vec::new()];
         }
-        let is_wanted = |id: &VolumeId| held.is_empty() || held.contains(id);
-        all.into_iter().filter(is_wanted).map(|id| vec![id]).collect()
+        let is_requested = |id: &VolumeId| volumes_in_use.is_empty() || volumes_in_use.contains(id);
+        all.into_iter().filter(is_requested).map(|id| vec![id]).collect()
     }
 
     fn spares_successor(&self, _identity: &NodeIdentity) -> bool {
@@ -62,61 +62,64 @@ impl Fencer for SimFencer {
     }
 
     fn may_leave_running(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {
-        self.world.upgrade().is_some_and(|world| world.plan.fencing == Fencing::Storage)
+        self.world.upgrade().is_some_and(|world| world.plan.fencing == SimFencingMode::Storage)
     }
 
     async fn fence(
         &self,
-        life: NodeLife,
+        life: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError> {
-        let gone = || FenceError::NotMine(life, "the world is gone".to_owned());
+        let gone = || FenceError::Unsupported(life, "the world is gone".to_owned());
         let world = self.world.upgrade().ok_or_else(gone)?;
         world.recorder.count("fences", 1);
-        world.note_loss(life.node.0, "is fenced");
-        let second = world.plan.second_fence_takes.filter(|_| volumes == [VolumeId(2)]);
-        sleep(second.unwrap_or(world.plan.fence_takes)).await;
+        world.record_node_loss(life.node.0, "is fenced");
+        let second_volume_duration =
+            world.plan.second_fence_takes.filter(|_| volumes == [VolumeId(2)]);
+        sleep(second_volume_duration.unwrap_or(world.plan.fence_takes)).await;
         // Random numbers are drawn only where they are needed, so that other runs stay the same.
         // The slow command of a second volume succeeds, while that of the first one fails at once.
-        let fail_percent = match second {
+        let fail_percent = match second_volume_duration {
             Some(_) => 0,
             None => u64::from(world.plan.extras.fences_fail_percent),
         };
         if fail_percent > 0
             && world.recorder.now() < world.plan.faulty
-            && world.below(100) < fail_percent
+            && world.random_below(100) < fail_percent
         {
-            world.recorder.fault(format!("{life:?} cannot be cut off from {volumes:?}"));
+            world.recorder.record_fault(format!("{life:?} cannot be cut off from {volumes:?}"));
             world.recorder.count("fences_failed", 1);
             return Err(FenceError::NoProof(life, "the command has failed".to_owned()));
         }
         match world.plan.fencing {
-            Fencing::Storage => {
-                world.machine(life.node.0).note_cut_off(life);
-                let is_meant = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
-                for storage in world.storages.iter().filter(|storage| is_meant(&storage.id)) {
+            SimFencingMode::Storage => {
+                world.machine(life.node.0).record_storage_fence(life);
+                let is_requested = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
+                for storage in world.storages.iter().filter(|storage| is_requested(&storage.id)) {
                     let has_mount = !world.mounts.is_dead(life, storage.id);
-                    if has_mount && !storage.control.is_fenced(life.node, life.incarnation) {
+                    if has_mount && !storage.control.is_fenced(life.node, life.number) {
                         match world.plan.extras.remount_takes {
                             Some(lasts) => world.kill_mount(life.node.0, storage.id, lasts),
                             None => world.evict_host(life.node.0, storage),
                         }
                     }
-                    storage.control.fence(life.node, life.incarnation);
+                    storage.control.fence(life.node, life.number);
                     let volume = storage.id.0;
-                    world.recorder.fault(format!("volume {volume} refuses {life:?} from now on"));
+                    world
+                        .recorder
+                        .record_fault(format!("volume {volume} refuses {life:?} from now on"));
                 }
                 Ok(FenceProof::Command { exit_status: 0 })
             }
-            Fencing::Time => {
-                Err(FenceError::NotMine(life, "nothing can cut a node off here".to_owned()))
+            SimFencingMode::Time => {
+                Err(FenceError::Unsupported(life, "nothing can cut a node off here".to_owned()))
             }
-            Fencing::Kill => {
-                if world.machine(life.node.0).runs(life) {
-                    world.recorder.fault(format!("{life:?} is killed by a fencer"));
+            SimFencingMode::Kill => {
+                if world.machine(life.node.0).is_running(life) {
+                    world.recorder.record_fault(format!("{life:?} is killed by a fencer"));
                     world.recorder.count("killed_by_fencer", 1);
-                    world.crash(life.node.0, false, AGAIN_AFTER);
+                    world.crash(life.node.0, false, RESTART_DELAY);
                 }
                 while !world.is_drained(life) {
                     sleep(Duration::from_millis(1)).await;

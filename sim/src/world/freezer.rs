@@ -5,39 +5,39 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::gap::{self, Gap, Moment, Stop};
+use holdfast_cluster::gap::{self, Gap, HookPoint, PauseFuture};
 use holdfast_cluster::sometimes;
 use parking_lot::Mutex;
 
-use super::World;
-use super::reply_faults::{self, went_on};
-use crate::event::At;
+use super::SimWorld;
+use super::reply_faults::{self, record_resumed};
+use crate::event::SimTime;
 use crate::plan::GapFreeze;
 
 /// How long an operation may continue to call the storage after it has passed the gate.
-const OPERATION: Duration = Duration::from_millis(50);
+const OPERATION_GRACE: Duration = Duration::from_millis(50);
 
 /// Freezes nodes, but never so many that the others lose their quorum.
-pub struct Freezer {
-    most: usize,
-    state: Mutex<State>,
+pub struct NodeFreezer {
+    frozen_max: usize,
+    state: Mutex<FreezerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct FreezerState {
     /// Frozen nodes, and since when they are frozen.
-    frozen: BTreeMap<u64, At>,
+    frozen: BTreeMap<u64, SimTime>,
     armed: Vec<GapFreeze>,
     /// For each node and gap, when the last task that waited there continued.
-    went_on: BTreeMap<(u64, Gap), At>,
+    resumed_at: BTreeMap<(u64, Gap), SimTime>,
     /// Called when the clients of a frozen node are to be cut off.
     cut_clients: Option<Arc<dyn Fn(u64, Duration) + Send + Sync>>,
 }
 
-impl State {
+impl FreezerState {
     /// Freezes a node, unless the maximum is reached.
-    fn begin(&mut self, node: u64, now: At, most: usize) -> bool {
-        if self.frozen.len() >= most || self.frozen.contains_key(&node) {
+    fn try_freeze(&mut self, node: u64, now: SimTime, frozen_max: usize) -> bool {
+        if self.frozen.len() >= frozen_max || self.frozen.contains_key(&node) {
             return false;
         }
         self.frozen.insert(node, now);
@@ -46,33 +46,33 @@ impl State {
     }
 }
 
-impl Freezer {
+impl NodeFreezer {
     /// For a cluster with so many nodes.
-    pub fn new(nodes: u64) -> Freezer {
+    pub fn new(nodes: u64) -> NodeFreezer {
         let minority = (nodes as usize).saturating_sub(1) / 2;
-        Freezer { most: minority.max(1), state: Mutex::default() }
+        NodeFreezer { frozen_max: minority.max(1), state: Mutex::default() }
     }
 
     /// Freezes a node. Returns false if too many others are frozen.
-    pub fn begin(&self, node: u64, now: At) -> bool {
+    pub fn try_freeze(&self, node: u64, now: SimTime) -> bool {
         // A node that stops at a mark may hold this lock already.
-        self.state.try_lock().is_some_and(|mut state| state.begin(node, now, self.most))
+        self.state.try_lock().is_some_and(|mut state| state.try_freeze(node, now, self.frozen_max))
     }
 
     /// True if the node has been frozen since that time, and not again since.
-    pub fn stands_since(&self, node: u64, since: At) -> bool {
+    pub fn is_frozen_since(&self, node: u64, since: SimTime) -> bool {
         self.state.lock().frozen.get(&node) == Some(&since)
     }
 
     /// Ends the freeze of a node. Returns when it began, or none if the node was not frozen.
-    pub fn end(&self, node: u64) -> Option<At> {
+    pub fn unfreeze(&self, node: u64) -> Option<SimTime> {
         self.state.lock().frozen.remove(&node)
     }
 
     /// Removes a node whose process has ended.
     pub fn forget(&self, node: u64) {
         let mut state = self.state.lock();
-        state.went_on.retain(|(of, _), _| *of != node);
+        state.resumed_at.retain(|(frozen_node, _), _| *frozen_node != node);
         state.frozen.remove(&node);
     }
 
@@ -89,13 +89,13 @@ impl Freezer {
         self.state.lock().armed.clear();
     }
 
-    pub fn on_cut(&self, cut: Arc<dyn Fn(u64, Duration) + Send + Sync>) {
+    pub fn set_client_cutter(&self, cut: Arc<dyn Fn(u64, Duration) + Send + Sync>) {
         self.state.lock().cut_clients = Some(cut);
     }
 
     /// Records that tasks which waited at a gap of the node continue now.
-    pub fn go_on(&self, node: u64, gap: Gap, now: At) {
-        self.state.lock().went_on.insert((node, gap), now);
+    pub fn record_resumed_at_gap(&self, node: u64, gap: Gap, now: SimTime) {
+        self.state.lock().resumed_at.insert((node, gap), now);
     }
 
     /// Cuts a node's clients off from it.
@@ -108,15 +108,15 @@ impl Freezer {
 
     /// True if the present act of `node` may have been allowed before the node was frozen at `gap`. A response
     /// is sent in the same step of its task. An operation may call the storage several times.
-    pub fn excuses(&self, node: u64, gap: Gap, now: At) -> bool {
-        let lasts = if gap == Gap::GateToStorage { OPERATION } else { Duration::ZERO };
-        self.state.lock().went_on.get(&(node, gap)).is_some_and(|at| now <= *at + lasts)
+    pub fn was_just_frozen_at(&self, node: u64, gap: Gap, now: SimTime) -> bool {
+        let grace = if gap == Gap::GateToStorage { OPERATION_GRACE } else { Duration::ZERO };
+        self.state.lock().resumed_at.get(&(node, gap)).is_some_and(|at| now <= *at + grace)
     }
 
     /// Called when a node passes a gap. Returns the freeze that begins there, if there is one.
-    fn pass(&self, node: u64, gap: Gap, now: At) -> Option<GapFreeze> {
+    fn on_gap(&self, node: u64, gap: Gap, now: SimTime) -> Option<GapFreeze> {
         let mut state = self.state.lock();
-        if state.frozen.len() >= self.most {
+        if state.frozen.len() >= self.frozen_max {
             return None;
         }
         let at = state.armed.iter().position(|armed| armed.gap == gap)?;
@@ -124,7 +124,7 @@ impl Freezer {
             state.armed[at].skip -= 1;
             return None;
         }
-        if !state.begin(node, now, self.most) {
+        if !state.try_freeze(node, now, self.frozen_max) {
             return None;
         }
         Some(state.armed.remove(at))
@@ -132,41 +132,41 @@ impl Freezer {
 }
 
 /// Makes nodes freeze at the gaps of their plan.
-pub fn install(world: &Arc<World>) {
+pub fn install(world: &Arc<SimWorld>) {
     let world = Arc::downgrade(world);
     gap::set_hook(Rc::new(move |moment| {
         let world = world.upgrade()?;
         if let Some(stop) = reply_faults::pass(&world, &moment) {
             return Some(stop);
         }
-        let Moment::Gap(gap) = moment else { return None };
-        let number = world.here()?.number;
+        let HookPoint::Gap(gap) = moment else { return None };
+        let number = world.current_machine()?.number;
         let now = world.recorder.now();
         let weak = Arc::downgrade(&world);
-        if let Some(freeze) = world.freezer.pass(number, gap, now) {
-            freeze_here(&world, number, now, freeze);
+        if let Some(freeze) = world.freezer.on_gap(number, gap, now) {
+            freeze_at_gap(&world, number, now, freeze);
             return Some(Box::pin(async move {
                 // From here on nothing of this node runs until it goes on.
                 tokio::task::yield_now().await;
-                went_on(&weak, number, Some(gap));
+                record_resumed(&weak, number, Some(gap));
             }));
         }
-        let delay = world.delays.at(number, gap, now);
-        (!delay.is_zero()).then(|| -> Stop {
+        let delay = world.delays.delay_at_gap(number, gap, now);
+        (!delay.is_zero()).then(|| -> PauseFuture {
             Box::pin(async move {
                 tokio::time::sleep(delay).await;
-                went_on(&weak, number, Some(gap));
+                record_resumed(&weak, number, Some(gap));
             })
         })
     }));
 }
 
-fn freeze_here(world: &World, number: u64, since: At, freeze: GapFreeze) {
+fn freeze_at_gap(world: &SimWorld, number: u64, since: SimTime, freeze: GapFreeze) {
     let GapFreeze { gap, lasts, cut_clients, .. } = freeze;
-    world.recorder.fault(format!("node {number} stands still at {gap:?} for {lasts:?}"));
+    world.recorder.record_fault(format!("node {number} stands still at {gap:?} for {lasts:?}"));
     world.recorder.count("frozen_at_gaps", 1);
     world.handle.pause(world.machine(number).id());
-    world.stood_still(number, since, lasts, cut_clients);
+    world.schedule_thaw(number, since, lasts, cut_clients);
 }
 
 #[cfg(test)]
@@ -175,14 +175,14 @@ mod tests {
 
     #[test]
     fn a_freeze_applies_to_one_process_of_a_node() {
-        let freezer = Freezer::new(3);
+        let freezer = NodeFreezer::new(3);
         let [first, second] = [1, 2].map(Duration::from_secs);
-        assert!(freezer.begin(1, first));
+        assert!(freezer.try_freeze(1, first));
         freezer.forget(1);
-        assert!(freezer.begin(1, second), "its next process");
-        assert!(!freezer.stands_since(1, first));
-        assert!(freezer.stands_since(1, second));
-        assert_eq!(freezer.end(1), Some(second));
-        assert!(!freezer.stands_since(1, second));
+        assert!(freezer.try_freeze(1, second), "its next process");
+        assert!(!freezer.is_frozen_since(1, first));
+        assert!(freezer.is_frozen_since(1, second));
+        assert_eq!(freezer.unfreeze(1), Some(second));
+        assert!(!freezer.is_frozen_since(1, second));
     }
 }

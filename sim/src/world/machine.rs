@@ -3,62 +3,62 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::Disk;
-use holdfast_cluster::disk::sim::{SimCopy, SimDisk, SimLatency, SimLosses};
+use holdfast_cluster::disk::sim::{SimBackup, SimDisk, SimLatency, SimLosses};
 use holdfast_cluster::handle::{Cluster, NodeLease};
 use holdfast_cluster::raft::{self, NODE_LEASE};
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::version;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as SimId;
 use parking_lot::Mutex;
 
 use super::clock::SimClock;
-use super::{World, address, node};
+use super::{SimWorld, address, node};
 use crate::plan::Plan;
 
 /// An incarnation, with the parts of its process that the world may read.
 #[derive(Clone)]
-pub struct Life {
-    pub life: NodeLife,
-    pub member: Arc<raft::Node>,
+pub struct RunningIncarnation {
+    pub life: NodeIncarnation,
+    pub raft_node: Arc<raft::ClusterMember>,
     pub lease: Arc<NodeLease>,
 }
 
 #[derive(Default)]
-struct State {
+struct MachineState {
     up: bool,
-    boots: u64,
+    boot_count: u64,
     /// The present incarnation, once its process has joined.
-    life: Option<Life>,
+    running: Option<RunningIncarnation>,
     /// The last incarnation that joined.
-    last: Option<NodeLife>,
+    last_incarnation: Option<NodeIncarnation>,
     /// An incarnation that its storage refuses, and since when by this machine's clock.
-    cut_off: Option<(NodeLife, Duration)>,
+    storage_fence: Option<(NodeIncarnation, Duration)>,
     /// Raised when the present process is to end in order.
-    asked_to_end: Arc<Signal>,
+    stop_signal: Arc<OnceSignal>,
     /// After which time a process starts again that was asked to end.
-    down: Duration,
+    restart_delay: Duration,
     /// True if saved data of the node is gone from its disk.
-    spoilt: bool,
+    has_lost_data: bool,
     /// True if the machine is not started any more.
     retired: bool,
     /// The newest version of the state machine that the program supports.
-    known_version: u32,
+    supported_version: u32,
 }
 
-pub struct Machine {
+pub struct SimMachine {
     pub number: u64,
     id: SimId,
     pub clock: SimClock,
     log_disk: SimDisk,
     kv_disk: SimDisk,
-    state: Mutex<State>,
+    state: Mutex<MachineState>,
 }
 
-impl Machine {
-    pub fn new(number: u64, plan: &Plan, handle: &Handle, world: Weak<World>) -> Machine {
+impl SimMachine {
+    pub fn new(number: u64, plan: &Plan, handle: &Handle, world: Weak<SimWorld>) -> SimMachine {
         let sim = handle
             .create_node()
             .name(format!("node{number}"))
@@ -76,9 +76,9 @@ impl Machine {
                 }
             })
             .build();
-        let quick = SimLatency { slow_percent: 0, ..SimLatency::default() };
+        let fast_latency = SimLatency { slow_percent: 0, ..SimLatency::default() };
         let seed = plan.seed.wrapping_mul(31).wrapping_add(number);
-        Machine {
+        SimMachine {
             number,
             id: sim.id(),
             clock: SimClock::new(
@@ -86,15 +86,15 @@ impl Machine {
                 plan.skew.get(number as usize - 1).copied().unwrap_or(0),
             ),
             log_disk: SimDisk::new(seed, plan.log_disk.clone()),
-            kv_disk: SimDisk::new(seed ^ 0xd15c, quick),
+            kv_disk: SimDisk::new(seed ^ 0xd15c, fast_latency),
             // Machines that the cluster does not have at first are started only as replacements.
-            state: Mutex::new(State {
+            state: Mutex::new(MachineState {
                 retired: number > plan.nodes,
-                known_version: match plan.updates(number) {
+                supported_version: match plan.is_updated(number) {
                     true => version::FIRST,
                     false => version::NEWEST,
                 },
-                ..State::default()
+                ..MachineState::default()
             }),
         }
     }
@@ -114,29 +114,29 @@ impl Machine {
     }
 
     /// Replaces both disks by empty ones.
-    pub fn exchange_disks(&self) {
-        self.log_disk.exchange();
-        self.kv_disk.exchange();
+    pub fn replace_disks(&self) {
+        self.log_disk.replace_with_empty();
+        self.kv_disk.replace_with_empty();
     }
 
     /// Copies the contents of both disks.
-    pub fn back_up(&self) -> [SimCopy; 2] {
+    pub fn back_up(&self) -> [SimBackup; 2] {
         [self.log_disk.copy(), self.kv_disk.copy()]
     }
 
     /// Replaces the contents of both disks by an earlier copy.
-    pub fn restore(&self, [log, kv]: [SimCopy; 2]) {
+    pub fn restore(&self, [log, kv]: [SimBackup; 2]) {
         self.log_disk.restore(log);
         self.kv_disk.restore(kv);
     }
 
     /// Records that saved data of the node is gone from its disk.
-    pub fn spoil(&self) {
-        self.state.lock().spoilt = true;
+    pub fn record_data_loss(&self) {
+        self.state.lock().has_lost_data = true;
     }
 
-    pub fn is_spoilt(&self) -> bool {
-        self.state.lock().spoilt
+    pub fn has_lost_data(&self) -> bool {
+        self.state.lock().has_lost_data
     }
 
     /// Sets whether the machine may be started.
@@ -149,21 +149,21 @@ impl Machine {
     }
 
     /// The newest version of the state machine that the program supports.
-    pub fn known_version(&self) -> u32 {
-        self.state.lock().known_version
+    pub fn supported_version(&self) -> u32 {
+        self.state.lock().supported_version
     }
 
     /// The next process has a newer program.
     pub fn set_updated(&self) {
-        self.state.lock().known_version = version::NEWEST;
+        self.state.lock().supported_version = version::NEWEST;
     }
 
     pub fn is_up(&self) -> bool {
         self.state.lock().up
     }
 
-    pub fn boots(&self) -> u64 {
-        self.state.lock().boots
+    pub fn boot_count(&self) -> u64 {
+        self.state.lock().boot_count
     }
 
     /// Starts a process.
@@ -171,49 +171,49 @@ impl Machine {
         let mut state = self.state.lock();
         if !state.up && !state.retired {
             state.up = true;
-            state.boots += 1;
-            state.asked_to_end = Arc::default();
+            state.boot_count += 1;
+            state.stop_signal = Arc::default();
             drop(state);
             handle.restart(self.id);
         }
     }
 
     /// Asks the process to end in order. Returns false if there is none, or if it was asked before.
-    pub fn ask_to_end(&self, down: Duration) -> bool {
+    pub fn request_stop(&self, down: Duration) -> bool {
         let mut state = self.state.lock();
-        let asked = state.up && state.asked_to_end.raise();
-        if asked {
-            state.down = down;
+        let is_first_request = state.up && state.stop_signal.raise();
+        if is_first_request {
+            state.restart_delay = down;
         }
-        asked
+        is_first_request
     }
 
     /// The signal that asks the present process to end in order.
-    pub fn asked_to_end(&self) -> Arc<Signal> {
-        Arc::clone(&self.state.lock().asked_to_end)
+    pub fn stop_signal(&self) -> Arc<OnceSignal> {
+        Arc::clone(&self.state.lock().stop_signal)
     }
 
     /// After which time the process starts again, if it was asked to end.
-    pub fn down_in_order(&self) -> Option<Duration> {
+    pub fn requested_restart_delay(&self) -> Option<Duration> {
         let state = self.state.lock();
-        state.asked_to_end.is_raised().then_some(state.down)
+        state.stop_signal.is_raised().then_some(state.restart_delay)
     }
 
     /// Ends the process at once. Returns false if there was none. With `power`, data that the last process left
     /// unsynced is lost even then.
-    pub fn stop(&self, handle: &Handle, power: bool) -> bool {
+    pub fn kill(&self, handle: &Handle, power: bool) -> bool {
         let mut state = self.state.lock();
         let was_up = std::mem::take(&mut state.up);
-        state.life = None;
+        state.running = None;
         // On a machine without a process, a new data directory may be under way. It must not lose anything,
         // because it is created only once.
-        let loses = power && (was_up || !(state.spoilt || state.retired));
+        let loses_unsynced_data = power && (was_up || !(state.has_lost_data || state.retired));
         drop(state);
         if was_up {
             handle.kill(self.id);
         }
         for disk in [&self.log_disk, &self.kv_disk] {
-            if loses {
+            if loses_unsynced_data {
                 disk.crash();
             } else if was_up {
                 disk.stop();
@@ -223,67 +223,67 @@ impl Machine {
     }
 
     /// Records that the process has joined.
-    pub fn joined(&self, member: Arc<raft::Node>) {
-        let life = member.life();
-        let lease = member.node_lease().clone();
+    pub fn record_join(&self, raft_node: Arc<raft::ClusterMember>) {
+        let life = raft_node.incarnation();
+        let lease = raft_node.node_lease().clone();
         let mut state = self.state.lock();
-        state.last = Some(life);
-        state.life = Some(Life { life, member, lease });
+        state.last_incarnation = Some(life);
+        state.running = Some(RunningIncarnation { life, raft_node, lease });
     }
 
-    pub fn life(&self) -> Option<Life> {
-        self.state.lock().life.clone()
+    pub fn running(&self) -> Option<RunningIncarnation> {
+        self.state.lock().running.clone()
     }
 
     /// The present incarnation or the last one.
-    pub fn last_life(&self) -> Option<NodeLife> {
-        self.state.lock().last
+    pub fn last_incarnation(&self) -> Option<NodeIncarnation> {
+        self.state.lock().last_incarnation
     }
 
-    pub fn member(&self) -> Option<Arc<raft::Node>> {
-        self.life().map(|life| life.member)
+    pub fn raft_node(&self) -> Option<Arc<raft::ClusterMember>> {
+        self.running().map(|life| life.raft_node)
     }
 
     /// True if the process of that incarnation runs or is frozen. Other nodes may learn of a join before the
     /// process itself.
-    pub fn runs(&self, life: NodeLife) -> bool {
+    pub fn is_running(&self, life: NodeIncarnation) -> bool {
         let state = self.state.lock();
-        match &state.life {
-            Some(present) => present.life == life,
-            None => state.up && state.last.is_none_or(|last| last.incarnation < life.incarnation),
+        match &state.running {
+            Some(current) => current.life == life,
+            None => state.up && state.last_incarnation.is_none_or(|last| last.number < life.number),
         }
     }
 
     /// For an incarnation: whether its node lease holds now by this machine's clock, and whether the node knows
     /// that it is fenced.
-    pub fn rights(&self, life: NodeLife) -> Option<(bool, bool)> {
-        let present = self.life().filter(|present| present.life == life)?;
-        Some((present.lease.holds(self.clock.peek()), present.lease.is_fenced()))
+    pub fn lease_status(&self, life: NodeIncarnation) -> Option<(bool, bool)> {
+        let current = self.running().filter(|current| current.life == life)?;
+        Some((current.lease.is_valid_at(self.clock.peek()), current.lease.is_fenced()))
     }
 
     /// Records that the storage refuses an incarnation from now on.
-    pub fn note_cut_off(&self, life: NodeLife) {
+    pub fn record_storage_fence(&self, life: NodeIncarnation) {
         let mut state = self.state.lock();
-        if state.cut_off.is_none_or(|(known, _)| known != life) {
-            state.cut_off = Some((life, self.clock.peek()));
+        if state.storage_fence.is_none_or(|(fenced, _)| fenced != life) {
+            state.storage_fence = Some((life, self.clock.peek()));
         }
     }
 
     /// True if the storage refuses the present process.
-    pub fn is_refused(&self) -> bool {
+    pub fn is_fenced_by_storage(&self) -> bool {
         let state = self.state.lock();
-        let present = state.life.as_ref().map(|present| present.life);
-        present.is_some() && state.cut_off.map(|(life, _)| life) == present
+        let current = state.running.as_ref().map(|current| current.life);
+        current.is_some() && state.storage_fence.map(|(life, _)| life) == current
     }
 
     /// The present incarnation, if it has a node lease that it requested after its storage had begun to refuse
     /// it.
-    pub fn heard_when_cut_off(&self) -> Option<NodeLife> {
+    pub fn lease_renewed_after_fence(&self) -> Option<NodeIncarnation> {
         let state = self.state.lock();
-        let present = state.life.as_ref()?;
-        let (cut_off, at) = state.cut_off?;
-        let heard = present.life == cut_off && present.lease.deadline() > at + NODE_LEASE;
-        heard.then_some(cut_off)
+        let current = state.running.as_ref()?;
+        let (cut_off, at) = state.storage_fence?;
+        let is_renewed = current.life == cut_off && current.lease.deadline() > at + NODE_LEASE;
+        is_renewed.then_some(cut_off)
     }
 
     pub fn unsynced_losses(&self) -> u64 {
@@ -292,7 +292,7 @@ impl Machine {
                 + losses.sectors_torn
                 + losses.lengths_lost
                 + losses.names_lost
-                + losses.names_returned
+                + losses.removals_lost
         };
         lost(self.log_disk.losses()) + lost(self.kv_disk.losses())
     }

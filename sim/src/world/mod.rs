@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::handle::Cluster;
@@ -35,83 +35,83 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use crate::event::{At, Event};
+use crate::event::{SimEvent, SimTime};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
-pub use delays::Delays;
-use disks::DiskTrouble;
-pub use freezer::Freezer;
-pub use machine::Machine;
-use mounts::Mounts;
-pub use network::Network;
-pub use reply_faults::ReplyFaults;
-pub use storage::Storage;
+pub use delays::DelayInjector;
+use disks::DiskFaultKind;
+pub use freezer::NodeFreezer;
+pub use machine::SimMachine;
+use mounts::MountTable;
+pub use network::SimNetwork;
+pub use reply_faults::ReplyFaultInjector;
+pub use storage::SimStorage;
 pub use storage_paths::PathLoss;
 use storage_stalls::StorageStalls;
-use supervisor::Task;
+use supervisor::SupervisorTask;
 
 /// The world. All of its parts share it.
-pub struct World {
+pub struct SimWorld {
     pub plan: Plan,
     pub recorder: Arc<SharedRecorder>,
     pub handle: Handle,
-    pub machines: Vec<Machine>,
-    pub network: Network,
-    pub freezer: Freezer,
-    pub delays: Delays,
-    pub reply_faults: ReplyFaults,
-    pub storages: Vec<Storage>,
+    pub machines: Vec<SimMachine>,
+    pub network: SimNetwork,
+    pub freezer: NodeFreezer,
+    pub delays: DelayInjector,
+    pub reply_faults: ReplyFaultInjector,
+    pub storages: Vec<SimStorage>,
     storage_stalls: StorageStalls,
-    pub mounts: Mounts,
+    pub mounts: MountTable,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
-    at_vote: Mutex<Option<(u32, Duration)>>,
+    power_cut_at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a part of its log: how many times to skip, how long after that, and how
     /// long the cut lasts.
-    at_removal: Mutex<Option<(u32, Duration, Duration)>>,
+    power_cut_at_removal: Mutex<Option<(u32, Duration, Duration)>>,
     /// Present faults of disks, with the number of each kind. The fault ends with the last of them.
-    disk_troubles: Mutex<BTreeMap<(u64, DiskTrouble), u32>>,
+    active_disk_faults: Mutex<BTreeMap<(u64, DiskFaultKind), u32>>,
     /// Tasks for the supervisor.
-    tasks: mpsc::UnboundedSender<Task>,
+    supervisor: mpsc::UnboundedSender<SupervisorTask>,
     /// Random numbers that faults draw during the run.
     random: Mutex<SimRandom>,
 }
 
-impl World {
+impl SimWorld {
     /// Creates the world and starts its nodes.
-    pub async fn begin(plan: Plan, recorder: Arc<SharedRecorder>) -> Arc<World> {
+    pub async fn start(plan: Plan, recorder: Arc<SharedRecorder>) -> Arc<SimWorld> {
         let handle = Handle::current();
-        let (tasks, tasks_rx) = mpsc::unbounded_channel();
+        let (supervisor, tasks_rx) = mpsc::unbounded_channel();
         let world = Arc::new_cyclic(|world| {
             let storages = plan
                 .volumes()
-                .map(|id| storage::make(id, &plan, &recorder, &handle, world.clone()))
+                .map(|id| storage::create(id, &plan, &recorder, &handle, world.clone()))
                 .collect();
-            let machines = (1..=plan.machines())
-                .map(|number| Machine::new(number, &plan, &handle, world.clone()))
+            let machines = (1..=plan.machine_count())
+                .map(|number| SimMachine::new(number, &plan, &handle, world.clone()))
                 .collect();
-            World {
-                network: Network::new(&handle),
-                freezer: Freezer::new(plan.nodes),
-                delays: Delays::new(plan.seed),
-                reply_faults: ReplyFaults::new(plan.seed),
-                at_vote: Mutex::default(),
-                at_removal: Mutex::default(),
+            SimWorld {
+                network: SimNetwork::new(&handle),
+                freezer: NodeFreezer::new(plan.nodes),
+                delays: DelayInjector::new(plan.seed),
+                reply_faults: ReplyFaultInjector::new(plan.seed),
+                power_cut_at_vote: Mutex::default(),
+                power_cut_at_removal: Mutex::default(),
                 machines,
                 storages,
-                mounts: Mounts::default(),
+                mounts: MountTable::default(),
                 storage_stalls: StorageStalls::default(),
-                disk_troubles: Mutex::default(),
-                tasks,
+                active_disk_faults: Mutex::default(),
+                supervisor,
                 random: Mutex::new(SimRandom::new(plan.seed ^ 0xfa17)),
                 plan,
                 recorder,
                 handle,
             }
         });
-        observer::watch(&world);
+        observer::install(&world);
         freezer::install(&world);
         delays::install(&world);
-        node::make_folders(&world).await;
+        node::create_data_directories(&world).await;
         tokio::spawn(supervisor::run(Arc::downgrade(&world), tasks_rx));
         for machine in &world.machines {
             machine.start(&world.handle);
@@ -120,55 +120,56 @@ impl World {
     }
 
     /// The machine with the given number, from 1.
-    pub fn machine(&self, number: u64) -> &Machine {
+    pub fn machine(&self, number: u64) -> &SimMachine {
         &self.machines[number as usize - 1]
     }
 
     /// The machine on which the present task runs, if it runs on one.
-    pub fn here(&self) -> Option<&Machine> {
+    pub fn current_machine(&self) -> Option<&SimMachine> {
         let id = madsim::plugin::node();
         self.machines.iter().find(|machine| machine.id() == id)
     }
 
-    pub fn below(&self, bound: u64) -> u64 {
+    pub fn random_below(&self, bound: u64) -> u64 {
         self.random.lock().below(bound)
     }
 
     /// Ends a node's process or, with `power`, cuts the power of its host. It restarts after `down`.
     pub fn crash(&self, number: u64, power: bool, down: Duration) {
         let machine = self.machine(number);
-        if !machine.stop(&self.handle, power) {
+        if !machine.kill(&self.handle, power) {
             return;
         }
         if power {
             self.lose_host_cache(number);
         }
-        machine.clock.go_on();
+        machine.clock.resume();
         self.freezer.forget(number);
-        self.recorder.fault(format!("node {number} ends, power {power}, back after {down:?}"));
+        self.recorder
+            .record_fault(format!("node {number} ends, power {power}, back after {down:?}"));
         self.recorder.count("crashes", 1);
         // The supervisor exists as long as the world.
-        let _ = self.tasks.send(Task::Start { node: number, after: down });
+        let _ = self.supervisor.send(SupervisorTask::Start { node: number, after: down });
     }
 
     /// Records that the cluster gives up a node's process, if no fault of the plan is a reason for that.
-    fn note_loss(&self, number: u64, how: &'static str) {
+    fn record_node_loss(&self, number: u64, how: &'static str) {
         if self.plan.only_stalls_storage() {
-            self.recorder.record(Event::LostDuringStall { node: NodeId(number), how });
+            self.recorder.record(SimEvent::LostDuringStall { node: NodeId(number), how });
         }
     }
 
     /// Asks a node to end in order. It restarts after `down`.
-    pub fn stop(&self, number: u64, down: Duration) {
-        if self.machine(number).ask_to_end(down) {
-            self.recorder.fault(format!("node {number} is asked to end in order"));
+    pub fn stop_gracefully(&self, number: u64, down: Duration) {
+        if self.machine(number).request_stop(down) {
+            self.recorder.record_fault(format!("node {number} is asked to end in order"));
             self.recorder.count("stops", 1);
         }
     }
 
     /// Updates the program of a node.
     pub fn update(&self, number: u64, down: Duration) {
-        self.recorder.fault(format!("node {number} is updated"));
+        self.recorder.record_fault(format!("node {number} is updated"));
         self.recorder.count("updates", 1);
         self.machine(number).set_updated();
         self.crash(number, false, down);
@@ -176,25 +177,25 @@ impl World {
 
     /// Cuts the power of all nodes and of the storage.
     pub fn power_cut(&self, down: Duration) {
-        self.recorder.fault("everything loses power".to_owned());
+        self.recorder.record_fault("everything loses power".to_owned());
         self.recorder.count("power_cuts", 1);
         for machine in &self.machines {
-            let skew = Duration::from_millis(self.below(400));
+            let skew = Duration::from_millis(self.random_below(400));
             self.crash(machine.number, true, down + skew);
         }
-        let mut random = SimRandom::new(self.below(u64::MAX));
+        let mut random = SimRandom::new(self.random_below(u64::MAX));
         for storage in &self.storages {
             storage.control.power_cut(|| random.percent(50));
         }
-        self.recorder.record(Event::StoragePowerCut);
+        self.recorder.record(SimEvent::StoragePowerCut);
     }
 
     /// Has a node hand leadership over, if it leads.
     pub fn hand_over(&self, number: u64) {
-        if let Some(member) = self.machine(number).member() {
-            self.recorder.fault(format!("node {number} hands leadership over"));
+        if let Some(raft_node) = self.machine(number).raft_node() {
+            self.recorder.record_fault(format!("node {number} hands leadership over"));
             self.recorder.count("handovers", 1);
-            self.on_the_outside(async move { member.hand_over().await });
+            self.spawn_outside_nodes(async move { raft_node.transfer_leadership().await });
         }
     }
 
@@ -202,11 +203,12 @@ impl World {
     pub fn freeze(&self, number: u64, lasts: Duration) {
         let machine = self.machine(number);
         let since = self.recorder.now();
-        if machine.is_up() && self.freezer.begin(number, since) {
-            self.recorder.fault(format!("node {number} stands still for {lasts:?}"));
+        if machine.is_up() && self.freezer.try_freeze(number, since) {
+            self.recorder.record_fault(format!("node {number} stands still for {lasts:?}"));
             self.recorder.count("freezes", 1);
             self.handle.pause(machine.id());
-            let _ = self.tasks.send(Task::Thaw { node: number, since, after: lasts });
+            let _ =
+                self.supervisor.send(SupervisorTask::Thaw { node: number, since, after: lasts });
         }
     }
 
@@ -214,40 +216,43 @@ impl World {
     pub fn pause(&self, number: u64, lasts: Duration) {
         let machine = self.machine(number);
         let since = self.recorder.now();
-        if machine.is_up() && self.freezer.begin(number, since) {
-            self.recorder.fault(format!("the machine of node {number} is paused for {lasts:?}"));
+        if machine.is_up() && self.freezer.try_freeze(number, since) {
+            self.recorder
+                .record_fault(format!("the machine of node {number} is paused for {lasts:?}"));
             self.recorder.count("pauses", 1);
             self.handle.pause(machine.id());
             machine.clock.pause();
-            self.silence_host(number, lasts);
-            let _ = self.tasks.send(Task::Thaw { node: number, since, after: lasts });
+            self.make_host_unresponsive(number, lasts);
+            let _ =
+                self.supervisor.send(SupervisorTask::Thaw { node: number, since, after: lasts });
         }
     }
 
     /// Handles a node that has been frozen since `since` and stays so for the time `lasts`.
-    fn stood_still(&self, number: u64, since: At, lasts: Duration, cut_clients: bool) {
+    fn schedule_thaw(&self, number: u64, since: SimTime, lasts: Duration, cut_clients: bool) {
         if cut_clients {
             self.freezer.cut_clients(number, lasts);
         }
         // The supervisor exists as long as the world.
-        let _ = self.tasks.send(Task::Thaw { node: number, since, after: lasts });
+        let _ = self.supervisor.send(SupervisorTask::Thaw { node: number, since, after: lasts });
     }
 
     /// Ends the freeze of a node.
     fn thaw(&self, number: u64) {
         let now = self.recorder.now();
-        if let Some(since) = self.freezer.end(number) {
-            self.machine(number).clock.go_on();
-            if self.delays.goes_on(number) {
+        if let Some(since) = self.freezer.unfreeze(number) {
+            self.machine(number).clock.resume();
+            if self.delays.take_frozen_at_point(number) {
                 // The node may have been frozen just before an act that was already allowed.
                 let gaps = [Gap::GateToStorage, Gap::GateToReply];
-                gaps.into_iter().for_each(|gap| self.freezer.go_on(number, gap, now));
+                gaps.into_iter()
+                    .for_each(|gap| self.freezer.record_resumed_at_gap(number, gap, now));
             }
             if self.plan.extras.guests {
-                self.machine(number).clock.stand_still(now - since);
+                self.machine(number).clock.add_stopped_time(now - since);
             }
             self.handle.resume(self.machine(number).id());
-            self.recorder.fault(format!("node {number} goes on"));
+            self.recorder.record_fault(format!("node {number} goes on"));
         }
     }
 
@@ -255,11 +260,11 @@ impl World {
     pub async fn heal(&self) {
         self.network.heal();
         self.freezer.disarm();
-        self.delays.end();
+        self.delays.clear();
         self.reply_faults.disarm();
-        self.mend_disks();
-        self.storages.iter().for_each(Storage::mend);
-        self.storage_stalls.end();
+        self.heal_disks();
+        self.storages.iter().for_each(SimStorage::heal);
+        self.storage_stalls.clear();
         self.mounts.remount_all();
         for machine in &self.machines {
             self.thaw(machine.number);
@@ -269,20 +274,20 @@ impl World {
                 sleep(Duration::from_millis(5)).await;
             }
         }
-        self.recorder.record(Event::Healed);
+        self.recorder.record(SimEvent::Healed);
     }
 
     /// Runs a task outside all machines, so that it does not end with any of them.
-    pub fn on_the_outside(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn_outside_nodes(&self, work: impl Future<Output = ()> + Send + 'static) {
         // The supervisor exists as long as the world.
-        let _ = self.tasks.send(Task::Run(Box::pin(work)));
+        let _ = self.supervisor.send(SupervisorTask::Spawn(Box::pin(work)));
     }
 
     /// The present leader, if a node knows one.
     pub async fn leader(&self) -> Option<u64> {
         for machine in &self.machines {
-            if let Some(member) = machine.member()
-                && let Some(leader) = member.leader().await
+            if let Some(raft_node) = machine.raft_node()
+                && let Some(leader) = raft_node.leader().await
                 && self.machine(leader.0).is_up()
             {
                 return Some(leader.0);
@@ -292,13 +297,13 @@ impl World {
     }
 
     /// True if no operation of an incarnation is under way to the storage, and none can follow.
-    fn is_drained(&self, life: NodeLife) -> bool {
-        let in_flight = |storage: &Storage| storage.control.in_flight(life.node, life.incarnation);
+    fn is_drained(&self, life: NodeIncarnation) -> bool {
+        let in_flight = |storage: &SimStorage| storage.control.in_flight(life.node, life.number);
         self.storages.iter().all(|storage| in_flight(storage) == 0)
     }
 
     /// Number of losses of unsynced data on the log disks so far.
     pub fn unsynced_losses(&self) -> u64 {
-        self.machines.iter().map(Machine::unsynced_losses).sum()
+        self.machines.iter().map(SimMachine::unsynced_losses).sum()
     }
 }

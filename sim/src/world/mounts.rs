@@ -6,56 +6,58 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::{NodeIdentity, NodeLife, VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::command::{NodeIdentity, NodeIncarnation, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
-use super::World;
-use crate::event::At;
+use super::SimWorld;
+use crate::event::SimTime;
 
 /// Shorter than the default, so that nodes which were fenced often are back before the end of a run.
 const MAX_REJOIN_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub struct Mounts {
-    by_host: Mutex<BTreeMap<(u64, VolumeId), Mount>>,
+pub struct MountTable {
+    by_host: Mutex<BTreeMap<(u64, VolumeId), HostMount>>,
     /// The generation of the mount that each incarnation uses.
-    by_life: Mutex<BTreeMap<(NodeLife, VolumeId), u64>>,
+    by_incarnation: Mutex<BTreeMap<(NodeIncarnation, VolumeId), u64>>,
 }
 
 #[derive(Default)]
-struct Mount {
+struct HostMount {
     /// How often the mount has died.
     generation: u64,
     /// When the volume is mounted again.
-    missing_until: At,
+    missing_until: SimTime,
     /// The generation that the host's process has opened.
-    opened: u64,
+    opened_generation: u64,
 }
 
-impl Mounts {
+impl MountTable {
     /// Mounts every volume that is missing.
     pub fn remount_all(&self) {
-        self.by_host.lock().values_mut().for_each(|mount| mount.missing_until = At::ZERO);
+        self.by_host.lock().values_mut().for_each(|mount| mount.missing_until = SimTime::ZERO);
     }
 
     /// True if the mount through which an incarnation uses a volume has died.
-    pub fn is_dead(&self, life: NodeLife, volume: VolumeId) -> bool {
-        let used = self.by_life.lock().get(&(life, volume)).copied();
-        let present = self.by_host.lock().get(&(life.node.0, volume)).map(|it| it.generation);
-        used != present && used.is_some()
+    pub fn is_dead(&self, life: NodeIncarnation, volume: VolumeId) -> bool {
+        let used = self.by_incarnation.lock().get(&(life, volume)).copied();
+        let current = self.by_host.lock().get(&(life.node.0, volume)).map(|it| it.generation);
+        used != current && used.is_some()
     }
 }
 
-impl World {
+impl SimWorld {
     /// Ends a mount with its cache. The host mounts the volume again after `lasts`.
     pub fn kill_mount(&self, host: u64, volume: VolumeId, lasts: Duration) {
         let Some(storage) = self.storages.iter().find(|storage| storage.id == volume) else {
             return;
         };
-        self.recorder
-            .fault(format!("node {host} loses its mount of volume {} for {lasts:?}", volume.0));
+        self.recorder.record_fault(format!(
+            "node {host} loses its mount of volume {} for {lasts:?}",
+            volume.0
+        ));
         self.recorder.count("mounts_lost", 1);
         self.evict_host(host, storage);
         let mut mounts = self.mounts.by_host.lock();
@@ -65,44 +67,44 @@ impl World {
     }
 
     /// Binds an incarnation that has just joined to the mounts of its process.
-    pub(super) fn bind_mounts(&self, life: NodeLife) {
+    pub(super) fn bind_mounts(&self, life: NodeIncarnation) {
         let mut mounts = self.mounts.by_host.lock();
         for volume in self.plan.volumes() {
-            let opened = mounts.entry((life.node.0, volume)).or_default().opened;
-            self.mounts.by_life.lock().insert((life, volume), opened);
+            let opened = mounts.entry((life.node.0, volume)).or_default().opened_generation;
+            self.mounts.by_incarnation.lock().insert((life, volume), opened);
         }
     }
 }
 
 /// Opens the volumes of a process that has not joined yet.
 pub struct MountCheck {
-    world: Weak<World>,
+    world: Weak<SimWorld>,
     host: u64,
     /// Where fences evict mounts, a dead mount is replaced only after the process has asked for that.
     may_remount: AtomicBool,
 }
 
 impl MountCheck {
-    pub fn new(world: &Arc<World>, host: u64) -> MountCheck {
+    pub fn new(world: &Arc<SimWorld>, host: u64) -> MountCheck {
         let may_remount = AtomicBool::new(!world.plan.evicts_mounts());
         MountCheck { world: Arc::downgrade(world), host, may_remount }
     }
 }
 
 impl StorageCheck for MountCheck {
-    fn troubles(&self) -> Vec<VolumeTrouble> {
+    fn volume_troubles(&self) -> Vec<VolumeTrouble> {
         let Some(world) = self.world.upgrade() else { return Vec::new() };
         let mut mounts = world.mounts.by_host.lock();
         let mut troubles = Vec::new();
         for volume in world.plan.volumes() {
             let mount = mounts.entry((self.host, volume)).or_default();
-            let stays_dead =
-                mount.opened != mount.generation && !self.may_remount.load(Ordering::Relaxed);
+            let stays_dead = mount.opened_generation != mount.generation
+                && !self.may_remount.load(Ordering::Relaxed);
             if stays_dead || mount.missing_until > world.recorder.now() {
-                let why = "it is not mounted".to_owned();
-                troubles.push(VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, why });
+                let reason = "it is not mounted".to_owned();
+                troubles.push(VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, reason });
             } else {
-                mount.opened = mount.generation;
+                mount.opened_generation = mount.generation;
             }
         }
         troubles

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 /// Paths that are cut, each in one direction, with the number of cuts. A path works again when its last cut is
 /// gone.
 #[derive(Clone)]
-pub struct Network {
+pub struct SimNetwork {
     net: Arc<NetSim>,
     cuts: Arc<Mutex<BTreeMap<(SimId, SimId), u32>>>,
 }
 
-impl Network {
-    pub fn new(_handle: &Handle) -> Network {
-        Network { net: NetSim::current(), cuts: Arc::default() }
+impl SimNetwork {
+    pub fn new(_handle: &Handle) -> SimNetwork {
+        SimNetwork { net: NetSim::current(), cuts: Arc::default() }
     }
 
     /// Cuts the path from one host to the other.
@@ -37,7 +37,7 @@ impl Network {
     }
 
     /// Removes one cut of a path.
-    pub fn mend(&self, from: SimId, to: SimId) {
+    pub fn restore(&self, from: SimId, to: SimId) {
         let mut cuts = self.cuts.lock();
         if let Some(count) = cuts.get_mut(&(from, to)) {
             *count -= 1;

@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, NodeLife, SubmitId};
+use holdfast_cluster::command::{Command, NodeIncarnation, SubmitId};
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::gap::Gap;
-use holdfast_cluster::observe::{self, Observed};
+use holdfast_cluster::observe::{self, NodeEvent};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::state::{Entry, NodeEnd, NodeStatus, State};
+use holdfast_cluster::state::{ClusterState, CommandEntry, IncarnationEnd, NodeStatus};
 use holdfast_proto::types::{NodeId, VolumeId};
 
-use super::World;
+use super::SimWorld;
 use super::state_diff::StateDiff;
-use crate::event::Event;
-use crate::plan::Fencing;
-use crate::recorder::{hash_of, hash_of_value};
+use crate::event::SimEvent;
+use crate::plan::SimFencingMode;
+use crate::recorder::{hash_of_bytes, hash_of_value};
 
 /// States are compared after one entry in so many. States that differ once stay different.
 const COMPARE_ONE_IN: u64 = 16;
@@ -26,9 +26,9 @@ const CHECK_ONE_IN: u64 = 4;
 
 /// Data for checks that run once per entry, on the first node that applies it.
 #[derive(Default)]
-struct Seen {
-    index: u64,
-    lives: Vec<Standing>,
+struct ObserverState {
+    last_index: u64,
+    incarnations: Vec<IncarnationStatus>,
     diff: StateDiff,
     /// Submits that were refused.
     refused: BTreeSet<SubmitId>,
@@ -36,28 +36,34 @@ struct Seen {
     recorded: BTreeSet<SubmitId>,
 }
 
-impl Seen {
+impl ObserverState {
     /// Describes an open that an entry was to move into the log, and that is gone although its session is served.
-    fn lost_in_record(
+    fn find_open_lost_in_record(
         &mut self,
-        entry: &Entry,
+        entry: &CommandEntry,
         outcome: &Outcome,
-        state: &State,
+        state: &ClusterState,
     ) -> Option<String> {
         let Command::RecordFiles { files, .. } = &entry.command else { return None };
         if *outcome != Outcome::Done || !self.recorded.insert(entry.submit) {
             return None;
         }
-        let is_served = |(life, session)| state.session(session).is_some_and(|it| it.life == life);
+        let is_served =
+            |(life, session)| state.session(session).is_some_and(|it| it.incarnation == life);
         let mut opens = files.iter().flat_map(|file| file.state.opens());
         let lost = opens
             .find(|open| open.bound_to().is_some_and(is_served) && state.open(open.id).is_none())?;
-        Some(format!("open {} of {} is lost on its way into the log", lost.id, lost.place.path))
+        Some(format!("open {} of {} is lost on its way into the log", lost.id, lost.location.path))
     }
 
     /// Processes the outcome of an entry.
-    fn judge_repeat(&mut self, index: u64, entry: &Entry, outcome: &Outcome) -> Option<Event> {
-        let Entry { submit, command, .. } = entry;
+    fn check_resubmission(
+        &mut self,
+        index: u64,
+        entry: &CommandEntry,
+        outcome: &Outcome,
+    ) -> Option<SimEvent> {
+        let CommandEntry { submit, command, .. } = entry;
         // These are carried out each time. Before a node has joined, its submits have no numbers of their own.
         if matches!(command, Command::Tick | Command::JoinNode { .. }) || submit.incarnation.0 == 0
         {
@@ -68,90 +74,114 @@ impl Seen {
             return None;
         }
         let is_repeat = self.refused.contains(submit);
-        is_repeat.then(|| Event::CarriedOutAfterRefusal { index, command: format!("{command:?}") })
+        is_repeat
+            .then(|| SimEvent::CarriedOutAfterRefusal { index, command: format!("{command:?}") })
     }
 }
 
 /// Status of an incarnation according to the log.
-struct Standing {
-    life: NodeLife,
+struct IncarnationStatus {
+    life: NodeIncarnation,
     ended: bool,
-    cut_off: BTreeSet<VolumeId>,
+    fenced_volumes: BTreeSet<VolumeId>,
 }
 
 /// Observes every node of the world.
-pub fn watch(world: &Arc<World>) {
+pub fn install(world: &Arc<SimWorld>) {
     let world = Arc::downgrade(world);
-    let seen = RefCell::new(Seen::default());
-    observe::set_watcher(Rc::new(move |observed| {
+    let observer = RefCell::new(ObserverState::default());
+    observe::set_observer(Rc::new(move |observed| {
         let Some(world) = world.upgrade() else { return };
         match observed {
-            Observed::Applied { index, term, content, entry, applied, state } => {
-                let Some(number) = world.here().map(|machine| machine.number) else { return };
-                let mut seen = seen.borrow_mut();
-                let first = *index > seen.index;
-                let lost = first.then(|| seen.lost_in_record(entry, &applied.outcome, state));
-                world.recorder.record(Event::EntryApplied {
+            NodeEvent::EntryApplied { index, term, content, entry, applied, state } => {
+                let Some(number) = world.current_machine().map(|machine| machine.number) else {
+                    return;
+                };
+                let mut observer = observer.borrow_mut();
+                let is_first_apply = *index > observer.last_index;
+                let lost = is_first_apply
+                    .then(|| observer.find_open_lost_in_record(entry, &applied.outcome, state));
+                world.recorder.record(SimEvent::EntryApplied {
                     node: NodeId(number),
                     index: *index,
                     term: *term,
-                    content: hash_of(content),
+                    content: hash_of_bytes(content),
                     state: match index % COMPARE_ONE_IN {
                         0 => hash_of_value(*state),
                         _ => 0,
                     },
                     // Equal states keep or break their invariants alike. One check per entry is enough.
-                    broken: match first && index % CHECK_ONE_IN == 0 {
-                        true => state.check().err().or(twice_created(state)),
+                    broken: match is_first_apply && index % CHECK_ONE_IN == 0 {
+                        true => state.check_invariants().err().or(find_duplicate_create(state)),
                         false => None,
                     }
                     .or(lost.flatten()),
                 });
-                if first {
-                    seen.index = *index;
-                    let turn = seen.diff.turn(entry, state);
-                    let repeat = seen.judge_repeat(*index, entry, &applied.outcome);
-                    turn.into_iter().chain(repeat).for_each(|event| world.recorder.record(event));
-                    tell_heard(&world);
+                if is_first_apply {
+                    observer.last_index = *index;
+                    let events = observer.diff.apply_entry(entry, state);
+                    let repeat = observer.check_resubmission(*index, entry, &applied.outcome);
+                    events.into_iter().chain(repeat).for_each(|event| world.recorder.record(event));
+                    record_renewals_after_fence(&world);
                     count_breaks(&world, entry.submit.node, &applied.effects);
-                    if changes_lives(&entry.command) {
-                        tell_ends(&world, &mut seen, state, *index, entry);
+                    if changes_incarnations(&entry.command) {
+                        record_incarnation_ends(&world, &mut observer, state, *index, entry);
                     }
                 }
             }
-            Observed::Unreadable { index } => {
+            NodeEvent::EntryUnreadable { index } => {
                 let index = *index;
-                world.tell_of_node(|node| Event::Unreadable { node, index });
+                world.record_node_event(|node| SimEvent::Unreadable { node, index });
             }
-            Observed::LogOpened { voted_in, last } => {
-                let voted_in = *voted_in;
+            NodeEvent::LogOpened { vote_term, last } => {
+                let vote_term = *vote_term;
                 let last = *last;
-                world.tell_of_node(|node| Event::LogOpened { node, voted_in, last });
+                world.record_node_event(|node| SimEvent::LogOpened {
+                    node,
+                    voted_in: vote_term,
+                    last,
+                });
             }
-            Observed::LogDamaged { why } => {
-                let spoilt = world.here().is_some_and(|machine| machine.is_spoilt());
-                world.tell_of_node(|node| Event::LogDamaged { node, spoilt, why: why.clone() });
+            NodeEvent::LogDamaged { reason } => {
+                let spoilt = world.current_machine().is_some_and(|machine| machine.has_lost_data());
+                world.record_node_event(|node| SimEvent::LogDamaged {
+                    node,
+                    spoilt,
+                    why: reason.clone(),
+                });
             }
-            Observed::VoteSaved { term } => {
-                world.tell_of_node(|node| Event::VoteSaved { node, term: *term });
-                world.voted();
+            NodeEvent::VoteSaved { term } => {
+                world.record_node_event(|node| SimEvent::VoteSaved { node, term: *term });
+                world.on_vote_saved();
             }
-            Observed::EntriesSaved { term, last } => {
+            NodeEvent::EntriesSaved { term, last } => {
                 let term = *term;
                 let last = *last;
-                world.tell_of_node(|node| Event::EntriesSaved { node, term, last });
+                world.record_node_event(|node| SimEvent::EntriesSaved { node, term, last });
             }
-            Observed::EntriesDropped { first, term } => {
-                let first = *first;
+            NodeEvent::EntriesDropped { first: is_first_apply, term } => {
+                let is_first_apply = *is_first_apply;
                 let term = *term;
-                world.tell_of_node(|node| Event::EntriesDropped { node, first, term });
+                world.record_node_event(|node| SimEvent::EntriesDropped {
+                    node,
+                    first: is_first_apply,
+                    term,
+                });
             }
-            Observed::Replied { life } => {
-                let machine = world.machine(life.node.0);
-                let Some((lease_held, fenced)) = machine.rights(*life) else { return };
-                let excused =
-                    world.freezer.excuses(life.node.0, Gap::GateToReply, world.recorder.now());
-                world.recorder.record(Event::Replied { life: *life, lease_held, fenced, excused });
+            NodeEvent::Replied { incarnation } => {
+                let machine = world.machine(incarnation.node.0);
+                let Some((lease_held, fenced)) = machine.lease_status(*incarnation) else { return };
+                let excused = world.freezer.was_just_frozen_at(
+                    incarnation.node.0,
+                    Gap::GateToReply,
+                    world.recorder.now(),
+                );
+                world.recorder.record(SimEvent::Replied {
+                    life: *incarnation,
+                    lease_held,
+                    fenced,
+                    excused,
+                });
             }
         }
     }));
@@ -159,7 +189,7 @@ pub fn watch(world: &Arc<World>) {
 
 /// Reports two opens that one CREATE created. An open that is not eligible for replay may share its CreateGuid
 /// with another one ([MS-SMB2] 3.3.5.9.10, Open.IsReplayEligible).
-fn twice_created(state: &State) -> Option<String> {
+fn find_duplicate_create(state: &ClusterState) -> Option<String> {
     let mut uses: Vec<_> = state
         .opens()
         .filter(|(_, open)| open.is_persistent() || !open.used)
@@ -171,32 +201,38 @@ fn twice_created(state: &State) -> Option<String> {
     })
 }
 
-fn count_breaks(world: &World, by: NodeId, effects: &[Effect]) {
-    let across = effects
+fn count_breaks(world: &SimWorld, by: NodeId, effects: &[Effect]) {
+    let remote_breaks = effects
         .iter()
         .filter(|effect| matches!(effect, Effect::SendBreak { to, .. } if to.node != by));
-    world.recorder.count("breaks_across_nodes", across.count() as u64);
+    world.recorder.count("breaks_across_nodes", remote_breaks.count() as u64);
 }
 
 /// Records incarnations that got a node lease which they had requested after their storage had begun to refuse
 /// them.
-fn tell_heard(world: &World) {
+fn record_renewals_after_fence(world: &SimWorld) {
     for machine in &world.machines {
-        if let Some(life) = machine.heard_when_cut_off() {
-            world.recorder.record(Event::HeardWhileCutOff { life });
+        if let Some(life) = machine.lease_renewed_after_fence() {
+            world.recorder.record(SimEvent::HeardWhileCutOff { life });
         }
     }
 }
 
-fn changes_lives(command: &Command) -> bool {
+fn changes_incarnations(command: &Command) -> bool {
     matches!(
         command,
         Command::JoinNode { .. } | Command::LeaveNode { .. } | Command::FenceNode { .. }
     )
 }
 
-fn tell_ends(world: &World, seen: &mut Seen, state: &State, index: u64, entry: &Entry) {
-    let is_proven = |life: NodeLife, volume: &VolumeId| match &entry.command {
+fn record_incarnation_ends(
+    world: &SimWorld,
+    observer: &mut ObserverState,
+    state: &ClusterState,
+    index: u64,
+    entry: &CommandEntry,
+) {
+    let is_proven = |life: NodeIncarnation, volume: &VolumeId| match &entry.command {
         Command::FenceNode { volumes, .. }
             if !volumes.is_empty() || entry.submit.node != life.node =>
         {
@@ -204,37 +240,43 @@ fn tell_ends(world: &World, seen: &mut Seen, state: &State, index: u64, entry: &
         }
         // A node cuts its earlier incarnation off only from volumes on which that had opens.
         Command::FenceNode { .. } | Command::JoinNode { .. }
-            if world.plan.fencing == Fencing::Storage =>
+            if world.plan.fencing == SimFencingMode::Storage =>
         {
             let mut storages = world.storages.iter().filter(|storage| storage.id == *volume);
-            storages.any(|storage| storage.control.is_fenced(life.node, life.incarnation))
+            storages.any(|storage| storage.control.is_fenced(life.node, life.number))
         }
         _ => true,
     };
-    let how = |life: NodeLife| Standing {
+    let status_of = |life: NodeIncarnation| IncarnationStatus {
         life,
         ended: state.has_ended(life),
-        cut_off: world.plan.volumes().filter(|volume| state.is_cut_off(life, *volume)).collect(),
+        fenced_volumes: world
+            .plan
+            .volumes()
+            .filter(|volume| state.is_fenced_on(life, *volume))
+            .collect(),
     };
-    let now = state.nodes().map(|(node, record)| how(record.life(node))).collect();
-    for before in std::mem::replace(&mut seen.lives, now) {
-        let Standing { life, ended, cut_off } = how(before.life);
-        let rights = world.machine(life.node.0).rights(life);
-        let answers = rights.is_some_and(|(held, knows)| held && !knows);
+    let current =
+        state.nodes().map(|(node, record)| status_of(record.node_incarnation(node))).collect();
+    for before in std::mem::replace(&mut observer.incarnations, current) {
+        let IncarnationStatus { life, ended, fenced_volumes } = status_of(before.life);
+        let lease_status = world.machine(life.node.0).lease_status(life);
+        let may_respond = lease_status.is_some_and(|(held, is_fenced)| held && !is_fenced);
         if ended && !before.ended {
             // A node that left has sealed its gate and answers nothing more.
             let fenced = state.node(life.node).is_some_and(|record| {
-                matches!(record.status, NodeStatus::Ended(NodeEnd::Fenced(_)))
+                matches!(record.status, NodeStatus::Ended(IncarnationEnd::Fenced(_)))
             });
-            let may_answer = fenced && answers;
+            let may_answer = fenced && may_respond;
             let unproven = world.plan.volumes().filter(|volume| !is_proven(life, volume));
-            let unproven = unproven.filter(|volume| !before.cut_off.contains(volume)).collect();
-            world.recorder.record(Event::LifeEnded { life, index, may_answer, unproven });
+            let unproven =
+                unproven.filter(|volume| !before.fenced_volumes.contains(volume)).collect();
+            world.recorder.record(SimEvent::LifeEnded { life, index, may_answer, unproven });
         } else if !ended {
-            for volume in cut_off.difference(&before.cut_off) {
+            for volume in fenced_volumes.difference(&before.fenced_volumes) {
                 let volume = *volume;
-                let may_answer = answers;
-                world.recorder.record(Event::VolumeGivenUp { life, volume, index, may_answer });
+                let may_answer = may_respond;
+                world.recorder.record(SimEvent::VolumeGivenUp { life, volume, index, may_answer });
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Random numbers of a node, different for each boot.
 
 use holdfast_cluster::disk::sim::SimRandom;
-use holdfast_cluster::ports::Random;
+use holdfast_cluster::ports::RandomSource;
 use parking_lot::Mutex;
 
 pub struct NodeRandom(Mutex<SimRandom>);
@@ -14,7 +14,7 @@ impl NodeRandom {
     }
 }
 
-impl Random for NodeRandom {
+impl RandomSource for NodeRandom {
     fn fill(&self, out: &mut [u8]) {
         self.0.lock().fill(out);
     }

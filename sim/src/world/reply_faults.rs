@@ -9,38 +9,38 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
-use holdfast_cluster::gap::{Gap, Moment, Stop};
+use holdfast_cluster::gap::{Gap, HookPoint, PauseFuture};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::World;
-use crate::event::At;
-use crate::plan::{Effect, ONE_KIND, ReplyFault};
-use crate::recorder::hash_of;
+use super::SimWorld;
+use crate::event::SimTime;
+use crate::plan::{ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS};
+use crate::recorder::hash_of_bytes;
 
 /// Steps that are slow for a while, by the numbers of their kinds.
 #[derive(Clone, Copy)]
-struct SlowKinds {
+struct KindSlowdown {
     kinds: (u32, u32),
-    until: At,
-    by: Duration,
+    until: SimTime,
+    max_delay: Duration,
 }
 
 /// The faults that wait for their reply, and the kinds of steps that are slow at present.
-pub struct ReplyFaults {
+pub struct ReplyFaultInjector {
     armed: Mutex<Vec<ReplyFault>>,
-    slow: Mutex<Vec<SlowKinds>>,
+    slowdowns: Mutex<Vec<KindSlowdown>>,
     /// Until when one in so many replies is lost.
-    losses: Mutex<Option<(At, u32)>>,
+    losses: Mutex<Option<(SimTime, u32)>>,
     /// Drawn from only while steps are slow, or replies are lost.
     random: Mutex<SimRandom>,
 }
 
-impl ReplyFaults {
-    pub fn new(seed: u64) -> ReplyFaults {
+impl ReplyFaultInjector {
+    pub fn new(seed: u64) -> ReplyFaultInjector {
         let random = Mutex::new(SimRandom::new(seed ^ 0x510a_41d5));
-        let (armed, slow, losses) = Default::default();
-        ReplyFaults { armed, slow, losses, random }
+        let (armed, slowdowns, losses) = Default::default();
+        ReplyFaultInjector { armed, slowdowns, losses, random }
     }
 
     pub fn arm(&self, fault: ReplyFault) {
@@ -49,20 +49,20 @@ impl ReplyFaults {
 
     pub fn disarm(&self) {
         self.armed.lock().clear();
-        self.slow.lock().clear();
+        self.slowdowns.lock().clear();
         *self.losses.lock() = None;
     }
 
     /// Returns the fault that begins with this reply, and the name of the kind of reply.
-    fn pass(&self, reply: &dyn Debug) -> Option<(ReplyFault, String)> {
+    fn take_due_fault(&self, reply: &dyn Debug) -> Option<(ReplyFault, String)> {
         let mut armed = self.armed.lock();
         if armed.is_empty() {
             return None;
         }
         let kind = first_word(reply);
-        let number = hash_of(kind.as_bytes());
-        let is_meant = |fault: &ReplyFault| is_among(number, (fault.remainder, fault.modulus));
-        let at = armed.iter().position(is_meant)?;
+        let number = hash_of_bytes(kind.as_bytes());
+        let matches = |fault: &ReplyFault| is_selected(number, (fault.remainder, fault.modulus));
+        let at = armed.iter().position(matches)?;
         if armed[at].skip > 0 {
             armed[at].skip -= 1;
             return None;
@@ -70,61 +70,63 @@ impl ReplyFaults {
         Some((armed.remove(at), kind))
     }
 
-    /// How much longer a step takes because its kind is slow at present. Faults with a smaller modulus than `least`
+    /// How much longer a step takes because its kind is slow at present. Faults with a smaller modulus than `modulus_min`
     /// do not count.
-    fn delay(&self, step: &dyn Debug, least: u32, now: At) -> Duration {
-        let mut slow = self.slow.lock();
+    fn delay(&self, step: &dyn Debug, modulus_min: u32, now: SimTime) -> Duration {
+        let mut slow = self.slowdowns.lock();
         slow.retain(|slow| now < slow.until);
         if slow.is_empty() {
             return Duration::ZERO;
         }
-        let number = hash_of(first_word(step).as_bytes());
-        let is_meant = |slow: &&SlowKinds| slow.kinds.1 >= least && is_among(number, slow.kinds);
-        let Some(slow) = slow.iter().find(is_meant) else {
+        let number = hash_of_bytes(first_word(step).as_bytes());
+        let matches =
+            |slow: &&KindSlowdown| slow.kinds.1 >= modulus_min && is_selected(number, slow.kinds);
+        let Some(slow) = slow.iter().find(matches) else {
             return Duration::ZERO;
         };
         let mut random = self.random.lock();
         match random.percent(50) {
-            true => Duration::from_micros(random.below(1 + slow.by.as_micros() as u64)),
+            true => Duration::from_micros(random.below(1 + slow.max_delay.as_micros() as u64)),
             false => Duration::ZERO,
         }
     }
 }
 
 /// Loses a reply of another node, if there is anything to wait for.
-fn lose(world: &World) -> Option<Stop> {
+fn maybe_lose_reply(world: &SimWorld) -> Option<PauseFuture> {
     let faults = &world.reply_faults;
     let (until, one_in) = (*faults.losses.lock())?;
     let is_lost =
         world.recorder.now() < until && faults.random.lock().below(u64::from(one_in.max(1))) == 0;
     world.recorder.count("replies_lost", u64::from(is_lost));
-    is_lost.then(|| -> Stop { Box::pin(std::future::ready(())) })
+    is_lost.then(|| -> PauseFuture { Box::pin(std::future::ready(())) })
 }
 
 /// True if the number of a kind, divided by the second of `kinds`, leaves the first.
-fn is_among(number: u64, kinds: (u32, u32)) -> bool {
+fn is_selected(number: u64, kinds: (u32, u32)) -> bool {
     number % u64::from(kinds.1.max(1)) == u64::from(kinds.0)
 }
 
-impl World {
-    /// For a while, each second step of some kinds takes up to `by` longer.
-    pub fn slow_kinds(&self, kinds: (u32, u32), by: Duration, lasts: Duration) {
+impl SimWorld {
+    /// For a while, each second step of some kinds takes up to `max_delay` longer.
+    pub fn slow_kinds(&self, kinds: (u32, u32), max_delay: Duration, lasts: Duration) {
         let (remainder, modulus) = kinds;
-        let what = format!("steps of kinds {remainder} of {modulus} take up to {by:?} longer");
-        self.recorder.fault(format!("{what} for {lasts:?}"));
+        let what =
+            format!("steps of kinds {remainder} of {modulus} take up to {max_delay:?} longer");
+        self.recorder.record_fault(format!("{what} for {lasts:?}"));
         let until = self.recorder.now() + lasts;
-        self.reply_faults.slow.lock().push(SlowKinds { kinds, until, by });
+        self.reply_faults.slowdowns.lock().push(KindSlowdown { kinds, until, max_delay });
     }
 
     /// For a while, one in so many replies from one node to another is lost.
     pub fn lose_replies(&self, one_in: u32, lasts: Duration) {
         let what = format!("one in {one_in} replies between nodes is lost for {lasts:?}");
-        self.recorder.fault(what);
+        self.recorder.record_fault(what);
         *self.reply_faults.losses.lock() = Some((self.recorder.now() + lasts, one_in));
     }
 
     /// For a while, a node and the other machines do not reach each other.
-    fn cut_off(&self, number: u64, lasts: Duration) {
+    fn isolate(&self, number: u64, lasts: Duration) {
         let id = self.machine(number).id();
         let others = self.machines.iter().map(|machine| machine.id()).filter(|other| *other != id);
         let links: Vec<_> = others.flat_map(|other| [(id, other), (other, id)]).collect();
@@ -132,65 +134,67 @@ impl World {
             self.network.cut(*from, *to);
         }
         let network = self.network.clone();
-        self.on_the_outside(async move {
+        self.spawn_outside_nodes(async move {
             sleep(lasts).await;
             for (from, to) in links {
-                network.mend(from, to);
+                network.restore(from, to);
             }
         });
     }
 }
 
 /// Begins the fault of this moment, if there is one. The task has to wait for what is returned.
-pub fn pass(world: &Arc<World>, moment: &Moment<'_>) -> Option<Stop> {
-    let number = world.here()?.number;
+pub fn pass(world: &Arc<SimWorld>, moment: &HookPoint<'_>) -> Option<PauseFuture> {
+    let number = world.current_machine()?.number;
     let (reply, gap): (&dyn Debug, _) = match moment {
-        Moment::Gap(gap) => (gap, Some(*gap)),
-        Moment::Reply(reply) => (*reply, None),
-        Moment::Loss(_) => return lose(world),
+        HookPoint::Gap(gap) => (gap, Some(*gap)),
+        HookPoint::Reply(reply) => (*reply, None),
+        HookPoint::ReplyLoss(_) => return maybe_lose_reply(world),
     };
-    let Some((fault, kind)) = world.reply_faults.pass(reply) else {
+    let Some((fault, kind)) = world.reply_faults.take_due_fault(reply) else {
         let delay = world.reply_faults.delay(reply, 0, world.recorder.now());
-        return (!delay.is_zero()).then(|| late(world, delay, number, gap));
+        return (!delay.is_zero()).then(|| delayed_resume(world, delay, number, gap));
     };
     let weak = Arc::downgrade(world);
     let lasts = fault.lasts;
     Some(match fault.effect {
-        Effect::Delay => {
+        ReplyFaultEffect::Delay => {
             world
                 .recorder
-                .fault(format!("a task of node {number} is delayed by {lasts:?}: {kind}"));
+                .record_fault(format!("a task of node {number} is delayed by {lasts:?}: {kind}"));
             world.recorder.count("delayed_after_replies", 1);
-            late(world, lasts, number, gap)
+            delayed_resume(world, lasts, number, gap)
         }
-        Effect::CutOff => {
-            world.recorder.fault(format!("node {number} is cut off for {lasts:?}: {kind}"));
+        ReplyFaultEffect::CutOff => {
+            world.recorder.record_fault(format!("node {number} is cut off for {lasts:?}: {kind}"));
             world.recorder.count("partitions", 1);
-            world.cut_off(number, lasts);
-            late(world, lasts / 5, number, gap)
+            world.isolate(number, lasts);
+            delayed_resume(world, lasts / 5, number, gap)
         }
-        Effect::Freeze => {
+        ReplyFaultEffect::Freeze => {
             let since = world.recorder.now();
-            if !world.freezer.begin(number, since) {
+            if !world.freezer.try_freeze(number, since) {
                 return None;
             }
-            world.recorder.fault(format!("node {number} stands still for {lasts:?}: {kind}"));
+            world
+                .recorder
+                .record_fault(format!("node {number} stands still for {lasts:?}: {kind}"));
             world.recorder.count("frozen_after_replies", 1);
             world.handle.pause(world.machine(number).id());
-            world.stood_still(number, since, lasts, fault.cut_clients);
+            world.schedule_thaw(number, since, lasts, fault.cut_clients);
             Box::pin(async move {
                 // From here on, no task of this node runs until the freeze ends.
                 tokio::task::yield_now().await;
-                went_on(&weak, number, gap);
+                record_resumed(&weak, number, gap);
             })
         }
-        Effect::Crash | Effect::PowerLoss => {
+        ReplyFaultEffect::Crash | ReplyFaultEffect::PowerLoss => {
             world.recorder.count("crashed_after_replies", 1);
             world.handle.pause(world.machine(number).id());
-            world.on_the_outside(async move {
+            world.spawn_outside_nodes(async move {
                 let Some(world) = weak.upgrade() else { return };
-                world.recorder.fault(format!("node {number} crashes: {kind}"));
-                world.crash(number, fault.effect == Effect::PowerLoss, lasts);
+                world.recorder.record_fault(format!("node {number} crashes: {kind}"));
+                world.crash(number, fault.effect == ReplyFaultEffect::PowerLoss, lasts);
             });
             Box::pin(std::future::pending())
         }
@@ -198,9 +202,9 @@ pub fn pass(world: &Arc<World>, moment: &Moment<'_>) -> Option<Stop> {
 }
 
 /// Delays a step that only faults for this one kind can slow down.
-pub async fn passed_if_named(world: &Weak<World>, step: &(dyn Debug + Sync)) {
+pub async fn delay_if_targeted(world: &Weak<SimWorld>, step: &(dyn Debug + Sync)) {
     let delay = world.upgrade().map_or(Duration::ZERO, |world| {
-        world.reply_faults.delay(step, ONE_KIND, world.recorder.now())
+        world.reply_faults.delay(step, SINGLE_KIND_MODULUS, world.recorder.now())
     });
     if !delay.is_zero() {
         sleep(delay).await;
@@ -208,40 +212,45 @@ pub async fn passed_if_named(world: &Weak<World>, step: &(dyn Debug + Sync)) {
 }
 
 /// Lets a task of a node continue late.
-fn late(world: &Arc<World>, by: Duration, number: u64, gap: Option<Gap>) -> Stop {
+fn delayed_resume(
+    world: &Arc<SimWorld>,
+    by: Duration,
+    number: u64,
+    gap: Option<Gap>,
+) -> PauseFuture {
     let weak = Arc::downgrade(world);
     Box::pin(async move {
         sleep(by).await;
-        went_on(&weak, number, gap);
+        record_resumed(&weak, number, gap);
     })
 }
 
 /// Passes the moment after a reply to the server, which the cluster's own code does not see.
-pub async fn passed(world: &Weak<World>, reply: &(dyn Debug + Sync)) {
-    let stop = world.upgrade().and_then(|world| pass(&world, &Moment::Reply(reply)));
+pub async fn after_reply(world: &Weak<SimWorld>, reply: &(dyn Debug + Sync)) {
+    let stop = world.upgrade().and_then(|world| pass(&world, &HookPoint::Reply(reply)));
     if let Some(stop) = stop {
         stop.await;
     }
 }
 
 /// Records that a node's task continues after a gap: what was allowed before may be done now.
-pub fn went_on(world: &Weak<World>, node: u64, gap: Option<Gap>) {
+pub fn record_resumed(world: &Weak<SimWorld>, node: u64, gap: Option<Gap>) {
     if let (Some(world), Some(gap)) = (world.upgrade(), gap) {
-        world.freezer.go_on(node, gap, world.recorder.now());
+        world.freezer.record_resumed_at_gap(node, gap, world.recorder.now());
     }
 }
 
 /// Returns the name with which the text of a value begins.
 pub(super) fn first_word(value: &dyn Debug) -> String {
-    let mut word = Word(String::new());
+    let mut word = FirstWordWriter(String::new());
     // Writing fails at the end of the word.
     let _ = write!(word, "{value:?}");
     word.0
 }
 
-struct Word(String);
+struct FirstWordWriter(String);
 
-impl fmt::Write for Word {
+impl fmt::Write for FirstWordWriter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let end = text.find([' ', '(', '{']);
         self.0.push_str(&text[..end.unwrap_or(text.len())]);
@@ -260,19 +269,19 @@ mod tests {
         struct Done {
             index: u64,
         }
-        let faults = ReplyFaults::new(1);
+        let faults = ReplyFaultInjector::new(1);
         faults.arm(ReplyFault {
-            remainder: (hash_of(b"Done") % 1_000) as u32,
+            remainder: (hash_of_bytes(b"Done") % 1_000) as u32,
             modulus: 1_000,
             skip: 1,
-            effect: Effect::Delay,
+            effect: ReplyFaultEffect::Delay,
             lasts: Duration::from_secs(1),
             cut_clients: false,
         });
         let done = Done { index: 1 };
-        assert!(faults.pass(&Gap::Queued).is_none());
-        assert!(faults.pass(&done).is_none(), "one is let go");
-        assert!(faults.pass(&done).is_some());
-        assert!(faults.pass(&done).is_none());
+        assert!(faults.take_due_fault(&Gap::Queued).is_none());
+        assert!(faults.take_due_fault(&done).is_none(), "one is let go");
+        assert!(faults.take_due_fault(&done).is_some());
+        assert!(faults.take_due_fault(&done).is_none());
     }
 }

@@ -8,82 +8,86 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::{FileTime, NodeId, OpenId, VolumeId};
 use holdfast_vfs::memory::{
-    Apply, Dropped, Latency, MemoryVolume, Observer, Operation, Queued, StorageControl, Submitted,
-    World as StorageWorld,
+    ApplyFn, DropReason, MemoryVolume, QueuedEnvironment, StorageControl,
+    StorageEnvironment as StorageWorld, StorageLatency, StorageObserver, StorageOperation,
+    SubmittedOperation,
 };
-use holdfast_vfs::{Issuer, VfsError};
+use holdfast_vfs::{IoIssuer, VfsError};
 use madsim::runtime::Handle;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::storage_paths::StoragePaths;
-use super::{World, address, reply_faults};
-use crate::event::{By, Event, StorageOp};
+use super::{SimWorld, address, reply_faults};
+use crate::event::{RecordedStorageOp, SimEvent, StorageIssuer};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
 
 /// Capacity of a volume in bytes.
 const CAPACITY: u64 = 1 << 30;
 /// Wall clock time of the storage when the world begins.
-const BEGIN: u64 = 134_000_000_000_000_000;
+const INITIAL_FILE_TIME: u64 = 134_000_000_000_000_000;
 
 /// A volume, and the control of its storage.
-pub struct Storage {
+pub struct SimStorage {
     pub id: VolumeId,
     pub volume: MemoryVolume,
     pub control: StorageControl,
     /// True once no operation is slow any more.
-    mended: Arc<AtomicBool>,
+    is_healed: Arc<AtomicBool>,
     /// The paths from the nodes to the volume.
     pub(super) paths: Arc<StoragePaths>,
 }
 
-impl Storage {
+impl SimStorage {
     /// Ends the faults of this storage: its operations are quick again, and all nodes reach the volume.
-    pub fn mend(&self) {
-        self.mended.store(true, Ordering::Relaxed);
-        self.paths.mend();
+    pub fn heal(&self) {
+        self.is_healed.store(true, Ordering::Relaxed);
+        self.paths.heal();
     }
 }
 
 /// Creates a volume and starts its service.
-pub fn make(
+pub fn create(
     id: VolumeId,
     plan: &Plan,
     recorder: &Arc<SharedRecorder>,
     handle: &Handle,
-    world: Weak<World>,
-) -> Storage {
+    world: Weak<SimWorld>,
+) -> SimStorage {
     let clock = Arc::new(|| {
-        FileTime(BEGIN + madsim::time::TimeHandle::current().elapsed().as_nanos() as u64 / 100)
+        FileTime(
+            INITIAL_FILE_TIME
+                + madsim::time::TimeHandle::current().elapsed().as_nanos() as u64 / 100,
+        )
     });
-    let (queued, service) = Queued::new(clock, Arc::new(|_| None));
+    let (queued, service) = QueuedEnvironment::new(clock, Arc::new(|_| None));
     let mut random = SimRandom::new(plan.seed ^ 0x5702_a6e0 ^ (id.0 - 1));
-    let (least, most) = plan.storage;
+    let (min, max) = plan.storage;
     let slow_one_in = plan.slow_storage_one_in;
     let slow = plan.slow_storage;
-    let mended = Arc::new(AtomicBool::new(false));
-    let quick = Arc::clone(&mended);
-    let draw = move |_: &Submitted| {
-        let spread = (most - least).as_micros() as u64;
-        let mut until_applied = least + Duration::from_micros(random.below(spread + 1));
-        if random.below(slow_one_in) == 0 && !quick.load(Ordering::Relaxed) {
+    let is_healed = Arc::new(AtomicBool::new(false));
+    let is_fast = Arc::clone(&is_healed);
+    let draw = move |_: &SubmittedOperation| {
+        let spread = (max - min).as_micros() as u64;
+        let mut until_applied = min + Duration::from_micros(random.below(spread + 1));
+        if random.below(slow_one_in) == 0 && !is_fast.load(Ordering::Relaxed) {
             until_applied += slow;
         }
-        let until_answered = Duration::from_micros(random.below(1_000));
-        Latency { until_applied, until_answered }
+        let until_replied = Duration::from_micros(random.below(1_000));
+        StorageLatency { until_applied, until_replied }
     };
     let node = handle.create_node().name("storage").ip(address::storage_ip(id)).build();
     node.spawn(service.run(draw));
     let paths = Arc::new(StoragePaths::new(plan.seed ^ id.0));
-    let watched = Watched {
+    let queue = RecordingQueue {
         id,
         inner: Arc::new(queued),
         recorder: recorder.clone(),
@@ -92,21 +96,21 @@ pub fn make(
         recalls: Arc::default(),
         paths: Arc::clone(&paths),
     };
-    let volume = MemoryVolume::in_world(id, CAPACITY, Arc::new(watched));
+    let volume = MemoryVolume::with_environment(id, CAPACITY, Arc::new(queue));
     let control = volume.control();
     if plan.has_host_caches() {
         control.enable_host_caches();
     }
-    control.observe(Arc::new(Effects { id, recorder: recorder.clone() }));
-    Storage { id, volume, control, mended, paths }
+    control.observe(Arc::new(EffectRecorder { id, recorder: recorder.clone() }));
+    SimStorage { id, volume, control, is_healed, paths }
 }
 
 /// The queue of the storage, which records every request.
-struct Watched {
+struct RecordingQueue {
     id: VolumeId,
-    inner: Arc<Queued>,
+    inner: Arc<QueuedEnvironment>,
     recorder: Arc<SharedRecorder>,
-    world: Weak<World>,
+    world: Weak<SimWorld>,
     /// Opens that had a file descriptor, with their generations.
     opened: Mutex<BTreeSet<(OpenId, u64)>>,
     /// For operations that are not answered yet, by their numbers: the hosts from which they have recalled something.
@@ -114,81 +118,83 @@ struct Watched {
     paths: Arc<StoragePaths>,
 }
 
-impl Watched {
-    fn is_mount_dead(&self, submitted: &Submitted) -> bool {
-        let life = by(self.id, submitted.by).life;
+impl RecordingQueue {
+    fn is_mount_dead(&self, submitted: &SubmittedOperation) -> bool {
+        let life = by(self.id, submitted.issuer).life;
         self.world.upgrade().is_some_and(|world| world.mounts.is_dead(life, self.id))
     }
 
     /// Passes an operation to the storage, after the end of a stall if there is one.
-    fn send(&self, submitted: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
-        let node = submitted.by.node.0;
+    fn send(&self, submitted: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        let node = submitted.issuer.node.0;
         let Some(world) = self.world.upgrade().filter(|world| world.is_storage_stalled(node))
         else {
             return self.inner.submit(submitted, apply);
         };
-        let (answer, answered) = oneshot::channel();
+        let (reply, replied) = oneshot::channel();
         let queue = Arc::clone(&self.inner);
         let submitted = submitted.clone();
-        Arc::clone(&world).on_the_outside(async move {
-            world.outwait_stall(node).await;
+        Arc::clone(&world).spawn_outside_nodes(async move {
+            world.wait_for_stall_end(node).await;
             queue.submit(&submitted, apply).await;
             // If the issuer is gone, nothing needs the result.
-            let _ = answer.send(());
+            let _ = reply.send(());
         });
         // The sender is dropped only with the world.
-        Box::pin(answered.map(drop))
+        Box::pin(replied.map(drop))
     }
 }
 
-impl StorageWorld for Watched {
+impl StorageWorld for RecordingQueue {
     fn now(&self) -> FileTime {
         self.inner.now()
     }
 
-    fn submit(&self, submitted: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
-        if let (Operation::Open { .. }, Some(open)) = (&submitted.operation, submitted.by.open)
+    fn submit(&self, submitted: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        if let (StorageOperation::Open { .. }, Some(open)) =
+            (&submitted.operation, submitted.issuer.open)
             && !self.opened.lock().insert(open)
         {
             self.recorder.count("descriptors_opened_again", 1);
         }
-        if let Some(world) = self.world.upgrade().filter(|_| is_judged(submitted)) {
-            let by = by(self.id, submitted.by);
+        if let Some(world) = self.world.upgrade().filter(|_| is_recorded(submitted)) {
+            let by = by(self.id, submitted.issuer);
             let node = by.life.node.0;
             let rights = match node {
                 0 => None,
-                node => world.machine(node).rights(by.life),
+                node => world.machine(node).lease_status(by.life),
             };
             // A node that has not joined yet has no node lease.
             let lease_held = rights.is_none_or(|(held, _)| held);
-            let excused = world.freezer.excuses(node, Gap::GateToStorage, self.recorder.now());
+            let excused =
+                world.freezer.was_just_frozen_at(node, Gap::GateToStorage, self.recorder.now());
             let number = submitted.number;
             let op = op(&submitted.operation);
-            self.recorder.record(Event::Submitted { number, by, op, lease_held, excused });
+            self.recorder.record(SimEvent::Submitted { number, by, op, lease_held, excused });
         }
-        let answered = self.send(submitted, apply);
+        let replied = self.send(submitted, apply);
         let volume = self.id;
         let recalls = Arc::clone(&self.recalls);
         let world = self.world.clone();
         let submitted = submitted.clone();
         let paths = Arc::clone(&self.paths);
         Box::pin(async move {
-            answered.await;
+            replied.await;
             let recalled = recalls.lock().remove(&submitted.number);
             if let (Some(hosts), Some(world)) = (recalled, world.upgrade()) {
-                world.outwait_recall(volume, hosts).await;
+                world.wait_for_recall(volume, hosts).await;
             }
-            if let Some(timeout) = paths.lose_answer(&submitted) {
+            if let Some(timeout) = paths.maybe_lose_reply(&submitted) {
                 sleep(timeout).await;
             }
-            reply_faults::passed(&world, &submitted.operation).await;
+            reply_faults::after_reply(&world, &submitted.operation).await;
         })
     }
 
-    fn fault(&self, submitted: &Submitted) -> Option<VfsError> {
+    fn fault(&self, submitted: &SubmittedOperation) -> Option<VfsError> {
         if self.is_mount_dead(submitted) {
             return Some(match submitted.operation {
-                Operation::Probe => {
+                StorageOperation::Probe => {
                     VfsError::Io { operation: "probe", reason: "the mount is dead".to_owned() }
                 }
                 _ => VfsError::Unavailable,
@@ -198,94 +204,99 @@ impl StorageWorld for Watched {
         is_lost.then_some(VfsError::Unavailable).or_else(|| self.inner.fault(submitted))
     }
 
-    fn recalled(&self, submitted: &Submitted, hosts: BTreeSet<NodeId>) {
+    fn recalled(&self, submitted: &SubmittedOperation, hosts: BTreeSet<NodeId>) {
         self.recalls.lock().insert(submitted.number, hosts);
     }
 
-    fn loses_answer(&self, submitted: &Submitted) -> bool {
-        let is_lost = self.paths.has_lost_answer(submitted);
+    fn loses_reply(&self, submitted: &SubmittedOperation) -> bool {
+        let is_lost = self.paths.take_lost_reply(submitted);
         self.recorder.count("storage_answers_lost", u64::from(is_lost));
-        is_lost || is_judged(submitted) && self.is_mount_dead(submitted)
+        is_lost || is_recorded(submitted) && self.is_mount_dead(submitted)
     }
 }
 
 /// Records the effects of operations on the storage.
-struct Effects {
+struct EffectRecorder {
     id: VolumeId,
     recorder: Arc<SharedRecorder>,
 }
 
-impl Observer for Effects {
-    fn applied(&self, submitted: &Submitted, result: Result<(), &VfsError>, _at: FileTime) {
-        if !is_judged(submitted) {
+impl StorageObserver for EffectRecorder {
+    fn applied(
+        &self,
+        submitted: &SubmittedOperation,
+        result: Result<(), &VfsError>,
+        _at: FileTime,
+    ) {
+        if !is_recorded(submitted) {
             return;
         }
         let number = submitted.number;
-        let by = by(self.id, submitted.by);
+        let by = by(self.id, submitted.issuer);
         let op = op(&submitted.operation);
-        self.recorder.record(Event::Applied { number, by, op, ok: result.is_ok() });
+        self.recorder.record(SimEvent::Applied { number, by, op, ok: result.is_ok() });
     }
 
-    fn dropped(&self, submitted: &Submitted, why: Dropped, _at: FileTime) {
-        if !is_judged(submitted) {
+    fn dropped(&self, submitted: &SubmittedOperation, why: DropReason, _at: FileTime) {
+        if !is_recorded(submitted) {
             return;
         }
         let why = match why {
-            Dropped::Fenced => {
+            DropReason::Fenced => {
                 sometimes!("zombie_is_refused_by_the_storage");
                 sometimes!("zombies_change_is_refused", submitted.operation.is_change());
                 "fenced"
             }
-            Dropped::PowerCut => "power_cut",
-            Dropped::Fault => "fault",
+            DropReason::PowerCut => "power_cut",
+            DropReason::Fault => "fault",
         };
-        self.recorder.record(Event::Dropped {
+        self.recorder.record(SimEvent::Dropped {
             number: submitted.number,
-            by: by(self.id, submitted.by),
+            by: by(self.id, submitted.issuer),
             why,
         });
     }
 }
 
 /// False for probes, which touch nothing that a client can see.
-fn is_judged(submitted: &Submitted) -> bool {
-    submitted.operation != Operation::Probe
+fn is_recorded(submitted: &SubmittedOperation) -> bool {
+    submitted.operation != StorageOperation::Probe
 }
 
-fn by(volume: VolumeId, issuer: Issuer) -> By {
-    let life = NodeLife { node: issuer.node, incarnation: issuer.incarnation };
-    By { life, volume, open: issuer.open }
+fn by(volume: VolumeId, issuer: IoIssuer) -> StorageIssuer {
+    let life = NodeIncarnation { node: issuer.node, number: issuer.incarnation };
+    StorageIssuer { life, volume, open: issuer.open }
 }
 
-fn op(operation: &Operation) -> StorageOp {
+fn op(operation: &StorageOperation) -> RecordedStorageOp {
     match operation {
-        Operation::Look | Operation::Open { .. } => StorageOp::Look,
-        Operation::Read { key, offset, len } => {
-            StorageOp::Read { file: *key, offset: *offset, length: u64::from(*len) }
+        StorageOperation::Lookup | StorageOperation::Open { .. } => RecordedStorageOp::Look,
+        StorageOperation::Read { key, offset, len } => {
+            RecordedStorageOp::Read { file: *key, offset: *offset, length: u64::from(*len) }
         }
-        Operation::Write { key, offset, data, stable } => StorageOp::Write {
+        StorageOperation::Write { key, offset, data, stable } => RecordedStorageOp::Write {
             file: *key,
             offset: *offset,
             length: data.len() as u64,
             stable: *stable,
         },
-        Operation::Sync { key } => StorageOp::Sync { file: *key },
-        Operation::Resize { key, .. } => StorageOp::Resize { file: *key },
-        Operation::Overwrite { key, streams_in_use } => {
-            StorageOp::Overwrite { file: *key, streams_in_use: streams_in_use.clone() }
+        StorageOperation::Sync { key } => RecordedStorageOp::Sync { file: *key },
+        StorageOperation::Resize { key, .. } => RecordedStorageOp::Resize { file: *key },
+        StorageOperation::Overwrite { key, streams_in_use } => {
+            RecordedStorageOp::Overwrite { file: *key, streams_in_use: streams_in_use.clone() }
         }
-        Operation::Create { dir, name } => {
-            StorageOp::Named { file: None, dir: *dir, name: name.clone() }
+        StorageOperation::Create { dir, name } => {
+            RecordedStorageOp::Named { file: None, dir: *dir, name: name.clone() }
         }
-        Operation::PutInPlace { key, dir, name, .. } => {
-            StorageOp::Named { file: Some(*key), dir: *dir, name: name.clone() }
+        StorageOperation::PublishStaged { key, dir, name, .. } => {
+            RecordedStorageOp::Named { file: Some(*key), dir: *dir, name: name.clone() }
         }
-        Operation::Rename { key, from, to } => {
-            StorageOp::Moved { file: *key, from: from.clone(), to: to.clone() }
+        StorageOperation::Rename { key, from, to } => {
+            RecordedStorageOp::Moved { file: *key, from: from.clone(), to: to.clone() }
         }
-        Operation::Remove { key, dir, name } => {
-            StorageOp::Removed { file: *key, dir: *dir, name: name.clone() }
+        StorageOperation::Remove { key, dir, name } => {
+            RecordedStorageOp::Removed { file: *key, dir: *dir, name: name.clone() }
         }
-        _ => StorageOp::Change,
+        _ => RecordedStorageOp::Change,
     }
 }

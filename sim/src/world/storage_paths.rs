@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_proto::types::VolumeId;
-use holdfast_vfs::memory::Submitted;
+use holdfast_vfs::memory::SubmittedOperation;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::World;
+use super::SimWorld;
 
 /// The loss of a path to a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ pub struct StoragePaths {
     /// Present losses, with their numbers.
     losses: Mutex<Vec<(u64, PathLoss)>>,
     /// Operations whose answers were lost, until their issuers have the error.
-    unanswered: Mutex<BTreeSet<u64>>,
+    lost_replies: Mutex<BTreeSet<u64>>,
     /// Drawn from only while a path is lost.
     random: Mutex<SimRandom>,
 }
@@ -36,42 +36,42 @@ pub struct StoragePaths {
 impl StoragePaths {
     pub fn new(seed: u64) -> StoragePaths {
         let random = Mutex::new(SimRandom::new(seed ^ 0x70a7_4105));
-        StoragePaths { losses: Mutex::default(), unanswered: Mutex::default(), random }
+        StoragePaths { losses: Mutex::default(), lost_replies: Mutex::default(), random }
     }
 
     /// Ends all losses.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.losses.lock().clear();
     }
 
-    fn loss(&self, submitted: &Submitted) -> Option<PathLoss> {
+    fn active_loss(&self, submitted: &SubmittedOperation) -> Option<PathLoss> {
         // The simulation itself prepares and reads volumes as node 0.
-        let node = Some(submitted.by.node.0).filter(|node| *node > 0)?;
+        let node = Some(submitted.issuer.node.0).filter(|node| *node > 0)?;
         let losses = self.losses.lock();
         let mut losses = losses.iter().map(|(_, loss)| *loss);
         losses.find(|loss| loss.node.is_none_or(|lost| lost == node))
     }
 
     /// True if an operation that is about to be carried out has not reached the storage.
-    pub fn loses_request(&self, submitted: &Submitted) -> bool {
-        let loss = self.loss(submitted);
+    pub fn loses_request(&self, submitted: &SubmittedOperation) -> bool {
+        let loss = self.active_loss(submitted);
         loss.is_some_and(|loss| !self.random.lock().percent(loss.carried_out_percent))
     }
 
     /// Loses the answer of an operation if its path is lost. Returns how long its issuer waits for the error.
-    pub fn lose_answer(&self, submitted: &Submitted) -> Option<Duration> {
-        let loss = self.loss(submitted)?;
-        self.unanswered.lock().insert(submitted.number);
+    pub fn maybe_lose_reply(&self, submitted: &SubmittedOperation) -> Option<Duration> {
+        let loss = self.active_loss(submitted)?;
+        self.lost_replies.lock().insert(submitted.number);
         Some(loss.timeout)
     }
 
     /// True if the answer of the operation was lost. Forgets the operation.
-    pub fn has_lost_answer(&self, submitted: &Submitted) -> bool {
-        self.unanswered.lock().remove(&submitted.number)
+    pub fn take_lost_reply(&self, submitted: &SubmittedOperation) -> bool {
+        self.lost_replies.lock().remove(&submitted.number)
     }
 }
 
-impl World {
+impl SimWorld {
     /// For a while, a node or all nodes do not reach a volume.
     pub fn lose_storage(&self, volume: VolumeId, loss: PathLoss, lasts: Duration) {
         let Some(storage) = self.storages.iter().find(|storage| storage.id == volume) else {
@@ -81,12 +81,12 @@ impl World {
             Some(node) => format!("node {node} does not reach"),
             None => "no node reaches".to_owned(),
         };
-        self.recorder.fault(format!("{nodes} volume {} for {lasts:?}", volume.0));
+        self.recorder.record_fault(format!("{nodes} volume {} for {lasts:?}", volume.0));
         self.recorder.count("storage_paths_lost", 1);
-        let number = self.below(u64::MAX);
+        let number = self.random_below(u64::MAX);
         storage.paths.losses.lock().push((number, loss));
         let paths = storage.paths.clone();
-        self.on_the_outside(async move {
+        self.spawn_outside_nodes(async move {
             sleep(lasts).await;
             paths.losses.lock().retain(|(other, _)| *other != number);
         });

@@ -7,12 +7,12 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::World;
-use crate::event::At;
-use crate::plan::Fencing;
+use super::SimWorld;
+use crate::event::SimTime;
+use crate::plan::SimFencingMode;
 
 /// A task for the supervisor.
-pub enum Task {
+pub enum SupervisorTask {
     Start {
         node: u64,
         after: Duration,
@@ -20,51 +20,52 @@ pub enum Task {
     /// Ends the freeze that began at this time, but no later one.
     Thaw {
         node: u64,
-        since: At,
+        since: SimTime,
         after: Duration,
     },
     /// Any other task.
-    Run(BoxFuture<'static, ()>),
+    Spawn(BoxFuture<'static, ()>),
     /// Sent when a node has ended itself, for a new process.
-    Again {
+    Restart {
         node: u64,
         boot: u64,
-        why: String,
+        reason: String,
     },
 }
 
 /// Time after which the service manager restarts a process.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 
-pub async fn run(world: Weak<World>, mut tasks: mpsc::UnboundedReceiver<Task>) {
+pub async fn run(world: Weak<SimWorld>, mut tasks: mpsc::UnboundedReceiver<SupervisorTask>) {
     while let Some(task) = tasks.recv().await {
         let Some(world) = world.upgrade() else { return };
         match task {
-            Task::Start { node, after } => {
+            SupervisorTask::Start { node, after } => {
                 tokio::spawn(start(world, node, after));
             }
-            Task::Thaw { node, since, after } => {
+            SupervisorTask::Thaw { node, since, after } => {
                 tokio::spawn(async move {
                     sleep(after).await;
-                    if world.freezer.stands_since(node, since) {
+                    if world.freezer.is_frozen_since(node, since) {
                         world.thaw(node);
                     }
                 });
             }
-            Task::Run(work) => {
+            SupervisorTask::Spawn(work) => {
                 tokio::spawn(work);
             }
-            Task::Again { node, boot, why } => {
-                if world.machine(node).boots() == boot {
-                    if world.machine(node).is_spoilt() {
+            SupervisorTask::Restart { node, boot, reason } => {
+                if world.machine(node).boot_count() == boot {
+                    if world.machine(node).has_lost_data() {
                         // The log of such a node tells its administrator not to start it again.
                         world.machine(node).set_retired(true);
-                        world.replace(node);
+                        world.replace_node(node);
                     }
-                    world.recorder.fault(format!("node {node} ended itself: {why}"));
+                    world.recorder.record_fault(format!("node {node} ended itself: {reason}"));
                     world.recorder.count("ended_themselves", 1);
-                    world.note_loss(node, "has ended itself");
-                    let down = world.machine(node).down_in_order().unwrap_or(AGAIN_AFTER);
+                    world.record_node_loss(node, "has ended itself");
+                    let down =
+                        world.machine(node).requested_restart_delay().unwrap_or(RESTART_DELAY);
                     world.crash(node, false, down);
                 }
             }
@@ -75,11 +76,11 @@ pub async fn run(world: Weak<World>, mut tasks: mpsc::UnboundedReceiver<Task>) {
 /// Starts a process of a node after a while. On one host, a process starts only when no operation of the
 /// earlier one can reach the storage: both hold the same lock, which is released after the last system call of
 /// the dead process. A separate storage carries out earlier operations until it refuses them.
-async fn start(world: Arc<World>, node: u64, after: Duration) {
+async fn start(world: Arc<SimWorld>, node: u64, after: Duration) {
     sleep(after).await;
     let machine = world.machine(node);
-    if let Some(last) = machine.last_life() {
-        while world.plan.fencing == Fencing::Kill && !world.is_drained(last) {
+    if let Some(last) = machine.last_incarnation() {
+        while world.plan.fencing == SimFencingMode::Kill && !world.is_drained(last) {
             sleep(Duration::from_millis(1)).await;
         }
     }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::Cluster;
+use crate::cluster::TestCluster;
 
 /// How long the nodes are watched.
-const WATCHED: Duration = Duration::from_secs(10);
+const SAMPLE_DURATION: Duration = Duration::from_secs(10);
 
 /// Watches all nodes. Returns a sentence with the share of a core that each one has used.
-pub async fn measure(cluster: &Cluster, leader: u64) -> Result<String, String> {
+pub async fn measure(cluster: &TestCluster, leader: u64) -> Result<String, String> {
     let times = || {
         let of_node = |node| {
             let pid = cluster.process(node)?.pid;
@@ -23,15 +23,15 @@ pub async fn measure(cluster: &Cluster, leader: u64) -> Result<String, String> {
         cluster.nodes().map(of_node).collect::<Result<Vec<_>, String>>()
     };
     let before = times()?;
-    let begun = Instant::now();
-    sleep(WATCHED).await;
+    let started_at = Instant::now();
+    sleep(SAMPLE_DURATION).await;
     let after = times()?;
-    let watched = begun.elapsed();
+    let elapsed = started_at.elapsed();
     let share = |(node, (before, after)): (u64, (&ThreadTimes, &ThreadTimes))| {
         let used = after.iter().map(|(thread, time)| {
             time.saturating_sub(before.get(thread).copied().unwrap_or_default())
         });
-        let percent = used.sum::<Duration>().as_secs_f64() / watched.as_secs_f64() * 100.0;
+        let percent = used.sum::<Duration>().as_secs_f64() / elapsed.as_secs_f64() * 100.0;
         format!("{percent:.2} %{}", if node == leader { " (leader)" } else { "" })
     };
     let shares: Vec<String> = cluster.nodes().zip(before.iter().zip(&after)).map(share).collect();

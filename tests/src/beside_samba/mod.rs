@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::client::Account;
-use crate::cluster::{Cluster, Kind, Settings, program};
-use crate::failover::machine::Machine;
+use crate::client::TestAccount;
+use crate::cluster::{ClusterKind, ClusterSettings, TestCluster, program_under_test};
+use crate::failover::machine::MachineInfo;
 use crate::json::field;
-use cases::{Case, Figure};
-use samba::Samba;
-use table::{HEADINGS, Round, Row};
+use cases::{BenchmarkCase, MetricKind};
+use samba::SambaServer;
+use table::{HEADINGS, RoundMeasurement, TableRow};
 
 /// Text of `beside-samba --help`.
 pub const LONG_ABOUT: &str = "\
@@ -33,14 +33,14 @@ Prints the table of docs/measurements.md, which takes about ten minutes. --only,
 Exit status: 0 everything was measured, 2 something could not be measured.";
 
 /// Time limit for the cluster to serve.
-const START_LIMIT: Duration = Duration::from_secs(60);
-const NOT_RUN: u8 = 2;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const EXIT_NOT_RUN: u8 = 2;
 /// Names of the two shares of each server, and of their folders. Only the second is continuously available.
 const SHARES: [&str; 2] = ["ordinary", "available"];
 
 /// What to compare, and how.
 #[derive(Args, Clone, Debug)]
-pub struct Arguments {
+pub struct ComparisonArguments {
     /// Measurements of "holdfast bench" [default: stat,open,create,list,write,read]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Option<Vec<String>>,
@@ -61,24 +61,28 @@ pub struct Arguments {
     continuously_available: bool,
 }
 
-impl Arguments {
+impl ComparisonArguments {
     /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
-    fn chosen(&self) -> Option<Vec<Case>> {
+    fn selected_cases(&self) -> Option<Vec<BenchmarkCase>> {
         let is_spread = self.spread;
-        let is_available = self.continuously_available;
-        if self.only.is_none() && self.clients.is_none() && !is_spread && !is_available {
+        let is_continuously_available = self.continuously_available;
+        if self.only.is_none() && self.clients.is_none() && !is_spread && !is_continuously_available
+        {
             return None;
         }
-        let usual = ["stat", "open", "create", "list", "write", "read"].map(str::to_owned);
+        let defaults = ["stat", "open", "create", "list", "write", "read"].map(str::to_owned);
         let clients = self.clients.as_deref().unwrap_or(&[1, 8, 64]);
-        let case =
-            |name: &String| Case { is_spread, is_available, ..Case::new(name, name, clients) };
-        Some(self.only.as_deref().unwrap_or(&usual).iter().map(case).collect())
+        let case = |name: &String| BenchmarkCase {
+            is_spread,
+            is_continuously_available,
+            ..BenchmarkCase::new(name, name, clients)
+        };
+        Some(self.only.as_deref().unwrap_or(&defaults).iter().map(case).collect())
     }
 }
 
 /// Runs `holdfast-tests beside-samba`.
-pub fn main(arguments: Arguments) -> ExitCode {
+pub fn main(arguments: ComparisonArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let compared = match runtime {
         Ok(runtime) => runtime.block_on(compare(&arguments)),
@@ -88,35 +92,42 @@ pub fn main(arguments: Arguments) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("holdfast-tests: {reason}");
-            ExitCode::from(NOT_RUN)
+            ExitCode::from(EXIT_NOT_RUN)
         }
     }
 }
 
 /// A server as `holdfast bench` reaches it.
-struct Server {
+struct BenchmarkTarget {
     /// Address and port of each node.
     nodes: Vec<String>,
-    account: Account,
+    account: TestAccount,
 }
 
-async fn compare(arguments: &Arguments) -> Result<(), String> {
-    let account = Account::of_runners();
-    let settings = Settings { program: program()?, nodes: 3, account: account.clone() };
-    let cluster = Cluster::start(settings, Kind::Plain).await?;
-    cluster.whole(START_LIMIT).await?;
+async fn compare(arguments: &ComparisonArguments) -> Result<(), String> {
+    let account = TestAccount::standard();
+    let settings =
+        ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
+    let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
+    cluster.wait_until_all_listen(START_TIMEOUT).await?;
     add_shares(&cluster).await?;
-    let samba = Samba::start(&cluster.folder().join("samba"), SHARES).await?;
+    let samba = SambaServer::start(&cluster.directory().join("samba"), SHARES).await?;
     let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
     let servers = [
-        Server { nodes: vec![format!("127.0.0.1:{}", samba.port)], account: Samba::account() },
-        Server { nodes, account },
+        BenchmarkTarget {
+            nodes: vec![format!("127.0.0.1:{}", samba.port)],
+            account: SambaServer::account(),
+        },
+        BenchmarkTarget { nodes, account },
     ];
 
-    println!("{}.", Machine::look(cluster.folder())?);
-    let chosen = arguments.chosen();
+    println!("{}.", MachineInfo::measure(cluster.directory())?);
+    let chosen = arguments.selected_cases();
     if chosen.is_none() {
-        println!("{}", idle::measure(&cluster, cluster.leader(START_LIMIT).await?).await?);
+        println!(
+            "{}",
+            idle::measure(&cluster, cluster.wait_for_leader(START_TIMEOUT).await?).await?
+        );
     }
     println!("\n{HEADINGS}");
     let mut failed = 0;
@@ -134,43 +145,48 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
     if failed > 0 { Err(format!("measurements that failed: {failed}")) } else { Ok(()) }
 }
 
-async fn add_shares(cluster: &Cluster) -> Result<(), String> {
+async fn add_shares(cluster: &TestCluster) -> Result<(), String> {
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
-        let folder = cluster.volume().join(share);
-        std::fs::create_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let directory = cluster.volume().join(share);
+        std::fs::create_dir(&directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
         cluster
-            .administer(1, &[&["share", "add", share, "--path", share], options].concat())
+            .run_admin_command(1, &[&["share", "add", share, "--path", share], options].concat())
             .await?;
     }
     Ok(())
 }
 
 fn measure_in_turn<'c>(
-    arguments: &Arguments,
-    [samba, holdfast]: &[Server; 2],
-    case: &'c Case,
-) -> Result<Row<'c>, String> {
+    arguments: &ComparisonArguments,
+    [samba, holdfast]: &[BenchmarkTarget; 2],
+    case: &'c BenchmarkCase,
+) -> Result<TableRow<'c>, String> {
     let round = |clients| {
         let samba = measure(arguments, samba, case, clients)?;
         let holdfast = measure(arguments, holdfast, case, clients)?;
-        Ok(Round { samba, holdfast: holdfast.ok_or("Holdfast does not offer it on this share")? })
+        Ok(RoundMeasurement {
+            samba,
+            holdfast: holdfast.ok_or("Holdfast does not offer it on this share")?,
+        })
     };
     let rounds = |clients: &u64| (0..arguments.rounds).map(|_| round(*clients)).collect();
-    Ok(Row { case, rounds: case.clients.iter().map(rounds).collect::<Result<_, String>>()? })
+    Ok(TableRow { case, rounds: case.clients.iter().map(rounds).collect::<Result<_, String>>()? })
 }
 
 /// The figure of a case. None if the server does not offer what it measures.
 fn measure(
-    arguments: &Arguments,
-    server: &Server,
-    case: &Case,
+    arguments: &ComparisonArguments,
+    server: &BenchmarkTarget,
+    case: &BenchmarkCase,
     clients: u64,
 ) -> Result<Option<f64>, String> {
     let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
-    let target = format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_available)]);
+    let target =
+        format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_continuously_available)]);
     let clients = clients.to_string();
     let seconds = arguments.seconds.to_string();
-    let mut bench = Command::new(program()?)
+    let mut bench = Command::new(program_under_test()?)
         .args(["bench", &target, "--user", &server.account.user, "--json"])
         .args(["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds])
         .args(&case.options)
@@ -187,10 +203,10 @@ fn measure(
     if field(&json, "state") == Some("not offered") {
         return Ok(None);
     }
-    let (name, unit) = match case.figure() {
-        Figure::Rate => ("operations_per_second", 1.0),
-        Figure::Throughput => ("bytes_per_second", 1e6),
-        Figure::Latency => ("median_microseconds", 1e3),
+    let (name, unit) = match case.metric() {
+        MetricKind::Rate => ("operations_per_second", 1.0),
+        MetricKind::Throughput => ("bytes_per_second", 1e6),
+        MetricKind::Latency => ("median_microseconds", 1e3),
     };
     match field(&json, name).and_then(|value| value.parse::<f64>().ok()) {
         Some(value) => Ok(Some(value / unit)),

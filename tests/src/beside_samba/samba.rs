@@ -12,41 +12,41 @@ use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use crate::client::Account;
-use crate::cluster::Process;
+use crate::client::TestAccount;
+use crate::cluster::ProcessHandle;
 
 /// Time limit for Samba to accept connections, and to end.
-const LIMIT: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running `smbd`. When dropped, it is ended.
-pub struct Samba {
+pub struct SambaServer {
     child: Child,
     pub port: u16,
 }
 
-impl Samba {
+impl SambaServer {
     /// The only user. Samba needs an account of the host for each of its users.
-    pub fn account() -> Account {
-        Account {
+    pub fn account() -> TestAccount {
+        TestAccount {
             user: "root".to_owned(),
             password: "a password".to_owned(),
-            ..Account::of_runners()
+            ..TestAccount::standard()
         }
     }
 
-    /// Starts Samba. Everything that it writes is in `folder`. On the second of its `shares`, it confirms only what
+    /// Starts Samba. Everything that it writes is in `directory`. On the second of its `shares`, it confirms only what
     /// is on the disk.
-    pub async fn start(folder: &Path, shares: [&str; 2]) -> Result<Samba, String> {
-        let at = |error: std::io::Error| format!("{}: {error}", folder.display());
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(at)?;
-        let port = listener.local_addr().map_err(at)?.port();
+    pub async fn start(directory: &Path, shares: [&str; 2]) -> Result<SambaServer, String> {
+        let with_path = |error: std::io::Error| format!("{}: {error}", directory.display());
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(with_path)?;
+        let port = listener.local_addr().map_err(with_path)?.port();
         drop(listener);
         for share in shares {
-            fs::create_dir_all(folder.join(share)).map_err(at)?;
+            fs::create_dir_all(directory.join(share)).map_err(with_path)?;
         }
-        let file = folder.join("smb.conf");
-        fs::write(&file, settings(folder, port, shares)).map_err(at)?;
+        let file = directory.join("smb.conf");
+        fs::write(&file, settings(directory, port, shares)).map_err(with_path)?;
         add_user(&file)?;
         let child = Command::new("smbd")
             .args(["--foreground", "--no-process-group", "--configfile"])
@@ -58,28 +58,29 @@ impl Samba {
             .process_group(0)
             .spawn()
             .map_err(|error| missing("smbd", &error))?;
-        let mut samba = Samba { child, port };
-        samba.until_ready().await?;
+        let mut samba = SambaServer { child, port };
+        samba.wait_until_ready().await?;
         Ok(samba)
     }
 
-    async fn until_ready(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + LIMIT;
+    async fn wait_until_ready(&mut self) -> Result<(), String> {
+        let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.is_err() {
             let ended = self.child.try_wait().map_err(|error| error.to_string())?;
             if ended.is_some() || Instant::now() > deadline {
                 return Err("smbd does not accept connections".to_owned());
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 }
 
-impl Drop for Samba {
+impl Drop for SambaServer {
     fn drop(&mut self) {
-        let asked = Process::open(self.child.id()).and_then(|smbd| smbd.send(Signal::TERM));
-        let ended = match asked {
+        let signalled =
+            ProcessHandle::open(self.child.id()).and_then(|smbd| smbd.send_signal(Signal::TERM));
+        let ended = match signalled {
             Ok(()) => self.child.wait().map(drop),
             Err(_) => self.child.kill(),
         };
@@ -89,8 +90,8 @@ impl Drop for Samba {
     }
 }
 
-fn settings(folder: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> String {
-    let home = folder.display();
+fn settings(directory: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> String {
+    let home = directory.display();
     // Samba grants durable handles only without POSIX locks.
     let share = |name: &str, syncs: &str| {
         format!(
@@ -99,12 +100,12 @@ fn settings(folder: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> String {
         )
     };
     let shares = share(ordinary, "no") + &share(stable, "yes");
-    let folders =
+    let directories =
         ["private dir", "state directory", "cache directory", "lock directory", "pid directory"]
             .map(|name| format!("{name} = {home}\n"))
             .concat();
     format!(
-        "[global]\nserver role = standalone server\npassdb backend = tdbsam\n{folders}\
+        "[global]\nserver role = standalone server\npassdb backend = tdbsam\n{directories}\
          ncalrpc dir = {home}/ncalrpc\nlog file = {home}/log\nsmb ports = {port}\n\
          interfaces = lo\nbind interfaces only = yes\ndisable netbios = yes\nload printers = no\n\
          disable spoolss = yes\nprintcap name = /dev/null\n{shares}"
@@ -116,8 +117,8 @@ fn missing(program: &str, error: &std::io::Error) -> String {
 }
 
 fn add_user(settings: &Path) -> Result<(), String> {
-    let Account { user, password, .. } = Samba::account();
-    let mut adding = Command::new("smbpasswd")
+    let TestAccount { user, password, .. } = SambaServer::account();
+    let mut child = Command::new("smbpasswd")
         .arg("-c")
         .arg(settings)
         .args(["-a", "-s", &user])
@@ -125,10 +126,10 @@ fn add_user(settings: &Path) -> Result<(), String> {
         .stdout(Stdio::null())
         .spawn()
         .map_err(|error| missing("smbpasswd", &error))?;
-    let mut input = adding.stdin.take().ok_or("smbpasswd has no input")?;
+    let mut input = child.stdin.take().ok_or("smbpasswd has no input")?;
     let sent = writeln!(input, "{password}\n{password}");
     drop(input);
-    let status = adding.wait().map_err(|error| format!("smbpasswd: {error}"))?;
+    let status = child.wait().map_err(|error| format!("smbpasswd: {error}"))?;
     sent.map_err(|error| format!("smbpasswd: {error}"))?;
     match status.success() {
         true => Ok(()),

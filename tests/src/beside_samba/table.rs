@@ -2,29 +2,33 @@
 
 use std::fmt;
 
-use super::cases::{Case, Figure};
+use super::cases::{BenchmarkCase, MetricKind};
 
 pub const HEADINGS: &str =
     "| measurement | clients | Samba | Holdfast | ratio |\n|---|---:|---:|---:|---:|";
 
-/// The figures of one round, in the unit of their [`Figure`].
+/// The figures of one round, in the unit of their [`MetricKind`].
 #[derive(Clone, Copy, Debug)]
-pub struct Round {
+pub struct RoundMeasurement {
     /// None if Samba does not offer what is measured.
     pub samba: Option<f64>,
     pub holdfast: f64,
 }
 
 /// A case with its rounds for each number of clients.
-pub struct Row<'c> {
-    pub case: &'c Case,
-    pub rounds: Vec<Vec<Round>>,
+pub struct TableRow<'c> {
+    pub case: &'c BenchmarkCase,
+    pub rounds: Vec<Vec<RoundMeasurement>>,
 }
 
-impl Row<'_> {
+impl TableRow<'_> {
     /// The median of a value for each number of clients.
-    fn cell(&self, decimals: usize, value: impl Fn(&Round) -> Option<f64>) -> Option<String> {
-        let median = |rounds: &Vec<Round>| {
+    fn cell(
+        &self,
+        decimals: usize,
+        value: impl Fn(&RoundMeasurement) -> Option<f64>,
+    ) -> Option<String> {
+        let median = |rounds: &Vec<RoundMeasurement>| {
             let mut values = rounds.iter().map(&value).collect::<Option<Vec<f64>>>()?;
             values.sort_by(f64::total_cmp);
             values.get(values.len() / 2).map(|median| format!("{median:.decimals$}"))
@@ -33,19 +37,19 @@ impl Row<'_> {
     }
 }
 
-impl fmt::Display for Row<'_> {
+impl fmt::Display for TableRow<'_> {
     /// Shows medians. The ratio is that of a round, because other load changes from one round to the next. Above 1,
     /// Holdfast is faster.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let figure = self.case.figure();
-        let (unit, decimals) = match figure {
-            Figure::Rate => ("1/s", 0),
-            Figure::Throughput => ("MB/s", 0),
-            Figure::Latency => ("ms", 2),
+        let metric = self.case.metric();
+        let (unit, decimals) = match metric {
+            MetricKind::Rate => ("1/s", 0),
+            MetricKind::Throughput => ("MB/s", 0),
+            MetricKind::Latency => ("ms", 2),
         };
-        let ratio = |round: &Round| match figure {
-            Figure::Latency => Some(round.samba? / round.holdfast),
-            Figure::Rate | Figure::Throughput => Some(round.holdfast / round.samba?),
+        let ratio = |round: &RoundMeasurement| match metric {
+            MetricKind::Latency => Some(round.samba? / round.holdfast),
+            MetricKind::Rate | MetricKind::Throughput => Some(round.holdfast / round.samba?),
         };
         let samba = self.cell(decimals, |round| round.samba).unwrap_or("not offered".to_owned());
         let holdfast = self.cell(decimals, |round| Some(round.holdfast)).unwrap_or_default();
@@ -62,9 +66,9 @@ mod tests {
     use super::*;
 
     fn row(measurement: &str, clients: &[u64], rounds: &[&[(Option<f64>, f64)]]) -> String {
-        let round = |&(samba, holdfast): &(Option<f64>, f64)| Round { samba, holdfast };
+        let round = |&(samba, holdfast): &(Option<f64>, f64)| RoundMeasurement { samba, holdfast };
         let rounds = rounds.iter().map(|rounds| rounds.iter().map(round).collect()).collect();
-        Row { case: &Case::new("it", measurement, clients), rounds }.to_string()
+        TableRow { case: &BenchmarkCase::new("it", measurement, clients), rounds }.to_string()
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 mod logon;
 
-pub use logon::{Account, Link, Logon};
+pub use logon::{LogonAttempt, ShareConnection, TestAccount};
 
-pub use holdfast_client::connection::{CachedBlock, Connection, Leases, Parting, Watcher};
-pub use holdfast_client::{Exchange, NoAnswer, Patience};
+pub use holdfast_client::connection::{
+    CachedBlock, ClientConnection, CloseMode, ConnectionMonitor, LeaseCache,
+};
+pub use holdfast_client::{NoResponse, ResponseTimeouts, SmbConnection};
 use holdfast_proto::NtStatus;
 pub use holdfast_proto::msg::Envelope;
 

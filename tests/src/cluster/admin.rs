@@ -2,16 +2,21 @@
 
 use std::process::{Command, Stdio};
 
-use super::running::Cluster;
+use super::running::TestCluster;
 
-impl Cluster {
+impl TestCluster {
     /// Runs a command on a node and returns its output. An error means that the node refuses.
-    pub async fn administer(&self, node: u64, words: &[&str]) -> Result<String, String> {
+    pub async fn run_admin_command(&self, node: u64, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(&self.settings.program);
-        command.args(words).arg("--node-dir").arg(self.node_folder(node)).stdin(Stdio::null());
+        command
+            .args(arguments)
+            .arg("--node-dir")
+            .arg(self.data_directory(node))
+            .stdin(Stdio::null());
         let output = tokio::task::spawn_blocking(move || command.output()).await;
         let output = output.map_err(|error| error.to_string())?;
-        let output = output.map_err(|error| format!("holdfast {}: {error}", words.join(" ")))?;
+        let output =
+            output.map_err(|error| format!("holdfast {}: {error}", arguments.join(" ")))?;
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),

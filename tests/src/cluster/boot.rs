@@ -10,45 +10,49 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::random::Random;
+use crate::random::SeededRandom;
 
 /// Mounts a file over the kernel's boot id, and runs the given command line.
 const WITH_BOOT_ID: &str = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
 
 /// A simulated boot.
-pub struct Boot {
+pub struct SimulatedBoot {
     boot_id: PathBuf,
-    library: PathBuf,
-    ahead: Duration,
+    faketime_library: PathBuf,
+    clock_offset: Duration,
 }
 
-impl Boot {
-    /// Prepares a boot whose wall clock is `ahead` of the host's. The error names what is missing.
-    pub fn new(root: &Path, ahead: Duration, random: &mut Random) -> Result<Boot, String> {
+impl SimulatedBoot {
+    /// Prepares a boot whose wall clock is `clock_offset` of the host's. The error names what is missing.
+    pub fn new(
+        root: &Path,
+        clock_offset: Duration,
+        random: &mut SeededRandom,
+    ) -> Result<SimulatedBoot, String> {
         let boot_id = root.join("boot_id");
         fs::write(&boot_id, format!("{}\n", uuid(random)))
             .map_err(|error| format!("{}: {error}", boot_id.display()))?;
-        Ok(Boot { boot_id, library: library()?, ahead })
+        Ok(SimulatedBoot { boot_id, faketime_library: faketime_library()?, clock_offset })
     }
 
     /// What this machine lacks to simulate a boot.
-    pub fn lacks() -> Option<String> {
-        library().err()
+    pub fn missing_prerequisite() -> Option<String> {
+        faketime_library().err()
     }
 
     /// Command prefix that runs a program in the simulated boot. The boot clock begins at 0 now.
-    pub fn words(&self) -> Vec<String> {
+    pub fn command_prefix(&self) -> Vec<String> {
         let from_zero = |clock| (-clock_gettime(clock).tv_sec).to_string();
-        let mut words: Vec<String> = ["unshare", "--mount", "--time"].map(str::to_owned).into();
-        words.extend(["--boottime".to_owned(), from_zero(ClockId::Boottime)]);
-        words.extend(["--monotonic".to_owned(), from_zero(ClockId::Monotonic)]);
-        words.extend(["/bin/sh", "-c", WITH_BOOT_ID].map(str::to_owned));
-        words.push(self.boot_id.display().to_string());
-        words.push("env".to_owned());
-        words.push(format!("LD_PRELOAD={}", self.library.display()));
-        words.push(format!("FAKETIME=+{}", self.ahead.as_secs()));
-        words.extend(["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"].map(str::to_owned));
-        words
+        let mut argv: Vec<String> = ["unshare", "--mount", "--time"].map(str::to_owned).into();
+        argv.extend(["--boottime".to_owned(), from_zero(ClockId::Boottime)]);
+        argv.extend(["--monotonic".to_owned(), from_zero(ClockId::Monotonic)]);
+        argv.extend(["/bin/sh", "-c", WITH_BOOT_ID].map(str::to_owned));
+        argv.push(self.boot_id.display().to_string());
+        argv.push("env".to_owned());
+        argv.push(format!("LD_PRELOAD={}", self.faketime_library.display()));
+        argv.push(format!("FAKETIME=+{}", self.clock_offset.as_secs()));
+        argv.extend(["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"].map(str::to_owned));
+        argv
     }
 }
 
@@ -66,17 +70,19 @@ fn offset_of(text: &str) -> Option<i64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
-fn uuid(random: &mut Random) -> String {
+fn uuid(random: &mut SeededRandom) -> String {
     let number = (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64());
     let digits = format!("{number:032x}");
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
-fn library() -> Result<PathBuf, String> {
-    let folders = ["/usr/lib", "/usr/lib64"].map(PathBuf::from);
-    let below = folders.iter().filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
-    let all = below.map(|entry| entry.path()).chain(folders.clone());
-    let file = all.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|it| it.is_file());
+fn faketime_library() -> Result<PathBuf, String> {
+    let directories = ["/usr/lib", "/usr/lib64"].map(PathBuf::from);
+    let below =
+        directories.iter().filter_map(|directory| fs::read_dir(directory).ok()).flatten().flatten();
+    let all = below.map(|entry| entry.path()).chain(directories.clone());
+    let file =
+        all.map(|directory| directory.join("faketime/libfaketimeMT.so.1")).find(|it| it.is_file());
     file.ok_or_else(|| {
         "libfaketime is missing: the wall clock of nodes cannot be set (Debian, Ubuntu: apt install \
          faketime)"
@@ -97,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_boot_id_looks_like_one() {
-        let id = uuid(&mut Random::new(3));
+        let id = uuid(&mut SeededRandom::new(3));
         let lengths: Vec<usize> = id.split('-').map(str::len).collect();
         assert_eq!(lengths, [8, 4, 4, 4, 12]);
     }

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::keeper::Keeper;
-use super::process::Process;
-use super::running::{Cluster, Run};
-use crate::layer::{Life, Lost, Storage};
-use crate::random::Random;
+use super::process::ProcessHandle;
+use super::running::{Supervision, TestCluster};
+use super::supervisor::NodeSupervisor;
+use crate::layer::{LayeredStorage, LostChanges, ProcessIo};
+use crate::random::SeededRandom;
 
 /// The storages of a cluster whose power can fail. A layer under each of them tracks unsynced changes.
-pub struct Storages {
+pub struct CrashableStorages {
     /// The storage of the share, for all nodes.
-    share: Arc<Storage>,
+    share: Arc<LayeredStorage>,
     /// The storages of the nodes' data directories, from node 1 on.
-    folders: Vec<Arc<Storage>>,
+    data_directories: Vec<Arc<LayeredStorage>>,
 }
 
 /// Parts of a cluster that lose their power.
@@ -27,80 +27,89 @@ pub struct PowerCut {
     /// Nodes that lose their power, with their data directories.
     pub nodes: Vec<u64>,
     /// True if the storage of the share loses its power as well. All nodes must then be in `nodes`.
-    pub share: bool,
+    pub includes_share: bool,
     /// How many of a hundred unsynced changes survive, in any order.
-    pub survive: u64,
+    pub survival_percent: u64,
 }
 
-impl Storages {
+impl CrashableStorages {
     /// Puts a layer under the share in `volume` and under each of the nodes' data directories.
     pub fn new<'a>(
         root: &Path,
         volume: &Path,
-        folders: impl Iterator<Item = &'a Path>,
-    ) -> Result<Storages, String> {
-        let share = Arc::new(Storage::that_forgets(volume, root)?);
-        let folders = folders.map(|folder| Storage::over(folder, root).map(Arc::new));
-        Ok(Storages { share, folders: folders.collect::<Result<_, _>>()? })
+        directories: impl Iterator<Item = &'a Path>,
+    ) -> Result<CrashableStorages, String> {
+        let share = Arc::new(LayeredStorage::crashable(volume, root)?);
+        let directories = directories
+            .map(|directory| LayeredStorage::crashable_in_place(directory, root).map(Arc::new));
+        Ok(CrashableStorages { share, data_directories: directories.collect::<Result<_, _>>()? })
     }
 
     /// The storages that a node uses: the share's and its own.
-    pub fn of(&self, node: u64) -> Result<[&Arc<Storage>; 2], String> {
-        let folder =
-            usize::try_from(node).ok().and_then(|node| self.folders.get(node.checked_sub(1)?));
-        Ok([&self.share, folder.ok_or_else(|| format!("there is no node {node}"))?])
+    pub fn of_node(&self, node: u64) -> Result<[&Arc<LayeredStorage>; 2], String> {
+        let directory = usize::try_from(node)
+            .ok()
+            .and_then(|node| self.data_directories.get(node.checked_sub(1)?));
+        Ok([&self.share, directory.ok_or_else(|| format!("there is no node {node}"))?])
     }
 
     /// The storage of the share.
-    pub fn share(&self) -> &Arc<Storage> {
+    pub fn share(&self) -> &Arc<LayeredStorage> {
         &self.share
     }
 
     /// Discards the recorded operations, which no check uses.
-    pub fn forget(&self) {
-        for storage in self.folders.iter().chain([&self.share]) {
+    pub fn clear_operations(&self) {
+        for storage in self.data_directories.iter().chain([&self.share]) {
             storage.forget_before(tokio::time::Instant::now());
         }
     }
 
     /// Unmounts everything. The nodes must have ended.
-    pub fn end(&self) {
-        for storage in self.folders.iter().chain([&self.share]) {
-            storage.end();
+    pub fn unmount(&self) {
+        for storage in self.data_directories.iter().chain([&self.share]) {
+            storage.unmount();
         }
     }
 }
 
-impl Cluster {
+impl TestCluster {
     /// Cuts the power, discards unsynced changes, and turns the power on again. Returns what was lost. Does not
     /// wait until the nodes serve.
     pub async fn cut_power(
         &self,
         cut: &PowerCut,
-        random: &mut Random,
+        random: &mut SeededRandom,
         limit: Duration,
-    ) -> Result<Lost, String> {
-        let processes = self.with_keeper(|keeper| end_at_once(keeper, self.storages()?, cut))?;
+    ) -> Result<LostChanges, String> {
+        let processes = self.with_supervisor(|supervisor| {
+            kill_simultaneously(supervisor, self.crashable_storages()?, cut)
+        })?;
         for process in &processes {
-            process.ended(limit).await?;
+            process.wait_for_exit(limit).await?;
         }
-        let storages = self.storages()?;
-        let mut lost = Lost::default();
-        if cut.share {
-            lost.add(storages.share.lose(random, cut.survive)?);
+        let storages = self.crashable_storages()?;
+        let mut lost = LostChanges::default();
+        if cut.includes_share {
+            lost.add(storages.share.lose_unsynced(random, cut.survival_percent)?);
         }
         for node in &cut.nodes {
-            let [_, folder] = storages.of(*node)?;
-            lost.add(folder.lose(random, cut.survive)?);
+            let [_, directory] = storages.of_node(*node)?;
+            lost.add(directory.lose_unsynced(random, cut.survival_percent)?);
         }
-        storages.forget();
-        self.with_keeper(|keeper| cut.nodes.iter().try_for_each(|node| keeper.power(*node, true)))?;
+        storages.clear_operations();
+        self.with_supervisor(|supervisor| {
+            cut.nodes.iter().try_for_each(|node| supervisor.set_power(*node, true))
+        })?;
         Ok(lost)
     }
 
-    fn with_keeper<T>(&self, act: impl FnOnce(&Keeper) -> Result<T, String>) -> Result<T, String> {
-        match &*self.run.lock() {
-            Run::Keeper(keeper) => act(keeper),
+    fn with_supervisor<T>(
+        &self,
+        action: impl FnOnce(&NodeSupervisor) -> Result<T, String>,
+    ) -> Result<T, String> {
+        match &*self.supervision.lock() {
+            Supervision::Runner(supervisor) => action(supervisor),
             _ => Err("not a cluster whose nodes are kept one by one".to_owned()),
         }
     }
@@ -108,28 +117,28 @@ impl Cluster {
 
 /// Kills the nodes while their storages are frozen, so that everything stops at one moment. No node can see an
 /// error of its storage and report it.
-fn end_at_once(
-    keeper: &Keeper,
-    storages: &Storages,
+fn kill_simultaneously(
+    supervisor: &NodeSupervisor,
+    storages: &CrashableStorages,
     cut: &PowerCut,
-) -> Result<Vec<Process>, String> {
-    let mut lives: Vec<Arc<Life>> = Vec::new();
+) -> Result<Vec<ProcessHandle>, String> {
+    let mut process_ios: Vec<Arc<ProcessIo>> = Vec::new();
     for node in &cut.nodes {
-        keeper.power(*node, false)?;
-        for storage in storages.of(*node)? {
-            lives.push(storage.life(*node)?);
+        supervisor.set_power(*node, false)?;
+        for storage in storages.of_node(*node)? {
+            process_ios.push(storage.process_io(*node)?);
         }
     }
-    let processes = cut.nodes.iter().map(|node| keeper.process(*node));
-    let processes = processes.collect::<Result<Vec<Process>, String>>()?;
-    let frozen: Vec<_> = lives.iter().map(|life| life.freeze()).collect();
+    let processes = cut.nodes.iter().map(|node| supervisor.process(*node));
+    let processes = processes.collect::<Result<Vec<ProcessHandle>, String>>()?;
+    let frozen: Vec<_> = process_ios.iter().map(|process_io| process_io.freeze()).collect();
     let mut killed = Ok(());
     for process in &processes {
-        let sent = process.send(Signal::KILL);
+        let sent = process.send_signal(Signal::KILL);
         killed = killed.and(sent.map_err(|error| format!("process {}: {error}", process.pid)));
     }
-    for life in frozen {
-        life.end();
+    for process_io in frozen {
+        process_io.cut_off();
     }
     killed.map(|()| processes)
 }

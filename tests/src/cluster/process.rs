@@ -11,25 +11,25 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::time::{Instant, sleep};
 
 /// Interval for checks of a process's state.
-const POLL: Duration = Duration::from_micros(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// A process of this host.
 #[derive(Debug)]
-pub struct Process {
+pub struct ProcessHandle {
     pub pid: u32,
     fd: OwnedFd,
 }
 
-impl Process {
+impl ProcessHandle {
     /// Opens the process that has this id now.
-    pub fn open(pid: u32) -> io::Result<Process> {
+    pub fn open(pid: u32) -> io::Result<ProcessHandle> {
         let number = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let number = number.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
-        Ok(Process { pid, fd: pidfd_open(number, PidfdFlags::empty())? })
+        Ok(ProcessHandle { pid, fd: pidfd_open(number, PidfdFlags::empty())? })
     }
 
     /// Sends a signal. Does nothing if the process has ended.
-    pub fn send(&self, signal: Signal) -> io::Result<()> {
+    pub fn send_signal(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.fd, signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
@@ -37,41 +37,41 @@ impl Process {
     }
 
     /// True once the process has ended, even if its parent has not waited for it yet.
-    pub fn has_ended(&self) -> io::Result<bool> {
+    pub fn has_exited(&self) -> io::Result<bool> {
         let mut fds = [PollFd::new(&self.fd, PollFlags::IN)];
         Ok(poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }))? > 0)
     }
 
     /// Waits until the process has ended.
-    pub async fn ended(&self, limit: Duration) -> Result<(), String> {
-        self.until(limit, "does not end", Process::has_ended).await
+    pub async fn wait_for_exit(&self, limit: Duration) -> Result<(), String> {
+        self.poll_until(limit, "does not end", ProcessHandle::has_exited).await
     }
 
     /// Waits until every thread has stopped after SIGSTOP. Before that, a node may still release something in
     /// order. A thread that waits for the storage in the kernel counts as stopped, because it stops before it
     /// returns to the program.
-    pub async fn stands_still(&self, limit: Duration) -> Result<(), String> {
-        self.until(limit, "does not stand still", |process| {
-            Ok(process.has_ended()? || every_thread_is_stopped(process.pid)?)
+    pub async fn wait_until_stopped(&self, limit: Duration) -> Result<(), String> {
+        self.poll_until(limit, "does not stand still", |process| {
+            Ok(process.has_exited()? || every_thread_is_stopped(process.pid)?)
         })
         .await
     }
 
-    async fn until(
+    async fn poll_until(
         &self,
         limit: Duration,
-        otherwise: &str,
-        holds: impl Fn(&Process) -> io::Result<bool>,
+        failure: &str,
+        condition: impl Fn(&ProcessHandle) -> io::Result<bool>,
     ) -> Result<(), String> {
         let deadline = Instant::now() + limit;
         loop {
-            if holds(self).map_err(|error| format!("process {}: {error}", self.pid))? {
+            if condition(self).map_err(|error| format!("process {}: {error}", self.pid))? {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!("process {} {otherwise}", self.pid));
+                return Err(format!("process {} {failure}", self.pid));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -108,14 +108,14 @@ mod tests {
     #[tokio::test]
     async fn stopped_and_ended_processes_are_detected() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let process = Process::open(child.id()).unwrap();
-        assert!(!process.has_ended().unwrap());
-        process.send(Signal::STOP).unwrap();
-        process.stands_still(Duration::from_secs(5)).await.unwrap();
-        process.send(Signal::KILL).unwrap();
-        process.ended(Duration::from_secs(5)).await.unwrap();
+        let process = ProcessHandle::open(child.id()).unwrap();
+        assert!(!process.has_exited().unwrap());
+        process.send_signal(Signal::STOP).unwrap();
+        process.wait_until_stopped(Duration::from_secs(5)).await.unwrap();
+        process.send_signal(Signal::KILL).unwrap();
+        process.wait_for_exit(Duration::from_secs(5)).await.unwrap();
         child.wait().unwrap();
         // The process has ended: the signal reaches no other one, and there is no error.
-        process.send(Signal::KILL).unwrap();
+        process.send_signal(Signal::KILL).unwrap();
     }
 }

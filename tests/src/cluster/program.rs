@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Path of the program. Builds this clone's release build if it is missing.
-pub fn program() -> Result<PathBuf, String> {
+pub fn program_under_test() -> Result<PathBuf, String> {
     if let Some(named) = env::var_os("HOLDFAST_BIN") {
         let named = PathBuf::from(named);
         return match named.is_file() {

@@ -12,170 +12,177 @@ use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::boot::Boot;
-use super::dev::{Dev, START_LIMIT};
-use super::keeper::{Keeper, Kept};
-use super::leftovers::{FOLDER, HISTORY};
-use super::power::Storages;
-use super::process::Process;
-use super::status::Status;
-use crate::client::Account;
-use crate::layer::Storage;
-use crate::network::Network;
-use crate::random::Random;
+use super::boot::SimulatedBoot;
+use super::dev::{DevProcess, START_TIMEOUT};
+use super::leftovers::{DIRECTORY_PREFIX, HISTORY_EXTENSION};
+use super::power::CrashableStorages;
+use super::process::ProcessHandle;
+use super::status::ClusterStatus;
+use super::supervisor::{NodeCommand, NodeSupervisor};
+use crate::client::TestAccount;
+use crate::layer::LayeredStorage;
+use crate::network::TestNetwork;
+use crate::random::SeededRandom;
 
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Ports for clients. The nodes' own ports are 10,000 higher. Both are below the range that Linux uses for
 /// outgoing connections.
 const PORTS: std::ops::Range<u64> = 10_100..22_000;
 
 /// Settings of a cluster.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ClusterSettings {
     pub program: PathBuf,
     pub nodes: u64,
     /// The account to create. Clients log on with its password.
-    pub account: Account,
+    pub account: TestAccount,
 }
 
 /// Surroundings of a cluster's nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
+pub enum ClusterKind {
     /// `holdfast dev` without anything else.
     Plain,
     /// A recording layer under the share, and a fence command that cuts nodes off there.
-    Recorded,
+    RecordingStorage,
     /// A network of its own, whose paths can be cut.
-    Networked,
+    OwnNetwork,
     /// Layers under the share and under each node's data directory, which track what a power cut would lose.
-    Powered,
-    /// A network as for `Networked`, and one floating address per node.
-    Floating,
+    CrashableStorage,
+    /// A network as for `OwnNetwork`, and one floating address per node.
+    FloatingAddresses,
 }
 
 /// A running cluster. When dropped, it is killed, and its folder is removed unless it is kept.
-pub struct Cluster {
-    pub(super) settings: Settings,
+pub struct TestCluster {
+    pub(super) settings: ClusterSettings,
     root: PathBuf,
     pub(super) port: u16,
-    pub(super) run: Mutex<Run>,
-    storages: Option<Storages>,
-    storage: Option<Arc<Storage>>,
-    network: Option<Network>,
+    pub(super) supervision: Mutex<Supervision>,
+    crashable_storages: Option<CrashableStorages>,
+    recording_storage: Option<Arc<LayeredStorage>>,
+    network: Option<TestNetwork>,
     /// True if clients use floating addresses.
     pub(super) floating: bool,
-    keep: bool,
+    keeps_directory: bool,
 }
 
 /// What keeps the nodes running.
-pub(super) enum Run {
-    Nobody,
-    Dev(Dev),
-    Keeper(Keeper),
+pub(super) enum Supervision {
+    None,
+    Dev(DevProcess),
+    Runner(NodeSupervisor),
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts a cluster and waits until every node serves.
-    pub async fn start(settings: Settings, kind: Kind) -> Result<Cluster, String> {
-        let (root, number) = scratch_folder().map_err(|error| format!("no folder: {error}"))?;
+    pub async fn start(
+        settings: ClusterSettings,
+        kind: ClusterKind,
+    ) -> Result<TestCluster, String> {
+        let (root, number) = scratch_directory().map_err(|error| format!("no folder: {error}"))?;
         let port = free_port(settings.nodes, number)?;
-        let mut cluster = Cluster {
+        let mut cluster = TestCluster {
             settings,
             root,
             port,
-            run: Mutex::new(Run::Nobody),
-            storages: None,
-            storage: None,
+            supervision: Mutex::new(Supervision::None),
+            crashable_storages: None,
+            recording_storage: None,
             network: None,
-            floating: kind == Kind::Floating,
-            keep: false,
+            floating: kind == ClusterKind::FloatingAddresses,
+            keeps_directory: false,
         };
         match cluster.start_as(kind).await {
             Ok(()) => Ok(cluster),
-            Err(why) => {
+            Err(reason) => {
                 // The output of the nodes may show the reason.
-                cluster.keep = true;
-                let told = cluster.root.join(format!("start.{HISTORY}"));
-                fs::write(&told, &why).map_err(|error| format!("{}: {error}", told.display()))?;
-                Err(format!("{why}; what there is of it is kept in {}", cluster.root.display()))
+                cluster.keeps_directory = true;
+                let error_file = cluster.root.join(format!("start.{HISTORY_EXTENSION}"));
+                fs::write(&error_file, &reason)
+                    .map_err(|error| format!("{}: {error}", error_file.display()))?;
+                Err(format!("{reason}; what there is of it is kept in {}", cluster.root.display()))
             }
         }
     }
 
-    async fn start_as(&mut self, kind: Kind) -> Result<(), String> {
-        let mut words = self.dev_words();
+    async fn start_as(&mut self, kind: ClusterKind) -> Result<(), String> {
+        let mut argv = self.dev_argv();
         let account = &self.settings.account;
-        words.extend(["--user", &account.user, "--password", &account.password].map(str::to_owned));
-        if kind == Kind::Recorded {
-            words.push("--fence-command".to_owned());
-            words.extend(self.fence_command()?);
+        argv.extend(["--user", &account.user, "--password", &account.password].map(str::to_owned));
+        if kind == ClusterKind::RecordingStorage {
+            argv.push("--fence-command".to_owned());
+            argv.extend(self.fence_command()?);
         }
-        if matches!(kind, Kind::Networked | Kind::Floating) {
+        if matches!(kind, ClusterKind::OwnNetwork | ClusterKind::FloatingAddresses) {
             // Without TLS, nodes accept only processes of their own network namespace.
-            words.push("--tls".to_owned());
+            argv.push("--tls".to_owned());
         }
-        let mut dev = Dev::start(&words, &self.root)?;
-        dev.until_ready().await?;
-        if kind == Kind::Plain {
-            *self.run.lock() = Run::Dev(dev);
+        let mut dev = DevProcess::start(&argv, &self.root)?;
+        dev.wait_until_ready().await?;
+        if kind == ClusterKind::Plain {
+            *self.supervision.lock() = Supervision::Dev(dev);
             return Ok(());
         }
         // `holdfast dev` has created the cluster. From here on the runner starts each node itself.
         dev.stop().await?;
         match kind {
-            Kind::Plain => {}
-            Kind::Recorded => {
-                self.storage = Some(Arc::new(Storage::new(&self.volume(), &self.root)?));
+            ClusterKind::Plain => {}
+            ClusterKind::RecordingStorage => {
+                self.recording_storage =
+                    Some(Arc::new(LayeredStorage::with_fence_socket(&self.volume(), &self.root)?));
             }
-            Kind::Networked | Kind::Floating => {
-                self.network = Some(Network::new(self.settings.nodes)?);
+            ClusterKind::OwnNetwork | ClusterKind::FloatingAddresses => {
+                self.network = Some(TestNetwork::new(self.settings.nodes)?);
             }
-            Kind::Powered => {
-                let folders: Vec<PathBuf> =
-                    self.nodes().map(|node| self.node_folder(node)).collect();
-                let folders = folders.iter().map(PathBuf::as_path);
-                let storages = Storages::new(&self.root, &self.volume(), folders)?;
-                self.storages = Some(storages);
+            ClusterKind::CrashableStorage => {
+                let directories: Vec<PathBuf> =
+                    self.nodes().map(|node| self.data_directory(node)).collect();
+                let directories = directories.iter().map(PathBuf::as_path);
+                let storages = CrashableStorages::new(&self.root, &self.volume(), directories)?;
+                self.crashable_storages = Some(storages);
             }
         }
-        let kept: Vec<Kept> = self.nodes().map(|node| self.kept(node)).collect::<Result<_, _>>()?;
-        *self.run.lock() = Run::Keeper(Keeper::start(kept)?);
-        self.whole(START_LIMIT).await?;
-        if self.floating { self.begin_floating(START_LIMIT).await } else { Ok(()) }
+        let commands: Vec<NodeCommand> =
+            self.nodes().map(|node| self.configure_node(node)).collect::<Result<_, _>>()?;
+        *self.supervision.lock() = Supervision::Runner(NodeSupervisor::start(commands)?);
+        self.wait_until_all_listen(START_TIMEOUT).await?;
+        if self.floating { self.add_floating_addresses(START_TIMEOUT).await } else { Ok(()) }
     }
 
-    fn dev_words(&self) -> Vec<String> {
+    fn dev_argv(&self) -> Vec<String> {
         let path = |path: &Path| path.display().to_string();
-        let mut words = vec![path(&self.settings.program), "dev".to_owned(), "--dir".to_owned()];
-        words.push(path(&self.root.join("cluster")));
-        words.extend(["--nodes".to_owned(), self.settings.nodes.to_string()]);
-        words.extend(["--smb-port".to_owned(), self.port.to_string()]);
-        words.extend(["--share".to_owned(), self.settings.account.share.clone()]);
-        words.extend(["--ready-file".to_owned(), path(&self.root.join("ready"))]);
-        words
+        let mut argv = vec![path(&self.settings.program), "dev".to_owned(), "--dir".to_owned()];
+        argv.push(path(&self.root.join("cluster")));
+        argv.extend(["--nodes".to_owned(), self.settings.nodes.to_string()]);
+        argv.extend(["--smb-port".to_owned(), self.port.to_string()]);
+        argv.extend(["--share".to_owned(), self.settings.account.share.clone()]);
+        argv.extend(["--ready-file".to_owned(), path(&self.root.join("ready"))]);
+        argv
     }
 
     /// Command line of the fence command, which is this program.
     fn fence_command(&self) -> Result<Vec<String>, String> {
         let own = std::env::current_exe().map_err(|error| error.to_string())?;
-        let words = [own, "cut-off".into(), Storage::socket(&self.root)];
-        Ok(words.iter().map(|word| word.display().to_string()).collect())
+        let argv = [own, "cut-off".into(), LayeredStorage::socket(&self.root)];
+        Ok(argv.iter().map(|word| word.display().to_string()).collect())
     }
 
     /// Changes the configuration file of a node, so that it uses its layers and its network. Returns how to
     /// start it.
-    fn kept(&self, node: u64) -> Result<Kept, String> {
-        let folder = self.node_folder(node);
-        let config = folder.join("node.toml");
-        let mut storages: Vec<Arc<Storage>> = self.storage.iter().cloned().collect();
-        if let Some(powered) = &self.storages {
-            storages.extend(powered.of(node)?.map(Arc::clone));
+    fn configure_node(&self, node: u64) -> Result<NodeCommand, String> {
+        let directory = self.data_directory(node);
+        let config = directory.join("node.toml");
+        let mut storages: Vec<Arc<LayeredStorage>> =
+            self.recording_storage.iter().cloned().collect();
+        if let Some(powered) = &self.crashable_storages {
+            storages.extend(powered.of_node(node)?.map(Arc::clone));
             // Mounts the data directory, so that the configuration file can be changed. The node's process gets
             // another mount.
-            powered.of(node)?[1].begin(node)?;
+            powered.of_node(node)?[1].mount_for_new_process(node)?;
         }
-        let at = |error: io::Error| format!("{}: {error}", config.display());
-        let mut text = fs::read_to_string(&config).map_err(at)?;
+        let with_path = |error: io::Error| format!("{}: {error}", config.display());
+        let mut text = fs::read_to_string(&config).map_err(with_path)?;
         let mut replace = |old: String, new: String| match text.matches(&old).count() {
             1 => {
                 text = text.replace(&old, &new);
@@ -183,67 +190,76 @@ impl Cluster {
             }
             count => Err(format!("{}: {old} stands there {count} times", config.display())),
         };
-        let mut words = Vec::new();
-        if let Some(storage) = self.storage.as_ref().or(self.storages.as_ref().map(Storages::share))
+        let mut argv = Vec::new();
+        if let Some(storage) = self
+            .recording_storage
+            .as_ref()
+            .or(self.crashable_storages.as_ref().map(CrashableStorages::share))
         {
             let quoted = |path: &Path| format!("\"{}\"", path.display());
-            replace(quoted(&self.volume()), quoted(&storage.point(node)))?;
+            replace(quoted(&self.volume()), quoted(&storage.mount_point(node)))?;
         }
         if let Some(network) = &self.network {
             let quoted = |address: SocketAddr| format!("\"{address}\"");
             let inside = quoted(network.address(node, self.port));
             replace(quoted(loopback(node, self.port)), inside)?;
-            words = network.inside(node);
+            argv = network.nsenter_prefix(node);
         }
         if self.floating {
-            text.push_str(&format!("\n[addresses]\ninterface = \"{}\"\n", Network::INTERFACE));
+            text.push_str(&format!("\n[addresses]\ninterface = \"{}\"\n", TestNetwork::INTERFACE));
         }
-        fs::write(&config, text).map_err(at)?;
+        fs::write(&config, text).map_err(with_path)?;
         // A power cut must not lose the file.
-        File::open(&config).and_then(|file| file.sync_all()).map_err(at)?;
-        words.push(self.settings.program.display().to_string());
-        words.extend(["serve".to_owned(), "--config".to_owned(), config.display().to_string()]);
+        File::open(&config).and_then(|file| file.sync_all()).map_err(with_path)?;
+        argv.push(self.settings.program.display().to_string());
+        argv.extend(["serve".to_owned(), "--config".to_owned(), config.display().to_string()]);
         // The log is outside the layers, so that no power cut loses it.
-        Ok(Kept { node, words, log: self.root.join(format!("node{node}.log")), storages })
+        Ok(NodeCommand { node, argv, log: self.root.join(format!("node{node}.log")), storages })
     }
 
     /// The recording layer under the share, if there is one.
-    pub fn storage(&self) -> Result<&Storage, String> {
-        self.storage.as_deref().ok_or_else(|| "a cluster without a recording layer".to_owned())
+    pub fn recording_storage(&self) -> Result<&LayeredStorage, String> {
+        self.recording_storage
+            .as_deref()
+            .ok_or_else(|| "a cluster without a recording layer".to_owned())
     }
 
     /// The storages that track unsynced changes, if there are any.
-    pub(super) fn storages(&self) -> Result<&Storages, String> {
-        self.storages.as_ref().ok_or_else(|| "a cluster whose power cannot fail".to_owned())
+    pub(super) fn crashable_storages(&self) -> Result<&CrashableStorages, String> {
+        self.crashable_storages
+            .as_ref()
+            .ok_or_else(|| "a cluster whose power cannot fail".to_owned())
     }
 
     /// The nodes' own network, if there is one.
-    pub fn network(&self) -> Result<&Network, String> {
+    pub fn network(&self) -> Result<&TestNetwork, String> {
         self.network.as_ref().ok_or_else(|| "a cluster without a network of its own".to_owned())
     }
 
     /// Kills all processes at once, as if the power failed, and waits until they have ended.
     pub async fn power_off(&self, limit: Duration) -> Result<(), String> {
-        let run = std::mem::replace(&mut *self.run.lock(), Run::Nobody);
-        let Run::Dev(dev) = run else { return Err("not a cluster of «holdfast dev»".to_owned()) };
+        let supervision = std::mem::replace(&mut *self.supervision.lock(), Supervision::None);
+        let Supervision::Dev(dev) = supervision else {
+            return Err("not a cluster of «holdfast dev»".to_owned());
+        };
         let mut processes = vec![dev.process()?];
         for node in self.nodes() {
             processes.push(self.process(node)?);
         }
         for process in &processes {
-            let killed = process.send(Signal::KILL);
+            let killed = process.send_signal(Signal::KILL);
             killed.map_err(|error| format!("process {}: {error}", process.pid))?;
         }
         for process in &processes {
-            process.ended(limit).await?;
+            process.wait_for_exit(limit).await?;
         }
         Ok(())
     }
 
     /// Starts every node again in a simulated boot. Does not wait until they serve.
-    pub fn power_on(&self, boot: &Boot) -> Result<(), String> {
-        let words: Vec<String> = boot.words().into_iter().chain(self.dev_words()).collect();
-        *self.run.lock() = Run::Dev(Dev::start(&words, &self.root)?);
+    pub fn power_on(&self, boot: &SimulatedBoot) -> Result<(), String> {
+        let argv: Vec<String> = boot.command_prefix().into_iter().chain(self.dev_argv()).collect();
+        *self.supervision.lock() = Supervision::Dev(DevProcess::start(&argv, &self.root)?);
         Ok(())
     }
 
@@ -261,7 +277,7 @@ impl Cluster {
     }
 
     /// Folder with everything that belongs to this cluster.
-    pub fn folder(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.root
     }
 
@@ -271,33 +287,33 @@ impl Cluster {
     }
 
     /// Keeps the folder when the cluster is dropped.
-    pub fn keep_folder(&mut self) {
-        self.keep = true;
+    pub fn keep_directory(&mut self) {
+        self.keeps_directory = true;
     }
 
-    pub(super) fn node_folder(&self, node: u64) -> PathBuf {
+    pub(super) fn data_directory(&self, node: u64) -> PathBuf {
         self.root.join("cluster").join(format!("node{node}"))
     }
 
     /// The present process of a node.
-    pub fn process(&self, node: u64) -> Result<Process, String> {
-        if let Run::Keeper(keeper) = &*self.run.lock() {
-            return keeper.process(node);
+    pub fn process(&self, node: u64) -> Result<ProcessHandle, String> {
+        if let Supervision::Runner(supervisor) = &*self.supervision.lock() {
+            return supervisor.process(node);
         }
-        let file = self.node_folder(node).join("pid");
+        let file = self.data_directory(node).join("pid");
         let pid = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()));
         let pid = pid?;
         let pid = pid.trim().parse().map_err(|_| format!("{}: no number", file.display()))?;
-        Process::open(pid).map_err(|error| format!("node {node}, process {pid}: {error}"))
+        ProcessHandle::open(pid).map_err(|error| format!("node {node}, process {pid}: {error}"))
     }
 
     /// The cluster's status as one node reports it. None if the node does not answer.
-    pub async fn status(&self, node: u64) -> Option<Status> {
-        Status::read(&self.administer(node, &["status", "--json"]).await.ok()?)
+    pub async fn status(&self, node: u64) -> Option<ClusterStatus> {
+        ClusterStatus::parse(&self.run_admin_command(node, &["status", "--json"]).await.ok()?)
     }
 
     /// Waits until a node reports a leader, and returns the leader.
-    pub async fn leader(&self, limit: Duration) -> Result<u64, String> {
+    pub async fn wait_for_leader(&self, limit: Duration) -> Result<u64, String> {
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
             for node in self.nodes() {
@@ -305,63 +321,67 @@ impl Cluster {
                     return Ok(leader);
                 }
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err("no node knows a leader".to_owned())
     }
 
     /// True if a node accepts connections of clients.
-    pub async fn listens(&self, node: u64) -> bool {
+    pub async fn is_listening(&self, node: u64) -> bool {
         let connecting = TcpStream::connect(self.address(node));
         matches!(timeout(Duration::from_millis(300), connecting).await, Ok(Ok(_)))
     }
 
-    /// Waits until `wanted` nodes accept connections of clients.
-    pub async fn listening(&self, wanted: usize, limit: Duration) -> Result<(), String> {
+    /// Waits until `required` nodes accept connections of clients.
+    pub async fn wait_until_listening(
+        &self,
+        required: usize,
+        limit: Duration,
+    ) -> Result<(), String> {
         let deadline = Instant::now() + limit;
         loop {
             let mut listening = 0;
             for node in self.nodes() {
-                listening += usize::from(self.listens(node).await);
+                listening += usize::from(self.is_listening(node).await);
             }
-            if listening >= wanted {
+            if listening >= required {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!("only {listening} of {wanted} nodes serve"));
+                return Err(format!("only {listening} of {required} nodes serve"));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until all nodes accept connections of clients.
-    pub async fn whole(&self, limit: Duration) -> Result<(), String> {
-        self.listening(self.settings.nodes as usize, limit).await
+    pub async fn wait_until_all_listen(&self, limit: Duration) -> Result<(), String> {
+        self.wait_until_listening(self.settings.nodes as usize, limit).await
     }
 
     /// Ends the cluster in order.
     pub async fn stop(self) -> Result<(), String> {
-        let run = std::mem::replace(&mut *self.run.lock(), Run::Nobody);
-        match run {
-            Run::Nobody => Ok(()),
-            Run::Dev(dev) => dev.stop().await,
-            Run::Keeper(keeper) => keeper.stop(),
+        let supervision = std::mem::replace(&mut *self.supervision.lock(), Supervision::None);
+        match supervision {
+            Supervision::None => Ok(()),
+            Supervision::Dev(dev) => dev.stop().await,
+            Supervision::Runner(supervisor) => supervisor.stop(),
         }
     }
 }
 
-impl Drop for Cluster {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         // Nodes end first, because they use the storages and the network.
-        *self.run.get_mut() = Run::Nobody;
-        if let Some(storage) = self.storage.take() {
-            storage.end();
+        *self.supervision.get_mut() = Supervision::None;
+        if let Some(storage) = self.recording_storage.take() {
+            storage.unmount();
         }
-        if let Some(storages) = self.storages.take() {
-            storages.end();
+        if let Some(storages) = self.crashable_storages.take() {
+            storages.unmount();
         }
         self.network = None;
-        if !self.keep
+        if !self.keeps_directory
             && let Err(error) = fs::remove_dir_all(&self.root)
         {
             eprintln!("{}: {error}", self.root.display());
@@ -376,12 +396,12 @@ pub(super) fn loopback(node: u64, port: u16) -> SocketAddr {
 }
 
 /// Creates an empty folder. Returns its path and number.
-pub(super) fn scratch_folder() -> io::Result<(PathBuf, u64)> {
+pub(super) fn scratch_directory() -> io::Result<(PathBuf, u64)> {
     let mut number = u64::from(std::process::id()) << 16;
     // Configuration files contain the canonical path.
-    let folder = std::env::temp_dir().canonicalize()?;
+    let directory = std::env::temp_dir().canonicalize()?;
     loop {
-        let path = folder.join(format!("{FOLDER}{number:x}"));
+        let path = directory.join(format!("{DIRECTORY_PREFIX}{number:x}"));
         match fs::create_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
             Err(error) => return Err(error),
@@ -392,7 +412,7 @@ pub(super) fn scratch_folder() -> io::Result<(PathBuf, u64)> {
 
 /// A port that is free on the addresses of all nodes.
 pub(super) fn free_port(nodes: u64, seed: u64) -> Result<u16, String> {
-    let mut random = Random::of(&[seed]);
+    let mut random = SeededRandom::from_parts(&[seed]);
     for _ in 0..200 {
         let port = (PORTS.start + random.below(PORTS.end - PORTS.start)) as u16;
         if (1..=nodes).all(|node| TcpListener::bind(loopback(node, port)).is_ok()) {

@@ -4,7 +4,7 @@ use crate::json::field;
 
 /// State of a cluster as one node reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Status {
+pub struct ClusterStatus {
     pub serving: bool,
     /// Number of the leader, if one is known.
     pub leader: Option<u64>,
@@ -12,11 +12,11 @@ pub struct Status {
     pub fencings: u64,
 }
 
-impl Status {
+impl ClusterStatus {
     /// Reads the JSON record. None if it is something else.
-    pub fn read(json: &str) -> Option<Status> {
+    pub fn parse(json: &str) -> Option<ClusterStatus> {
         // The records within this one use other names.
-        Some(Status {
+        Some(ClusterStatus {
             serving: field(json, "serving")? == "true",
             leader: field(json, "leader")?.parse().ok(),
             fencings: json.matches("\"lock_dropped\":").count() as u64,
@@ -33,11 +33,11 @@ mod tests {
         let json = r#"{"cluster": "holdfast", "node": 2, "incarnation": 9, "serving": true,
             "leader": 3, "applied": 77, "nodes": [{"id": 1, "pid": 4}], "fencings": [
             {"node": 1, "lock_dropped": null}, {"node": 1, "lock_dropped": 12}]}"#;
-        let expected = Status { serving: true, leader: Some(3), fencings: 2 };
-        assert_eq!(Status::read(json), Some(expected));
+        let expected = ClusterStatus { serving: true, leader: Some(3), fencings: 2 };
+        assert_eq!(ClusterStatus::parse(json), Some(expected));
         let without = json.replace("\"leader\": 3", "\"leader\": null").replace("true", "false");
-        assert_eq!(Status::read(&without).unwrap().leader, None);
-        assert!(!Status::read(&without).unwrap().serving);
-        assert_eq!(Status::read("node 1 has not joined"), None);
+        assert_eq!(ClusterStatus::parse(&without).unwrap().leader, None);
+        assert!(!ClusterStatus::parse(&without).unwrap().serving);
+        assert_eq!(ClusterStatus::parse("node 1 has not joined"), None);
     }
 }

@@ -79,7 +79,7 @@ Examples:
 
 /// Which faults, how often, and how they are judged.
 #[derive(Args, Clone, Debug)]
-pub struct Arguments {
+pub struct FailoverArguments {
     /// Which faults; without any, all that this machine can do but many-opens
     #[arg(value_name = "FAULT", value_enum)]
     pub faults: Vec<Fault>,
@@ -115,7 +115,7 @@ pub struct Arguments {
     pub keep: bool,
 }
 
-impl Arguments {
+impl FailoverArguments {
     /// Number of rounds to run with a fault.
     pub fn rounds_of(&self, fault: Fault) -> u64 {
         match (self.rounds, self.short) {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Time since the round began.
-pub type At = Duration;
+pub type RoundTime = Duration;
 
 /// Number of a client, from 0. The number after the last client is the rival, which checks the work of the
 /// others.
@@ -21,9 +21,9 @@ pub struct HandleId(pub u64);
 
 /// Value that a write repeats in a whole block, unique in its round. 0 means never written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Stamp(pub u64);
+pub struct WriteStamp(pub u64);
 
-impl fmt::Debug for Stamp {
+impl fmt::Debug for WriteStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.0 >> 32, self.0 & 0xFFFF_FFFF)
     }
@@ -31,12 +31,12 @@ impl fmt::Debug for Stamp {
 
 /// A block of a file.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Block {
+pub struct FileBlock {
     pub file: String,
     pub index: u32,
 }
 
-impl fmt::Debug for Block {
+impl fmt::Debug for FileBlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}[{}]", self.file, self.index)
     }
@@ -44,16 +44,16 @@ impl fmt::Debug for Block {
 
 /// Contents of a block that does not hold exactly one whole write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Torn {
+pub struct TornContents {
     /// Every stamp in the block, each once.
-    pub stamps: Vec<Stamp>,
+    pub stamps: Vec<WriteStamp>,
     /// Description for the report.
     pub what: String,
 }
 
 /// How a WRITE ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WriteEnd {
+pub enum WriteOutcome {
     Acknowledged,
     /// The write took effect or did not. It cannot take effect any more.
     Settled,
@@ -63,7 +63,7 @@ pub enum WriteEnd {
 
 /// Kind of a request that was answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Operation {
+pub enum OperationKind {
     Create,
     Reclaim,
     Read,
@@ -74,7 +74,7 @@ pub enum Operation {
 
 /// A step of a client, or something that it observed.
 #[derive(Clone, Debug)]
-pub enum Event {
+pub enum ClientEvent {
     /// The client begins to connect to the share on this node.
     Connecting {
         node: u64,
@@ -125,38 +125,38 @@ pub enum Event {
     },
     WriteInvoked {
         handle: HandleId,
-        block: Block,
-        stamp: Stamp,
+        block: FileBlock,
+        stamp: WriteStamp,
     },
     WriteEnded {
         handle: HandleId,
-        block: Block,
-        stamp: Stamp,
-        end: WriteEnd,
+        block: FileBlock,
+        stamp: WriteStamp,
+        end: WriteOutcome,
     },
     /// `invoked`: when the READ was sent that returned the data. For cached data, when the ECHO before it was
     /// sent.
     ReadReturned {
-        block: Block,
-        stamp: Stamp,
-        invoked: At,
+        block: FileBlock,
+        stamp: WriteStamp,
+        invoked: RoundTime,
         cached: bool,
     },
     /// A read returned a block that does not hold exactly one whole write.
     TornBlock {
-        block: Block,
-        invoked: At,
-        torn: Torn,
+        block: FileBlock,
+        invoked: RoundTime,
+        torn: TornContents,
     },
     /// An exclusive lock was granted. `invoked`: when the client first asked for it.
     Locked {
         handle: HandleId,
-        block: Block,
-        invoked: At,
+        block: FileBlock,
+        invoked: RoundTime,
     },
     UnlockInvoked {
         handle: HandleId,
-        block: Block,
+        block: FileBlock,
     },
     CloseInvoked {
         handle: HandleId,
@@ -165,9 +165,9 @@ pub enum Event {
     /// operation began. `sent`: when the answered request was sent.
     Answered {
         handle: HandleId,
-        operation: Operation,
-        invoked: At,
-        sent: At,
+        operation: OperationKind,
+        invoked: RoundTime,
+        sent: RoundTime,
     },
     /// An acknowledged change is not on the storage.
     Missing {
@@ -181,49 +181,49 @@ pub enum Event {
 
 /// One line of the history.
 #[derive(Clone, Debug)]
-pub struct Record {
-    pub at: At,
+pub struct HistoryRecord {
+    pub at: RoundTime,
     pub client: ClientId,
-    pub event: Event,
+    pub event: ClientEvent,
 }
 
 /// The history of a round. All of its clients write to it.
 pub struct History {
-    begun: Instant,
-    records: Mutex<Vec<Record>>,
+    started_at: Instant,
+    records: Mutex<Vec<HistoryRecord>>,
 }
 
 impl Default for History {
     fn default() -> History {
-        History { begun: Instant::now(), records: Mutex::default() }
+        History { started_at: Instant::now(), records: Mutex::default() }
     }
 }
 
 impl History {
-    pub fn now(&self) -> At {
-        self.begun.elapsed()
+    pub fn now(&self) -> RoundTime {
+        self.started_at.elapsed()
     }
 
     /// Converts a moment to the time since the round began.
-    pub fn at(&self, moment: Instant) -> At {
-        moment.saturating_duration_since(self.begun)
+    pub fn round_time(&self, moment: Instant) -> RoundTime {
+        moment.saturating_duration_since(self.started_at)
     }
 
     /// When the round began.
-    pub fn begun(&self) -> Instant {
-        self.begun
+    pub fn started_at(&self) -> Instant {
+        self.started_at
     }
 
-    pub fn tell(&self, client: ClientId, event: Event) {
+    pub fn record(&self, client: ClientId, event: ClientEvent) {
         let mut records = self.records.lock();
         // Read under the lock, so that records are in the order of their times.
         let at = self.now();
-        records.push(Record { at, client, event });
+        records.push(HistoryRecord { at, client, event });
     }
 
-    /// Calls `look` with all records written so far.
-    pub fn read<T>(&self, look: impl FnOnce(&[Record]) -> T) -> T {
-        look(&self.records.lock())
+    /// Calls `inspect` with all records written so far.
+    pub fn read<T>(&self, inspect: impl FnOnce(&[HistoryRecord]) -> T) -> T {
+        inspect(&self.records.lock())
     }
 
     /// All records as text, one per line.
@@ -235,7 +235,7 @@ impl History {
     pub fn opened_files(&self) -> BTreeSet<String> {
         self.read(|records| {
             let opened = records.iter().filter_map(|record| match &record.event {
-                Event::Opened { file, .. } => Some(file.clone()),
+                ClientEvent::Opened { file, .. } => Some(file.clone()),
                 _ => None,
             });
             opened.collect()
@@ -243,13 +243,13 @@ impl History {
     }
 
     /// The node that each client was connected to at the time `at`.
-    pub fn whereabouts(&self, at: At) -> BTreeMap<ClientId, u64> {
+    pub fn client_nodes_at(&self, at: RoundTime) -> BTreeMap<ClientId, u64> {
         let mut found = BTreeMap::new();
         self.read(|records| {
             for record in records.iter().take_while(|record| record.at <= at) {
                 match record.event {
-                    Event::Linked { node } => found.insert(record.client, node),
-                    Event::Unlinked => found.remove(&record.client),
+                    ClientEvent::Linked { node } => found.insert(record.client, node),
+                    ClientEvent::Unlinked => found.remove(&record.client),
                     _ => continue,
                 };
             }
@@ -258,7 +258,7 @@ impl History {
     }
 }
 
-impl fmt::Display for Record {
+impl fmt::Display for HistoryRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at.as_secs_f64();
         let client = self.client.0;
@@ -274,12 +274,12 @@ mod tests {
     #[test]
     fn the_node_of_each_client_is_known_from_its_connections() {
         let history = History::default();
-        history.tell(ClientId(0), Event::Linked { node: 1 });
-        history.tell(ClientId(1), Event::Linked { node: 2 });
+        history.record(ClientId(0), ClientEvent::Linked { node: 1 });
+        history.record(ClientId(1), ClientEvent::Linked { node: 2 });
         let before = history.now();
-        history.tell(ClientId(0), Event::Unlinked);
+        history.record(ClientId(0), ClientEvent::Unlinked);
         let after = history.now();
-        assert_eq!(history.whereabouts(before), [(ClientId(0), 1), (ClientId(1), 2)].into());
-        assert_eq!(history.whereabouts(after), [(ClientId(1), 2)].into());
+        assert_eq!(history.client_nodes_at(before), [(ClientId(0), 1), (ClientId(1), 2)].into());
+        assert_eq!(history.client_nodes_at(after), [(ClientId(1), 2)].into());
     }
 }

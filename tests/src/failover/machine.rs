@@ -14,10 +14,10 @@ use super::measure::percentile;
 const SYNCS: usize = 200;
 const MEASURING_MAX: Duration = Duration::from_secs(2);
 /// Bytes written before each sync.
-const WRITTEN: usize = 4096;
+const BYTES_PER_SYNC: usize = 4096;
 
 /// Properties of a machine for the report.
-pub struct Machine {
+pub struct MachineInfo {
     pub cores: usize,
     pub processor: String,
     pub memory_gib: u64,
@@ -27,14 +27,14 @@ pub struct Machine {
     pub sync_p99: Duration,
 }
 
-impl Machine {
-    /// Reads the machine's properties and measures syncs in `folder`.
-    pub fn look(folder: &Path) -> Result<Machine, String> {
+impl MachineInfo {
+    /// Reads the machine's properties and measures syncs in `directory`.
+    pub fn measure(directory: &Path) -> Result<MachineInfo, String> {
         let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
-        let syncs = measure_syncs(folder).map_err(|error| format!("a sync: {error}"))?;
+        let syncs = measure_syncs(directory).map_err(|error| format!("a sync: {error}"))?;
         let memory = field(&read("/proc/meminfo"), "MemTotal").unwrap_or_default();
         let kib = memory.split_whitespace().next().and_then(|kib| kib.parse::<u64>().ok());
-        Ok(Machine {
+        Ok(MachineInfo {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             processor: field(&read("/proc/cpuinfo"), "model name").unwrap_or("unknown".to_owned()),
             memory_gib: kib.unwrap_or(0).div_ceil(1 << 20),
@@ -45,9 +45,9 @@ impl Machine {
     }
 }
 
-impl std::fmt::Display for Machine {
+impl std::fmt::Display for MachineInfo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Machine { cores, processor, memory_gib, kernel, sync_p50, sync_p99 } = self;
+        let MachineInfo { cores, processor, memory_gib, kernel, sync_p50, sync_p99 } = self;
         let millis = |time: &Duration| time.as_secs_f64() * 1000.0;
         write!(
             f,
@@ -65,17 +65,17 @@ fn field(text: &str, name: &str) -> Option<String> {
     Some(line.split_once(':')?.1.trim().to_owned())
 }
 
-fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
-    let path = folder.join(format!("holdfast-sync-{}", std::process::id()));
+fn measure_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
+    let path = directory.join(format!("holdfast-sync-{}", std::process::id()));
     let file = File::create_new(&path)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut times = Vec::new();
     let mut measure = || -> io::Result<()> {
-        while times.len() < SYNCS && begun.elapsed() < MEASURING_MAX {
-            file.write_all_at(&[1; WRITTEN], (times.len() * WRITTEN) as u64)?;
-            let asked = Instant::now();
+        while times.len() < SYNCS && started_at.elapsed() < MEASURING_MAX {
+            file.write_all_at(&[1; BYTES_PER_SYNC], (times.len() * BYTES_PER_SYNC) as u64)?;
+            let sync_started_at = Instant::now();
             file.sync_data()?;
-            times.push(asked.elapsed());
+            times.push(sync_started_at.elapsed());
         }
         Ok(())
     };
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_machine_is_described() {
-        let machine = Machine::look(&std::env::temp_dir()).unwrap();
+        let machine = MachineInfo::measure(&std::env::temp_dir()).unwrap();
         assert!(machine.cores > 0 && machine.memory_gib > 0);
         assert!(machine.sync_p50 <= machine.sync_p99);
         assert!(machine.to_string().contains("fdatasync"));

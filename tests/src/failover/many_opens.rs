@@ -8,23 +8,23 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::history::{At, ClientId, Event, Operation};
+use super::history::{ClientEvent, ClientId, OperationKind, RoundTime};
 use super::measure::percentile;
-use super::stage::Stage;
-use super::workload::Worker;
+use super::round_state::RoundState;
+use super::workload::WorkloadClient;
 
 /// Clients of other nodes that work all the time.
 pub const BYSTANDERS: u64 = 4;
 /// Clients that hold the handles.
 const HOLDERS: u64 = 50;
 /// How long the bystanders are watched before the fault.
-const BEFORE: Duration = Duration::from_secs(5);
+const BASELINE_DURATION: Duration = Duration::from_secs(5);
 /// Minimum time for which the bystanders are watched after the fault.
-const AFTER: Duration = Duration::from_secs(2);
+const OBSERVATION_MIN: Duration = Duration::from_secs(2);
 /// Time limit for opening all files. Opening is not measured.
-const OPEN_LIMIT: Duration = Duration::from_secs(900);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time limit for clients to reclaim all handles.
-const BACK_LIMIT: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Limit of file descriptors per process: an ordinary value, far below the number of handles.
 const DESCRIPTORS: u64 = 4_096;
@@ -39,38 +39,43 @@ pub fn limit_descriptors() -> Result<(), String> {
 }
 
 /// Plays the round.
-pub async fn play(stage: &mut Stage<'_>) -> Result<(), String> {
-    stage.cluster.whole(BACK_LIMIT).await?;
-    let mut random = stage.plan.random(u64::MAX);
-    let leader = stage.cluster.leader(BACK_LIMIT).await?;
-    let followers: Vec<u64> = stage.cluster.nodes().filter(|node| *node != leader).collect();
+pub async fn play(round: &mut RoundState<'_>) -> Result<(), String> {
+    round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
+    let mut random = round.plan.random(u64::MAX);
+    let leader = round.cluster.wait_for_leader(RECOVERY_TIMEOUT).await?;
+    let followers: Vec<u64> = round.cluster.nodes().filter(|node| *node != leader).collect();
     let victim = random.pick(&followers).ok_or("a cluster of one node has no follower")?;
-    prepare(stage)?;
-    let holders = hold(stage, victim).await?;
-    let bystanders = watch(stage, victim).await?;
-    sleep(BEFORE).await;
+    create_files(round)?;
+    let holders = open_all_files(round, victim).await?;
+    let bystanders = start_bystanders(round, victim).await?;
+    sleep(BASELINE_DURATION).await;
 
-    let process = stage.cluster.process(victim)?;
-    let at = stage.around.history.now();
-    process.send(Signal::KILL).map_err(|error| format!("process {}: {error}", process.pid))?;
-    stage.about.push(format!("node {victim} killed with {} handles", stage.plan.opens));
-    let mut coming = JoinSet::new();
+    let process = round.cluster.process(victim)?;
+    let at = round.workload.history.now();
+    process
+        .send_signal(Signal::KILL)
+        .map_err(|error| format!("process {}: {error}", process.pid))?;
+    round.description.push(format!("node {victim} killed with {} handles", round.plan.opens));
+    let mut reclaiming = JoinSet::new();
     for mut holder in holders {
-        let around = stage.around.clone();
-        coming.spawn(async move {
-            holder.have_everything().await;
-            (holder, around.history.now().saturating_sub(at))
+        let workload = round.workload.clone();
+        reclaiming.spawn(async move {
+            holder.reclaim_after_disconnect().await;
+            (holder, workload.history.now().saturating_sub(at))
         });
     }
-    let back = stage.all(coming, BACK_LIMIT, "have their handles back").await?;
-    stage.measured.affected = back.iter().map(|(_, took)| *took).collect();
-    let until = stage.around.history.now().max(at + AFTER);
-    sleep(until.saturating_sub(stage.around.history.now())).await;
-    stage.measured.baseline.extend(p99(stage, at.saturating_sub(BEFORE), at));
-    stage.measured.others.extend(p99(stage, at, until));
-    stage.around.set_calm();
-    for mut bystander in stage.all(bystanders, BACK_LIMIT, "finish what they are about").await? {
-        bystander.end().await;
+    let reclaimed =
+        round.join_clients(reclaiming, RECOVERY_TIMEOUT, "have their handles back").await?;
+    round.measured.affected = reclaimed.iter().map(|(_, duration)| *duration).collect();
+    let until = round.workload.history.now().max(at + OBSERVATION_MIN);
+    sleep(until.saturating_sub(round.workload.history.now())).await;
+    round.measured.baseline.extend(p99(round, at.saturating_sub(BASELINE_DURATION), at));
+    round.measured.others.extend(p99(round, at, until));
+    round.workload.request_stop();
+    for mut bystander in
+        round.join_clients(bystanders, RECOVERY_TIMEOUT, "finish what they are about").await?
+    {
+        bystander.finish().await;
     }
     Ok(())
 }
@@ -82,10 +87,10 @@ fn shares(opens: u64) -> impl Iterator<Item = (u64, u64)> {
 }
 
 /// Creates all files beforehand: the round does not measure their creation.
-fn prepare(stage: &Stage<'_>) -> Result<(), String> {
-    for (holder, files) in shares(stage.plan.opens) {
+fn create_files(round: &RoundState<'_>) -> Result<(), String> {
+    for (holder, files) in shares(round.plan.opens) {
         for number in 0..files {
-            let path = stage.cluster.volume().join(stage.around.held_file(holder, number));
+            let path = round.cluster.volume().join(round.workload.held_file(holder, number));
             File::create_new(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         }
     }
@@ -93,31 +98,38 @@ fn prepare(stage: &Stage<'_>) -> Result<(), String> {
 }
 
 /// Opens all files through the node that will be killed.
-async fn hold(stage: &mut Stage<'_>, victim: u64) -> Result<Vec<Worker>, String> {
+async fn open_all_files(
+    round: &mut RoundState<'_>,
+    victim: u64,
+) -> Result<Vec<WorkloadClient>, String> {
     let mut opening = JoinSet::new();
-    for (id, share) in shares(stage.plan.opens) {
-        let choices = stage.plan.random(id);
-        let mut worker = Worker::new(id, stage.around.clone(), victim, choices);
-        stage.steps.push(worker.step());
-        opening.spawn(async move { worker.hold(share).await.map(|()| worker) });
+    for (id, share) in shares(round.plan.opens) {
+        let choices = round.plan.random(id);
+        let mut worker = WorkloadClient::new(id, round.workload.clone(), victim, choices);
+        round.steps.push(worker.step());
+        opening.spawn(async move { worker.open_many(share).await.map(|()| worker) });
     }
-    let held = stage.all(opening, OPEN_LIMIT, "open their files").await?;
+    let held = round.join_clients(opening, OPEN_TIMEOUT, "open their files").await?;
     held.into_iter().collect()
 }
 
 /// Starts the bystanders on the other nodes.
-async fn watch(stage: &mut Stage<'_>, victim: u64) -> Result<JoinSet<Worker>, String> {
-    let elsewhere: Vec<u64> = stage.cluster.nodes().filter(|node| *node != victim).collect();
-    let mut begun = Vec::new();
-    for (id, node) in (0..BYSTANDERS).zip(elsewhere.into_iter().cycle()) {
-        let mut worker = Worker::new(id, stage.around.clone(), node, stage.plan.random(id));
-        stage.steps.push(worker.step());
-        worker.begin().await?;
-        begun.push(worker);
+async fn start_bystanders(
+    round: &mut RoundState<'_>,
+    victim: u64,
+) -> Result<JoinSet<WorkloadClient>, String> {
+    let other_nodes: Vec<u64> = round.cluster.nodes().filter(|node| *node != victim).collect();
+    let mut ready = Vec::new();
+    for (id, node) in (0..BYSTANDERS).zip(other_nodes.into_iter().cycle()) {
+        let mut worker =
+            WorkloadClient::new(id, round.workload.clone(), node, round.plan.random(id));
+        round.steps.push(worker.step());
+        worker.start().await?;
+        ready.push(worker);
     }
     // Each tries to lock files of the others. These must have their locks by then.
     let mut working = JoinSet::new();
-    for mut worker in begun {
+    for mut worker in ready {
         working.spawn(async move {
             worker.work().await;
             worker
@@ -128,13 +140,15 @@ async fn watch(stage: &mut Stage<'_>, victim: u64) -> Result<JoinSet<Worker>, St
 
 /// 99th percentile of the bystanders' operations that were answered between `from` and `to`. Reclaims do not
 /// count.
-fn p99(stage: &Stage<'_>, from: At, to: At) -> Option<Duration> {
-    let times: Vec<Duration> = stage.around.history.read(|records| {
+fn p99(round: &RoundState<'_>, from: RoundTime, to: RoundTime) -> Option<Duration> {
+    let times: Vec<Duration> = round.workload.history.read(|records| {
         let answered = records.iter().filter(|record| {
             record.client < ClientId(BYSTANDERS) && record.at >= from && record.at < to
         });
         let times = answered.filter_map(|record| match record.event {
-            Event::Answered { operation, invoked, .. } if operation != Operation::Reclaim => {
+            ClientEvent::Answered { operation, invoked, .. }
+                if operation != OperationKind::Reclaim =>
+            {
                 Some(record.at - invoked)
             }
             _ => None,

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::faults::Strike;
-use super::history::{At, ClientId, Event, Operation, Record};
+use super::faults::FaultReport;
+use super::history::{ClientEvent, ClientId, HistoryRecord, OperationKind, RoundTime};
 
 /// What a fault cost its clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Measured {
+pub struct BlackoutMeasurements {
     /// Blackout of each client of a failed node: from the fault to its first answered operation. Some faults
     /// count from the return of the quorum or from the client's first attempt on another node, or take its
     /// longest operation.
@@ -18,57 +18,60 @@ pub struct Measured {
     /// Values from before the fault to compare `others` with. Empty if nothing is compared.
     pub baseline: Vec<Duration>,
     /// Time until clients tried another node, for faults that they must notice by themselves.
-    pub noticed: Vec<Duration>,
+    pub detection_times: Vec<Duration>,
     /// Clients that have not come back.
     pub missing: Vec<ClientId>,
 }
 
-/// Measures the effect of `strike` from the clients' records up to `until`.
+/// Measures the effect of `report` from the clients' records up to `until`.
 pub fn measure(
-    records: &[Record],
-    whereabouts: &BTreeMap<ClientId, u64>,
+    records: &[HistoryRecord],
+    client_nodes: &BTreeMap<ClientId, u64>,
     clients: u64,
-    strike: &Strike,
-    until: At,
-) -> Measured {
-    let mut measured = Measured::default();
+    report: &FaultReport,
+    until: RoundTime,
+) -> BlackoutMeasurements {
+    let mut measured = BlackoutMeasurements::default();
     for client in (0..clients).map(ClientId) {
-        let answers = || {
+        let responses = || {
             records
                 .iter()
                 .filter(move |record| record.client == client && record.at <= until)
                 .filter_map(|record| match record.event {
-                    Event::Answered { operation, invoked, sent, .. }
-                        if operation != Operation::Reclaim =>
+                    ClientEvent::Answered { operation, invoked, sent, .. }
+                        if operation != OperationKind::Reclaim =>
                     {
                         Some((record.at, invoked, sent))
                     }
                     _ => None,
                 })
         };
-        let longest = answers()
-            .filter(|(at, ..)| *at >= strike.at)
+        let longest = responses()
+            .filter(|(at, ..)| *at >= report.started_at)
             .map(|(at, invoked, _)| at - invoked)
             .max();
-        let affected = whereabouts.get(&client).is_some_and(|node| strike.victims.contains(node));
-        let first = answers().find(|(_, _, sent)| *sent >= strike.after).map(|(at, ..)| at);
-        let counted_from = match strike.from_first_attempt {
-            true => first_attempt(records, client, strike),
-            false => Some(strike.counted_from),
+        let affected = client_nodes.get(&client).is_some_and(|node| report.victims.contains(node));
+        let first =
+            responses().find(|(_, _, sent)| *sent >= report.effective_at).map(|(at, ..)| at);
+        let blackout_start = match report.from_first_attempt {
+            true => first_attempt(records, client, report),
+            false => Some(report.blackout_start),
         };
-        match (affected, strike.longest) {
+        match (affected, report.measures_longest_operation) {
             (false, _) => measured.others.extend(longest),
             (true, true) => measured.affected.extend(longest),
             (true, false) => {
-                if strike.from_first_attempt {
-                    measured.noticed.extend(counted_from.map(|at| at.saturating_sub(strike.at)));
+                if report.from_first_attempt {
+                    measured
+                        .detection_times
+                        .extend(blackout_start.map(|at| at.saturating_sub(report.started_at)));
                 }
-                let blackout = first.zip(counted_from).map(|(at, from)| at.saturating_sub(from));
+                let blackout = first.zip(blackout_start).map(|(at, from)| at.saturating_sub(from));
                 measured.affected.extend(blackout);
             }
         }
-        let back_from = strike.after.max(strike.over);
-        if !answers().any(|(_, _, sent)| sent >= back_from) {
+        let recovered_from = report.effective_at.max(report.healed_at);
+        if !responses().any(|(_, _, sent)| sent >= recovered_from) {
             measured.missing.push(client);
         }
     }
@@ -76,10 +79,15 @@ pub fn measure(
 }
 
 /// When a client first connected to a node that had not failed; none if it stayed on its node.
-fn first_attempt(records: &[Record], client: ClientId, strike: &Strike) -> Option<At> {
-    let mut its = records.iter().filter(|record| record.client == client && record.at >= strike.at);
-    its.find_map(|record| match &record.event {
-        Event::Connecting { node } if !strike.victims.contains(node) => Some(record.at),
+fn first_attempt(
+    records: &[HistoryRecord],
+    client: ClientId,
+    report: &FaultReport,
+) -> Option<RoundTime> {
+    let mut client_records =
+        records.iter().filter(|record| record.client == client && record.at >= report.started_at);
+    client_records.find_map(|record| match &record.event {
+        ClientEvent::Connecting { node } if !report.victims.contains(node) => Some(record.at),
         _ => None,
     })
 }
@@ -101,27 +109,27 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn answered(client: u64, invoked: u64, sent: u64, at: u64) -> Record {
+    fn answered(client: u64, invoked: u64, sent: u64, at: u64) -> HistoryRecord {
         let handle = HandleId(1);
-        let operation = Operation::Write;
+        let operation = OperationKind::Write;
         let invoked = ms(invoked);
         let sent = ms(sent);
-        let event = Event::Answered { handle, operation, invoked, sent };
-        Record { at: ms(at), client: ClientId(client), event }
+        let event = ClientEvent::Answered { handle, operation, invoked, sent };
+        HistoryRecord { at: ms(at), client: ClientId(client), event }
     }
 
     #[test]
     fn requests_sent_before_a_fault_do_not_end_an_outage() {
         let records = [answered(0, 8, 8, 11), answered(0, 12, 40, 60), answered(1, 9, 9, 30)];
-        let whereabouts = [(ClientId(0), 1), (ClientId(1), 2)].into();
-        let strike = Strike {
+        let client_nodes = [(ClientId(0), 1), (ClientId(1), 2)].into();
+        let report = FaultReport {
             victims: vec![1],
-            at: ms(10),
-            after: ms(12),
-            counted_from: ms(10),
-            ..Strike::default()
+            started_at: ms(10),
+            effective_at: ms(12),
+            blackout_start: ms(10),
+            ..FaultReport::default()
         };
-        let measured = measure(&records, &whereabouts, 2, &strike, ms(1_000));
+        let measured = measure(&records, &client_nodes, 2, &report, ms(1_000));
         assert_eq!((measured.affected, measured.others), (vec![ms(50)], vec![ms(21)]));
         assert_eq!(measured.missing, [ClientId(1)], "nothing that it sent later was answered");
     }
@@ -129,8 +137,8 @@ mod tests {
     #[test]
     fn the_outage_of_a_client_can_start_with_its_next_connection_attempt() {
         let connecting = |client: u64, node, at| {
-            let event = Event::Connecting { node };
-            Record { at: ms(at), client: ClientId(client), event }
+            let event = ClientEvent::Connecting { node };
+            HistoryRecord { at: ms(at), client: ClientId(client), event }
         };
         let records = [
             connecting(0, 1, 1_010),
@@ -138,20 +146,21 @@ mod tests {
             answered(0, 12, 1_040, 1_060),
             answered(1, 12, 900, 910),
         ];
-        let whereabouts = [(ClientId(0), 1), (ClientId(1), 1)].into();
-        let strike = Strike {
+        let client_nodes = [(ClientId(0), 1), (ClientId(1), 1)].into();
+        let report = FaultReport {
             victims: vec![1],
-            at: ms(10),
-            after: ms(12),
+            started_at: ms(10),
+            effective_at: ms(12),
             from_first_attempt: true,
-            ..Strike::default()
+            ..FaultReport::default()
         };
-        let measured = measure(&records, &whereabouts, 2, &strike, ms(2_000));
+        let measured = measure(&records, &client_nodes, 2, &report, ms(2_000));
         assert_eq!(measured.affected, [ms(40)], "the second one stayed where it was");
-        assert_eq!(measured.noticed, [ms(1_010)]);
+        assert_eq!(measured.detection_times, [ms(1_010)]);
         assert!(measured.missing.is_empty());
-        let longest = Strike { longest: true, over: ms(1_000), ..strike };
-        let measured = measure(&records, &whereabouts, 2, &longest, ms(2_000));
+        let longest =
+            FaultReport { measures_longest_operation: true, healed_at: ms(1_000), ..report };
+        let measured = measure(&records, &client_nodes, 2, &longest, ms(2_000));
         assert_eq!(measured.affected, [ms(1_048), ms(898)]);
         assert_eq!(measured.missing, [ClientId(1)], "it has not been heard of since");
     }

@@ -11,12 +11,12 @@ mod measure;
 mod progress;
 mod results;
 mod round;
-mod rounds;
+mod round_state;
+mod runner;
 pub mod scripts;
 pub mod slow_node;
-mod stage;
 mod summary;
 mod workload;
 
-pub use arguments::{AFTER_HELP, Arguments, LONG_ABOUT};
-pub use rounds::main;
+pub use arguments::{AFTER_HELP, FailoverArguments, LONG_ABOUT};
+pub use runner::main;

@@ -8,12 +8,12 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use super::checkers::Kind;
+use super::checkers::ViolationKind;
 use super::faults::Fault;
 
 /// Amount of work in a round. A round without work proves nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
+pub struct WorkCounts {
     /// Handles that clients reclaimed.
     pub reclaimed: u64,
     /// Writes that were acknowledged.
@@ -35,7 +35,7 @@ pub struct Counts {
     pub lost: u64,
 }
 
-impl Counts {
+impl WorkCounts {
     const NAMES: [&'static str; 10] = [
         "reclaimed",
         "writes",
@@ -64,7 +64,7 @@ impl Counts {
         ]
     }
 
-    pub fn add(&mut self, mut other: Counts) {
+    pub fn add(&mut self, mut other: WorkCounts) {
         for (sum, more) in self.values().into_iter().zip(other.values()) {
             *sum += *more;
         }
@@ -83,22 +83,22 @@ pub struct RoundResult {
     pub others: Vec<Duration>,
     /// Values of `others` from before the fault, if they are compared.
     pub baseline: Vec<Duration>,
-    pub broken: BTreeMap<Kind, u64>,
-    pub counts: Counts,
+    pub violations: BTreeMap<ViolationKind, u64>,
+    pub counts: WorkCounts,
 }
 
 impl Display for RoundResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let RoundResult { fault, number, seed, affected, others, baseline, broken, mut counts } =
+        let RoundResult { fault, number, seed, affected, others, baseline, violations, mut counts } =
             self.clone();
         write!(f, "fault={} round={number} seed={seed}", fault.name())?;
         write!(f, " affected_us={} others_us={}", micros(&affected), micros(&others))?;
         write!(f, " baseline_us={}", micros(&baseline))?;
-        for (name, value) in Counts::NAMES.into_iter().zip(counts.values()) {
+        for (name, value) in WorkCounts::NAMES.into_iter().zip(counts.values()) {
             write!(f, " {name}={value}")?;
         }
-        let broken = broken.iter().map(|(kind, count)| format!("{}:{count}", kind.name()));
-        write!(f, " broken={}", broken.collect::<Vec<_>>().join(","))
+        let violations = violations.iter().map(|(kind, count)| format!("{}:{count}", kind.name()));
+        write!(f, " broken={}", violations.collect::<Vec<_>>().join(","))
     }
 }
 
@@ -114,7 +114,7 @@ fn micros(times: &[Duration]) -> String {
 
 impl RoundResult {
     /// Parses a line of the results file. None if the line is incomplete or something else.
-    pub fn read(line: &str) -> Option<RoundResult> {
+    pub fn parse(line: &str) -> Option<RoundResult> {
         let fields: BTreeMap<&str, &str> =
             line.split_whitespace().map(|field| field.split_once('=')).collect::<Option<_>>()?;
         let number = |name: &str| fields.get(name)?.parse::<u64>().ok();
@@ -122,14 +122,14 @@ impl RoundResult {
         let times = |name: &str| -> Option<Vec<Duration>> {
             items(name)?.map(|item| item.parse().ok().map(Duration::from_micros)).collect()
         };
-        let mut counts = Counts::default();
-        for (name, value) in Counts::NAMES.into_iter().zip(counts.values()) {
+        let mut counts = WorkCounts::default();
+        for (name, value) in WorkCounts::NAMES.into_iter().zip(counts.values()) {
             // A counter that an older results file lacks is 0.
             *value = if fields.contains_key(name) { number(name)? } else { 0 };
         }
         let broken = items("broken")?.map(|item| {
             let (kind, count) = item.split_once(':')?;
-            Some((Kind::from_name(kind)?, count.parse().ok()?))
+            Some((ViolationKind::from_name(kind)?, count.parse().ok()?))
         });
         Some(RoundResult {
             fault: Fault::from_name(fields.get("fault")?)?,
@@ -138,44 +138,44 @@ impl RoundResult {
             affected: times("affected_us")?,
             others: times("others_us")?,
             baseline: times("baseline_us")?,
-            broken: broken.collect::<Option<_>>()?,
+            violations: broken.collect::<Option<_>>()?,
             counts,
         })
     }
 
     /// True if nothing promised was broken.
-    pub fn is_whole(&self) -> bool {
-        self.broken.is_empty()
+    pub fn is_clean(&self) -> bool {
+        self.violations.is_empty()
     }
 }
 
 /// Results so far, and the file to which further ones are appended.
-pub struct Results {
+pub struct ResultsFile {
     pub rounds: Vec<RoundResult>,
     file: Option<File>,
 }
 
-impl Results {
+impl ResultsFile {
     /// Reads the results in the file `path` and opens it for further ones. Without a path, no results are kept.
-    pub fn open(path: Option<&Path>) -> Result<Results, String> {
-        let Some(path) = path else { return Ok(Results { rounds: Vec::new(), file: None }) };
-        let at = |error: io::Error| format!("{}: {error}", path.display());
+    pub fn open(path: Option<&Path>) -> Result<ResultsFile, String> {
+        let Some(path) = path else { return Ok(ResultsFile { rounds: Vec::new(), file: None }) };
+        let with_path = |error: io::Error| format!("{}: {error}", path.display());
         let text = match fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(at)?,
+            read => read.map_err(with_path)?,
         };
         // An incomplete last line belongs to a round that was interrupted.
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
+        let complete_length = text.rfind('\n').map_or(0, |end| end + 1);
         let mut rounds = Vec::new();
-        for (index, line) in text[..whole].lines().enumerate() {
-            let round = RoundResult::read(line).ok_or_else(|| {
+        for (index, line) in text[..complete_length].lines().enumerate() {
+            let round = RoundResult::parse(line).ok_or_else(|| {
                 format!("{}, line {}: not a result of this runner", path.display(), index + 1)
             })?;
             rounds.push(round);
         }
-        let file = OpenOptions::new().create(true).append(true).open(path).map_err(at)?;
-        file.set_len(whole as u64).map_err(at)?;
-        Ok(Results { rounds, file: Some(file) })
+        let file = OpenOptions::new().create(true).append(true).open(path).map_err(with_path)?;
+        file.set_len(complete_length as u64).map_err(with_path)?;
+        Ok(ResultsFile { rounds, file: Some(file) })
     }
 
     /// Seed of the run that is continued.
@@ -210,36 +210,36 @@ mod tests {
             affected: vec![Duration::from_micros(812_345), Duration::from_micros(3)],
             others: Vec::new(),
             baseline: vec![Duration::from_micros(5)],
-            broken: [(Kind::LostWrite, 2), (Kind::Stuck, 1)].into(),
-            counts: Counts { reclaimed: 9, refused: 4, ..Counts::default() },
+            violations: [(ViolationKind::LostWrite, 2), (ViolationKind::Stuck, 1)].into(),
+            counts: WorkCounts { reclaimed: 9, refused: 4, ..WorkCounts::default() },
         }
     }
 
     #[test]
     fn a_result_round_trips_through_its_line() {
         let line = round(3).to_string();
-        assert_eq!(RoundResult::read(&line), Some(round(3)));
+        assert_eq!(RoundResult::parse(&line), Some(round(3)));
         for end in 0..line.len() {
-            let cut = RoundResult::read(&line[..end]);
+            let cut = RoundResult::parse(&line[..end]);
             assert_ne!(cut, Some(round(3)), "cut off at {end}");
         }
         let older = line.replace(" cuts=0 refused=4 lost=0", "");
-        assert_eq!(RoundResult::read(&older).unwrap().counts.refused, 0);
+        assert_eq!(RoundResult::parse(&older).unwrap().counts.refused, 0);
     }
 
     #[test]
     fn an_interrupted_run_continues() {
         let path = std::env::temp_dir().join(format!("holdfast-results-{}", std::process::id()));
         fs::write(&path, format!("{}\nfault=kill-le", round(1))).unwrap();
-        let mut results = Results::open(Some(&path)).unwrap();
+        let mut results = ResultsFile::open(Some(&path)).unwrap();
         assert!(results.has(Fault::KillLeader, 1) && !results.has(Fault::KillLeader, 2));
         results.add(round(2)).unwrap();
         drop(results);
-        let results = Results::open(Some(&path)).unwrap();
+        let results = ResultsFile::open(Some(&path)).unwrap();
         assert_eq!(results.rounds, [round(1), round(2)]);
         assert_eq!(results.seed(), Some(7));
         fs::write(&path, "something else\n").unwrap();
-        assert!(Results::open(Some(&path)).is_err());
+        assert!(ResultsFile::open(Some(&path)).is_err());
         fs::remove_file(&path).unwrap();
     }
 }

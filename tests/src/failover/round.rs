@@ -8,29 +8,29 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::checkers::{Kind, Violation};
-use super::faults::{Scene, Strike};
-use super::history::{ClientId, Event};
+use super::checkers::{Violation, ViolationKind};
+use super::faults::{FaultContext, FaultReport};
+use super::history::{ClientEvent, ClientId};
 use super::measure::measure;
-use super::stage::Stage;
-use super::workload::{Worker, blocks_of, is_stream};
-use crate::random::Random;
+use super::round_state::RoundState;
+use super::workload::{WorkloadClient, blocks_of, is_stream};
+use crate::random::SeededRandom;
 
 /// How long clients work before the fault, in milliseconds.
-const BEFORE: (u64, u64) = (300, 900);
+const WORK_BEFORE_FAULT_MS: (u64, u64) = (300, 900);
 /// How long clients continue after all have come back.
-const AFTERWARDS: Duration = Duration::from_millis(300);
+const WORK_AFTER_RECOVERY: Duration = Duration::from_millis(300);
 /// Time limit for clients and nodes to come back.
-const BACK_LIMIT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for each step at the beginning and the end.
-const STEP_LIMIT: Duration = Duration::from_secs(90);
-const POLL: Duration = Duration::from_millis(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Plays the round.
-pub async fn play(stage: &mut Stage<'_>) -> Result<(), String> {
-    stage.cluster.whole(BACK_LIMIT).await?;
-    let mut random = stage.plan.random(u64::MAX);
-    let workers = stage.begin(&mut random).await?;
+pub async fn play(round: &mut RoundState<'_>) -> Result<(), String> {
+    round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
+    let mut random = round.plan.random(u64::MAX);
+    let workers = round.start_clients(&mut random).await?;
     let mut working = JoinSet::new();
     for mut worker in workers {
         working.spawn(async move {
@@ -38,132 +38,143 @@ pub async fn play(stage: &mut Stage<'_>) -> Result<(), String> {
             worker
         });
     }
-    sleep(Duration::from_millis(random.between(BEFORE.0, BEFORE.1))).await;
-    let around = stage.around.clone();
-    let mut scene = Scene { cluster: stage.cluster, around: &around, random: &mut random };
-    let strikes = stage.plan.fault.strike(&mut scene).await?;
-    stage.about.extend(strikes.iter().map(|strike| strike.about.clone()));
-    for strike in &strikes {
-        stage.cuts.0 += strike.cuts;
-        stage.cuts.1 += strike.refused;
-        stage.lost += strike.lost;
+    sleep(Duration::from_millis(random.between(WORK_BEFORE_FAULT_MS.0, WORK_BEFORE_FAULT_MS.1)))
+        .await;
+    let workload = round.workload.clone();
+    let mut context =
+        FaultContext { cluster: round.cluster, workload: &workload, random: &mut random };
+    let reports = round.plan.fault.inject(&mut context).await?;
+    round.description.extend(reports.iter().map(|report| report.description.clone()));
+    for report in &reports {
+        round.cuts.0 += report.fenced_incarnations;
+        round.cuts.1 += report.refused_operations;
+        round.lost_changes += report.lost_changes;
     }
-    stage.until_all_are_back(&strikes).await;
-    stage.cluster.whole(BACK_LIMIT).await?;
-    sleep(AFTERWARDS).await;
-    stage.around.set_calm();
-    let workers = stage.all(working, STEP_LIMIT, "finish what they are about").await?;
-    stage.look_for_everything(workers, &mut random).await?;
-    stage.look_at_the_volume()
+    round.measure_recovery(&reports).await;
+    round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
+    sleep(WORK_AFTER_RECOVERY).await;
+    round.workload.request_stop();
+    let workers = round.join_clients(working, STEP_TIMEOUT, "finish what they are about").await?;
+    round.verify_through_clients(workers, &mut random).await?;
+    round.verify_volume()
 }
 
-impl Stage<'_> {
+impl RoundState<'_> {
     /// Connects every client, opens its files and locks its block.
-    async fn begin(&mut self, random: &mut Random) -> Result<Vec<Worker>, String> {
-        let nodes = self.around.addresses.len() as u64;
+    async fn start_clients(
+        &mut self,
+        random: &mut SeededRandom,
+    ) -> Result<Vec<WorkloadClient>, String> {
+        let nodes = self.workload.addresses.len() as u64;
         let first = random.below(nodes);
-        let mut beginning = JoinSet::new();
-        for client in 0..self.around.clients {
-            let favourite = (first + client) % nodes + 1;
+        let mut starting = JoinSet::new();
+        for client in 0..self.workload.clients {
+            let preferred_node = (first + client) % nodes + 1;
             let choices = self.plan.random(client);
-            let mut worker = Worker::new(client, self.around.clone(), favourite, choices);
+            let mut worker =
+                WorkloadClient::new(client, self.workload.clone(), preferred_node, choices);
             self.steps.push(worker.step());
-            beginning.spawn(async move { worker.begin().await.map(|()| worker) });
+            starting.spawn(async move { worker.start().await.map(|()| worker) });
         }
-        self.all(beginning, STEP_LIMIT, "begin").await?.into_iter().collect()
+        self.join_clients(starting, STEP_TIMEOUT, "begin").await?.into_iter().collect()
     }
 
     /// Measures each fault as soon as every client has had an answer after it.
-    async fn until_all_are_back(&mut self, strikes: &[Strike]) {
-        let deadline = Instant::now() + BACK_LIMIT;
-        let ends = strikes.iter().skip(1).map(|next| next.at).chain([Duration::MAX]);
-        for (strike, until) in strikes.iter().zip(ends) {
-            let whereabouts = self.around.history.whereabouts(strike.at);
+    async fn measure_recovery(&mut self, reports: &[FaultReport]) {
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
+        let ends = reports.iter().skip(1).map(|next| next.started_at).chain([Duration::MAX]);
+        for (report, until) in reports.iter().zip(ends) {
+            let client_nodes = self.workload.history.client_nodes_at(report.started_at);
             let measured = loop {
-                let measured = self.around.history.read(|records| {
-                    measure(records, &whereabouts, self.around.clients, strike, until)
+                let measured = self.workload.history.read(|records| {
+                    measure(records, &client_nodes, self.workload.clients, report, until)
                 });
-                let all_are_there = measured.missing.is_empty() || until != Duration::MAX;
-                if all_are_there || Instant::now() > deadline {
+                let all_recovered = measured.missing.is_empty() || until != Duration::MAX;
+                if all_recovered || Instant::now() > deadline {
                     break measured;
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             };
             // A client may wait from one fault to the next. After the last fault it must come back.
             let missing = measured.missing.iter().filter(|_| until == Duration::MAX);
             for client in missing {
                 let what = format!("client {} does not come back: {}", client.0, self.steps());
-                self.violations.push(Violation::new(Kind::Stuck, what));
+                self.violations.push(Violation::new(ViolationKind::Stuck, what));
             }
-            if let Some(latest) = measured.noticed.iter().max() {
+            if let Some(latest) = measured.detection_times.iter().max() {
                 let latest = latest.as_secs_f64();
-                self.about.push(format!("its clients noticed after {latest:.1} s at most"));
+                self.description.push(format!("its clients noticed after {latest:.1} s at most"));
             }
             self.measured.affected.extend(measured.affected);
             self.measured.others.extend(measured.others);
-            self.violations.extend(strike.violations.iter().cloned());
+            self.violations.extend(report.violations.iter().cloned());
         }
     }
 
     /// Checks that acknowledged changes exist and that locks still hold. Then closes all handles.
-    async fn look_for_everything(
+    async fn verify_through_clients(
         &mut self,
-        workers: Vec<Worker>,
-        random: &mut Random,
+        workers: Vec<WorkloadClient>,
+        random: &mut SeededRandom,
     ) -> Result<(), String> {
-        let mut resting = JoinSet::new();
+        let mut verifying = JoinSet::new();
         for mut worker in workers {
-            resting.spawn(async move {
-                worker.come_to_rest().await;
+            verifying.spawn(async move {
+                worker.read_back_own_files().await;
                 worker
             });
         }
-        let workers = self.all(resting, STEP_LIMIT, "come to rest").await?;
-        let node = 1 + random.below(self.around.addresses.len() as u64);
-        let choices = self.plan.random(self.around.clients);
-        let rival = Worker::new(self.around.clients, self.around.clone(), node, choices);
-        self.steps.push(rival.step());
-        let rival = self
-            .one(rival, STEP_LIMIT, "try every lock", async |rival| rival.try_every_lock().await);
-        let rival = rival.await?;
+        let workers = self.join_clients(verifying, STEP_TIMEOUT, "come to rest").await?;
+        let node = 1 + random.below(self.workload.addresses.len() as u64);
+        let choices = self.plan.random(self.workload.clients);
+        let verifier =
+            WorkloadClient::new(self.workload.clients, self.workload.clone(), node, choices);
+        self.steps.push(verifier.step());
+        let verifier =
+            self.run_client(verifier, STEP_TIMEOUT, "try every lock", async |verifier| {
+                verifier.try_every_lock().await
+            });
+        let verifier = verifier.await?;
         let mut ending = JoinSet::new();
         for mut worker in workers {
             ending.spawn(async move {
-                worker.end().await;
+                worker.finish().await;
                 worker.breaks()
             });
         }
-        self.breaks = self.all(ending, STEP_LIMIT, "end").await?.into_iter().sum();
-        self.one(rival, STEP_LIMIT, "read everything", async |rival| rival.read_everything().await)
-            .await?;
+        self.lease_breaks = self.join_clients(ending, STEP_TIMEOUT, "end").await?.into_iter().sum();
+        self.run_client(verifier, STEP_TIMEOUT, "read everything", async |verifier| {
+            verifier.read_everything().await
+        })
+        .await?;
         Ok(())
     }
 
     /// Checks on the volume, without any cache, that every acknowledged file exists and holds the acknowledged
     /// data. Named streams were read by a client.
-    fn look_at_the_volume(&self) -> Result<(), String> {
-        let history = &self.around.history;
-        let folder = self.cluster.volume();
+    fn verify_volume(&self) -> Result<(), String> {
+        let history = &self.workload.history;
+        let directory = self.cluster.volume();
         for file in history.opened_files().into_iter().filter(|file| !is_stream(file)) {
-            let path = folder.join(&file);
+            let path = directory.join(&file);
             let invoked = history.now();
             let data = match fs::read(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let what = format!("{file} was created and is not there");
-                    history.tell(self.rival(), Event::Missing { what });
+                    history.record(self.verifier_id(), ClientEvent::Missing { what });
                     continue;
                 }
                 read => read.map_err(|error| format!("{}: {error}", path.display()))?,
             };
             for event in blocks_of(&file, &data, invoked) {
-                history.tell(self.rival(), event);
+                history.record(self.verifier_id(), event);
             }
         }
         Ok(())
     }
 
     /// The rival has the number after the last client.
-    fn rival(&self) -> ClientId {
-        ClientId(self.around.clients)
+    fn verifier_id(&self) -> ClientId {
+        ClientId(self.workload.clients)
     }
 }

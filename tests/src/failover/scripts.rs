@@ -12,11 +12,13 @@ use clap::Args;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::checkers::{Kind as Broken, Violation, judge};
-use super::workload::{Around, Cast, Script, Worker};
-use crate::client::Account;
-use crate::cluster::{Cluster, HISTORY, Kind, Settings, program};
-use crate::random::Random;
+use super::checkers::{Violation, ViolationKind as Broken, check_history};
+use super::workload::{Script, ScriptClients, WorkloadClient, WorkloadState};
+use crate::client::TestAccount;
+use crate::cluster::{
+    ClusterKind, ClusterSettings, HISTORY_EXTENSION, TestCluster, program_under_test,
+};
+use crate::random::SeededRandom;
 
 /// Text of `scripts --help`.
 pub const LONG_ABOUT: &str = "\
@@ -31,16 +33,16 @@ time; it may not be wrong.
 Exit status: 0 every answer was right, 1 one was not, 2 could not be run.";
 
 /// The node is killed at most this long after the beginning, in milliseconds.
-const WITHIN: u64 = 1_500;
+const KILL_DELAY_MAX_MS: u64 = 1_500;
 /// Time limit for the cluster to serve.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for everything that a round plays.
-const PLAY_LIMIT: Duration = Duration::from_secs(120);
-const NOT_RUN: u8 = 2;
+const ROUND_TIMEOUT: Duration = Duration::from_secs(120);
+const EXIT_NOT_RUN: u8 = 2;
 
 /// What is played, and how often.
 #[derive(Args, Clone, Debug)]
-pub struct Arguments {
+pub struct ScriptArguments {
     /// Which scripts; all of them if none is named
     #[arg(value_name = "SCRIPT")]
     scripts: Vec<Script>,
@@ -53,92 +55,97 @@ pub struct Arguments {
 }
 
 /// Runs `holdfast-tests scripts`.
-pub fn main(arguments: Arguments) -> ExitCode {
+pub fn main(arguments: ScriptArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let played = match runtime {
-        Ok(runtime) => runtime.block_on(played(&arguments)),
+    let result = match runtime {
+        Ok(runtime) => runtime.block_on(run_rounds(&arguments)),
         Err(error) => Err(error.to_string()),
     };
-    match played {
-        Ok(broken) => ExitCode::from(u8::from(broken > 0)),
-        Err(why) => {
-            eprintln!("holdfast-tests: {why}");
-            ExitCode::from(NOT_RUN)
+    match result {
+        Ok(failed_rounds) => ExitCode::from(u8::from(failed_rounds > 0)),
+        Err(reason) => {
+            eprintln!("holdfast-tests: {reason}");
+            ExitCode::from(EXIT_NOT_RUN)
         }
     }
 }
 
 /// Plays all rounds and returns how many went wrong.
-async fn played(arguments: &Arguments) -> Result<u64, String> {
-    let account = Account::of_runners();
-    let settings = Settings { program: program()?, nodes: 3, account };
+async fn run_rounds(arguments: &ScriptArguments) -> Result<u64, String> {
+    let account = TestAccount::standard();
+    let settings = ClusterSettings { program: program_under_test()?, nodes: 3, account };
     let scripts = match arguments.scripts.is_empty() {
         true => Script::ALL.to_vec(),
         false => arguments.scripts.clone(),
     };
-    let mut broken = 0;
+    let mut failed_rounds = 0;
     let mut running = None;
     for script in &scripts {
         for number in 1..=arguments.rounds {
             let cluster = match running.take() {
                 Some(cluster) => cluster,
-                None => Cluster::start(settings.clone(), Kind::Plain).await?,
+                None => TestCluster::start(settings.clone(), ClusterKind::Plain).await?,
             };
-            let round = Round { script: *script, number, seed: arguments.seed };
-            let played = round.play(&cluster, &settings.account).await?;
-            let verdict = if played.violations.is_empty() { "right" } else { "WRONG" };
+            let round = ScriptRound { script: *script, number, seed: arguments.seed };
+            let outcome = round.play(&cluster, &settings.account).await?;
+            let verdict = if outcome.violations.is_empty() { "right" } else { "WRONG" };
             println!(
                 "{} {number}/{}: {}: {verdict}",
                 script.name(),
                 arguments.rounds,
-                played.about
+                outcome.description
             );
-            if played.violations.is_empty() {
+            if outcome.violations.is_empty() {
                 running = Some(cluster);
                 continue;
             }
-            broken += 1;
-            played.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
-            println!("  kept for a look: {}", round.keep(cluster, &played).await?.display());
+            failed_rounds += 1;
+            outcome.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
+            println!("  kept for a look: {}", round.keep(cluster, &outcome).await?.display());
         }
     }
     if let Some(cluster) = running {
         cluster.stop().await?;
     }
     let rounds = scripts.len() as u64 * arguments.rounds;
-    println!("{} of {rounds} rounds right; seed {}", rounds - broken, arguments.seed);
-    Ok(broken)
+    println!("{} of {rounds} rounds right; seed {}", rounds - failed_rounds, arguments.seed);
+    Ok(failed_rounds)
 }
 
-struct Round {
+struct ScriptRound {
     script: Script,
     number: u64,
     seed: u64,
 }
 
-struct Played {
-    about: String,
+struct ScriptOutcome {
+    description: String,
     violations: Vec<Violation>,
     history: String,
 }
 
-impl Round {
-    async fn play(&self, cluster: &Cluster, account: &Account) -> Result<Played, String> {
-        cluster.whole(START_LIMIT).await?;
-        let choices = |of| Random::of(&[self.seed, self.script as u64, self.number, of]);
+impl ScriptRound {
+    async fn play(
+        &self,
+        cluster: &TestCluster,
+        account: &TestAccount,
+    ) -> Result<ScriptOutcome, String> {
+        cluster.wait_until_all_listen(START_TIMEOUT).await?;
+        let choices =
+            |of| SeededRandom::from_parts(&[self.seed, self.script as u64, self.number, of]);
         let mut random = choices(u64::MAX);
         let name = format!("{}-{}", self.script.name(), self.number);
-        let addresses = (cluster.entrances(), cluster.is_floating());
-        let around = Arc::new(Around::new(account.clone(), addresses, 2, name));
+        let addresses = (cluster.client_addresses(), cluster.is_floating());
+        let workload = Arc::new(WorkloadState::new(account.clone(), addresses, 2, name));
         let nodes: Vec<u64> = cluster.nodes().collect();
         let mut client = |id| {
-            let favourite = random.pick(&nodes).unwrap_or(1);
-            Worker::new(id, around.clone(), favourite, choices(id))
+            let preferred_node = random.pick(&nodes).unwrap_or(1);
+            WorkloadClient::new(id, workload.clone(), preferred_node, choices(id))
         };
-        let mut cast = Cast { a: client(0), b: client(1) };
-        let steps = [cast.a.step(), cast.b.step()];
+        let mut clients = ScriptClients { a: client(0), b: client(1) };
+        let steps = [clients.a.step(), clients.b.step()];
         let victim = random.pick(&nodes).unwrap_or(1);
-        let moment = Duration::from_millis(random.below(WITHIN));
+        let kill_delay = Duration::from_millis(random.below(KILL_DELAY_MAX_MS));
         let died = AtomicBool::new(false);
 
         let playing = async {
@@ -147,30 +154,32 @@ impl Round {
             loop {
                 let last = died.load(Ordering::SeqCst);
                 turns += 1;
-                let played = self.script.play(&mut cast, turns).await;
-                if played.is_err() || last {
-                    cast.end().await;
-                    return (turns, played);
+                let result = self.script.play(&mut clients, turns).await;
+                if result.is_err() || last {
+                    clients.finish().await;
+                    return (turns, result);
                 }
             }
         };
         let killing = async {
-            sleep(moment).await;
+            sleep(kill_delay).await;
             let process = cluster.process(victim)?;
-            let killed = process.send(Signal::KILL);
+            let killed = process.send_signal(Signal::KILL);
             killed.map_err(|error| format!("process {}: {error}", process.pid))?;
-            process.ended(START_LIMIT).await?;
+            process.wait_for_exit(START_TIMEOUT).await?;
             died.store(true, Ordering::SeqCst);
             Ok::<(), String>(())
         };
-        let (played, killed) = tokio::join!(timeout(PLAY_LIMIT, playing), killing);
+        let (result, killed) = tokio::join!(timeout(ROUND_TIMEOUT, playing), killing);
         killed?;
-        let mut violations = around.history.read(judge);
-        let mut about = format!("node {victim} killed after {:.3} s", moment.as_secs_f64());
-        match played {
+        let mut violations = workload.history.read(check_history);
+        let mut description =
+            format!("node {victim} killed after {:.3} s", kill_delay.as_secs_f64());
+        match result {
             Ok((turns, ended)) => {
-                about.push_str(&format!(", {turns} turns"));
-                violations.extend(ended.err().map(|why| Violation::new(Broken::BadAnswer, why)));
+                description.push_str(&format!(", {turns} turns"));
+                violations
+                    .extend(ended.err().map(|reason| Violation::new(Broken::BadAnswer, reason)));
             }
             Err(_) => {
                 let steps = steps.map(|step| step.lock().clone()).join("; ");
@@ -178,17 +187,24 @@ impl Round {
                 violations.push(Violation::new(Broken::Stuck, what));
             }
         }
-        Ok(Played { about, violations, history: around.history.text() })
+        Ok(ScriptOutcome { description, violations, history: workload.history.text() })
     }
 
     /// Stops the cluster of a round that went wrong and keeps its folder with the history in it.
-    async fn keep(&self, mut cluster: Cluster, played: &Played) -> Result<PathBuf, String> {
-        cluster.keep_folder();
-        let file =
-            cluster.folder().join(format!("{}-{}.{HISTORY}", self.script.name(), self.number));
-        let mut text = format!("{}\n", played.about);
-        text.extend(played.violations.iter().map(|violation| format!("{violation}\n")));
-        text.push_str(&played.history);
+    async fn keep(
+        &self,
+        mut cluster: TestCluster,
+        outcome: &ScriptOutcome,
+    ) -> Result<PathBuf, String> {
+        cluster.keep_directory();
+        let file = cluster.directory().join(format!(
+            "{}-{}.{HISTORY_EXTENSION}",
+            self.script.name(),
+            self.number
+        ));
+        let mut text = format!("{}\n", outcome.description);
+        text.extend(outcome.violations.iter().map(|violation| format!("{violation}\n")));
+        text.push_str(&outcome.history);
         fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display()))?;
         cluster.stop().await?;
         Ok(file)

@@ -12,13 +12,15 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::history::{At, Event, Operation};
-use super::machine::Machine;
+use super::history::{ClientEvent, OperationKind, RoundTime};
+use super::machine::MachineInfo;
 use super::measure::percentile;
-use super::workload::{Around, Worker};
-use crate::client::Account;
-use crate::cluster::{Cluster, Kind, Process, Settings, program};
-use crate::random::Random;
+use super::workload::{WorkloadClient, WorkloadState};
+use crate::client::TestAccount;
+use crate::cluster::{
+    ClusterKind, ClusterSettings, ProcessHandle, TestCluster, program_under_test,
+};
+use crate::random::SeededRandom;
 
 /// Text of `slow-node --help`.
 pub const LONG_ABOUT: &str = "\
@@ -33,14 +35,14 @@ Exit status: 0 an operation takes at most 20 % longer on average, 1 more than th
 /// Highest allowed increase of an operation's mean duration.
 const COST_MAX_PERCENT: f64 = 20.0;
 /// Time limit for the cluster to serve and for clients to finish.
-const LIMIT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time that is not measured at the beginning of each period.
-const SETTLE: Duration = Duration::from_millis(500);
-const NOT_RUN: u8 = 2;
+const SETTLING_TIME: Duration = Duration::from_millis(500);
+const EXIT_NOT_RUN: u8 = 2;
 
 /// How slow, and for how long.
 #[derive(Args, Clone, Debug)]
-pub struct Arguments {
+pub struct SlowNodeArguments {
     /// Slow the leader instead of a follower
     #[arg(long)]
     leader: bool,
@@ -68,7 +70,7 @@ pub struct Arguments {
 }
 
 /// Runs `holdfast-tests slow-node`.
-pub fn main(arguments: Arguments) -> ExitCode {
+pub fn main(arguments: SlowNodeArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let measured = match runtime {
         Ok(runtime) => runtime.block_on(measured(&arguments)),
@@ -87,24 +89,25 @@ pub fn main(arguments: Arguments) -> ExitCode {
             );
             ExitCode::from(u8::from(!arguments.loaded && cost > COST_MAX_PERCENT))
         }
-        Err(why) => {
-            eprintln!("holdfast-tests: {why}");
-            ExitCode::from(NOT_RUN)
+        Err(reason) => {
+            eprintln!("holdfast-tests: {reason}");
+            ExitCode::from(EXIT_NOT_RUN)
         }
     }
 }
 
-async fn measured(arguments: &Arguments) -> Result<[Spells; 2], String> {
-    let account = Account::of_runners();
-    let settings = Settings { program: program()?, nodes: 3, account: account.clone() };
-    let cluster = Cluster::start(settings, Kind::Plain).await?;
-    cluster.whole(LIMIT).await?;
-    let leader = cluster.leader(LIMIT).await?;
+async fn measured(arguments: &SlowNodeArguments) -> Result<[LatencySamples; 2], String> {
+    let account = TestAccount::standard();
+    let settings =
+        ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
+    let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
+    cluster.wait_until_all_listen(STEP_TIMEOUT).await?;
+    let leader = cluster.wait_for_leader(STEP_TIMEOUT).await?;
     let slow = match arguments.leader {
         true => leader,
         false => cluster.nodes().find(|node| *node != leader).ok_or("no follower")?,
     };
-    println!("{}", Machine::look(cluster.folder())?);
+    println!("{}", MachineInfo::measure(cluster.directory())?);
     println!(
         "node {slow}, {}, stands still for {} ms of every {}; {} clients on the others",
         if arguments.leader { "the leader" } else { "a follower" },
@@ -112,58 +115,59 @@ async fn measured(arguments: &Arguments) -> Result<[Spells; 2], String> {
         arguments.stopped + arguments.running,
         arguments.clients
     );
-    let addresses = (cluster.entrances(), cluster.is_floating());
-    let around = Arc::new(Around::new(account, addresses, arguments.clients, "slow".to_owned()));
+    let addresses = (cluster.client_addresses(), cluster.is_floating());
+    let workload =
+        Arc::new(WorkloadState::new(account, addresses, arguments.clients, "slow".to_owned()));
     let mut working = JoinSet::new();
     let others: Vec<u64> = cluster.nodes().filter(|node| *node != slow).collect();
     for (id, node) in (0..arguments.clients).zip(others.into_iter().cycle()) {
-        let choices = Random::of(&[arguments.seed, id]);
-        let mut worker = Worker::new(id, around.clone(), node, choices);
-        timeout(LIMIT, worker.begin()).await.map_err(|_| "a client cannot begin")??;
+        let choices = SeededRandom::from_parts(&[arguments.seed, id]);
+        let mut worker = WorkloadClient::new(id, workload.clone(), node, choices);
+        timeout(STEP_TIMEOUT, worker.start()).await.map_err(|_| "a client cannot begin")??;
         working.spawn(async move {
             worker.work().await;
             worker
         });
     }
     let process = cluster.process(slow)?;
-    let mut spells = [Spells::default(), Spells::default()];
+    let mut samples = [LatencySamples::default(), LatencySamples::default()];
     for number in 0..arguments.spells {
-        for (slowed, spells) in [false, true].into_iter().zip(&mut spells) {
-            let whole = SETTLE + Duration::from_secs(arguments.seconds);
-            let begun = around.history.now();
+        for (slowed, samples) in [false, true].into_iter().zip(&mut samples) {
+            let duration = SETTLING_TIME + Duration::from_secs(arguments.seconds);
+            let started_at = workload.history.now();
             match slowed {
-                true => slow_down(&process, arguments, whole).await?,
-                false => sleep(whole).await,
+                true => slow_down(&process, arguments, duration).await?,
+                false => sleep(duration).await,
             }
-            spells.add(&around, begun + SETTLE, around.history.now());
+            samples.add(&workload, started_at + SETTLING_TIME, workload.history.now());
         }
         println!("{} of {} spells of each kind", number + 1, arguments.spells);
     }
-    let unhurt = cluster.status(slow).await.is_some_and(|status| status.fencings == 0);
-    around.set_calm();
-    let finished = timeout(LIMIT, working.join_all()).await;
+    let was_not_fenced = cluster.status(slow).await.is_some_and(|status| status.fencings == 0);
+    workload.request_stop();
+    let finished = timeout(STEP_TIMEOUT, working.join_all()).await;
     let workers = finished.map_err(|_| "the clients do not finish what they are about")?;
     for mut worker in workers {
-        timeout(LIMIT, worker.end()).await.map_err(|_| "a client cannot end")?;
+        timeout(STEP_TIMEOUT, worker.finish()).await.map_err(|_| "a client cannot end")?;
     }
     cluster.stop().await?;
-    match unhurt {
-        true => Ok(spells),
+    match was_not_fenced {
+        true => Ok(samples),
         false => Err("the slow node was taken for dead; let it run for longer".to_owned()),
     }
 }
 
-/// Stops and continues the process for the time `whole`. The last signal is SIGCONT.
+/// Stops and continues the process for the time `duration`. The last signal is SIGCONT.
 async fn slow_down(
-    process: &Process,
-    arguments: &Arguments,
-    whole: Duration,
+    process: &ProcessHandle,
+    arguments: &SlowNodeArguments,
+    duration: Duration,
 ) -> Result<(), String> {
     let send = |signal| {
-        let sent = process.send(signal);
+        let sent = process.send_signal(signal);
         sent.map_err(|error| format!("process {}: {error}", process.pid))
     };
-    let until = Instant::now() + whole;
+    let until = Instant::now() + duration;
     while Instant::now() < until {
         send(Signal::STOP)?;
         sleep(Duration::from_millis(arguments.stopped)).await;
@@ -175,18 +179,20 @@ async fn slow_down(
 
 /// Operations of clients that were answered in all periods of one kind.
 #[derive(Default)]
-struct Spells {
-    over: Duration,
-    times: Vec<Duration>,
+struct LatencySamples {
+    measured_duration: Duration,
+    latencies: Vec<Duration>,
 }
 
-impl Spells {
-    fn add(&mut self, around: &Around, from: At, to: At) {
-        self.over += to.saturating_sub(from);
-        around.history.read(|records| {
+impl LatencySamples {
+    fn add(&mut self, workload: &WorkloadState, from: RoundTime, to: RoundTime) {
+        self.measured_duration += to.saturating_sub(from);
+        workload.history.read(|records| {
             let within = records.iter().filter(|record| record.at >= from && record.at < to);
-            self.times.extend(within.filter_map(|record| match record.event {
-                Event::Answered { operation, invoked, .. } if operation != Operation::Reclaim => {
+            self.latencies.extend(within.filter_map(|record| match record.event {
+                ClientEvent::Answered { operation, invoked, .. }
+                    if operation != OperationKind::Reclaim =>
+                {
                     Some(record.at.saturating_sub(invoked))
                 }
                 _ => None,
@@ -195,12 +201,12 @@ impl Spells {
     }
 
     fn mean(&self) -> Duration {
-        self.times.iter().sum::<Duration>()
-            / u32::try_from(self.times.len().max(1)).unwrap_or(u32::MAX)
+        self.latencies.iter().sum::<Duration>()
+            / u32::try_from(self.latencies.len().max(1)).unwrap_or(u32::MAX)
     }
 
     /// By how many percent the mean operation takes longer in `slowed` than in `self`.
-    fn cost_percent(&self, slowed: &Spells) -> f64 {
+    fn cost_percent(&self, slowed: &LatencySamples) -> f64 {
         (slowed.mean().as_secs_f64() / self.mean().as_secs_f64().max(f64::MIN_POSITIVE) - 1.0)
             * 100.0
     }
@@ -209,10 +215,11 @@ impl Spells {
         let ms = |time: Option<Duration>| time.unwrap_or_default().as_secs_f64() * 1e3;
         format!(
             "{name:<14} {:>9.0} {:>9.2} {:>9.2} {:>9.2}",
-            self.times.len() as f64 / self.over.as_secs_f64().max(f64::MIN_POSITIVE),
+            self.latencies.len() as f64
+                / self.measured_duration.as_secs_f64().max(f64::MIN_POSITIVE),
             ms(Some(self.mean())),
-            ms(percentile(&self.times, 50)),
-            ms(percentile(&self.times, 99)),
+            ms(percentile(&self.latencies, 50)),
+            ms(percentile(&self.latencies, 99)),
         )
     }
 }
@@ -223,9 +230,9 @@ mod tests {
 
     #[test]
     fn the_cost_is_the_increase_of_the_mean_time() {
-        let spells = |millis: &[u64]| Spells {
-            over: Duration::from_secs(2),
-            times: millis.iter().map(|millis| Duration::from_millis(*millis)).collect(),
+        let spells = |millis: &[u64]| LatencySamples {
+            measured_duration: Duration::from_secs(2),
+            latencies: millis.iter().map(|millis| Duration::from_millis(*millis)).collect(),
         };
         let undisturbed = spells(&[1, 2, 3]);
         let slowed = spells(&[2, 4, 3]);

@@ -4,72 +4,81 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::checkers::Kind;
+use super::checkers::ViolationKind;
 use super::faults::Fault;
 use super::measure::percentile;
-use super::results::{Counts, RoundResult};
+use super::results::{RoundResult, WorkCounts};
 
 /// Columns of the table, and the kinds of violations that each of them counts.
-const COLUMNS: [(&str, &[Kind]); 5] = [
-    ("handles", &[Kind::LostHandle]),
-    ("writes", &[Kind::LostWrite]),
-    ("torn", &[Kind::TornWrite]),
-    ("doubled", &[Kind::DoubledCreate]),
-    ("other", &[Kind::BrokenLock, Kind::StaleCache, Kind::BadAnswer, Kind::Stuck]),
+const COLUMNS: [(&str, &[ViolationKind]); 5] = [
+    ("handles", &[ViolationKind::LostHandle]),
+    ("writes", &[ViolationKind::LostWrite]),
+    ("torn", &[ViolationKind::TornWrite]),
+    ("doubled", &[ViolationKind::DoubledCreate]),
+    (
+        "other",
+        &[
+            ViolationKind::BrokenLock,
+            ViolationKind::StaleCache,
+            ViolationKind::BadAnswer,
+            ViolationKind::Stuck,
+        ],
+    ),
 ];
 
 /// Operations of other clients that take no longer than this are never too slow. Used where they are compared
 /// with those before the fault.
-const OTHERS_FREE: Duration = Duration::from_millis(20);
+const BYSTANDER_LATENCY_FLOOR: Duration = Duration::from_millis(20);
 
 /// All rounds of a fault together.
 #[derive(Default)]
-struct Sum {
+struct FaultTotals {
     rounds: u64,
     affected: Vec<Duration>,
     others: Vec<Duration>,
     baseline: Vec<Duration>,
-    broken: BTreeMap<Kind, u64>,
-    counts: Counts,
+    broken: BTreeMap<ViolationKind, u64>,
+    counts: WorkCounts,
 }
 
-impl Sum {
-    fn of(rounds: &[RoundResult], fault: Fault) -> Sum {
-        let mut sum = Sum::default();
+impl FaultTotals {
+    fn of(rounds: &[RoundResult], fault: Fault) -> FaultTotals {
+        let mut totals = FaultTotals::default();
         for round in rounds.iter().filter(|round| round.fault == fault) {
-            sum.rounds += 1;
-            sum.affected.extend(&round.affected);
-            sum.others.extend(&round.others);
-            sum.baseline.extend(&round.baseline);
-            sum.counts.add(round.counts);
-            for (kind, count) in &round.broken {
-                *sum.broken.entry(*kind).or_default() += count;
+            totals.rounds += 1;
+            totals.affected.extend(&round.affected);
+            totals.others.extend(&round.others);
+            totals.baseline.extend(&round.baseline);
+            totals.counts.add(round.counts);
+            for (kind, count) in &round.violations {
+                *totals.broken.entry(*kind).or_default() += count;
             }
         }
-        sum
+        totals
     }
 
-    fn verdict(&self, fault: Fault, loaded: bool) -> Verdict {
-        let within = percentile(&self.affected, fault.percent_within());
-        let slow = within.is_some_and(|within| within > fault.limit());
-        // Operations of other clients may take twice as long as before the fault, or up to `OTHERS_FREE`.
+    fn verdict(&self, fault: Fault, loaded: bool) -> FaultVerdict {
+        let within = percentile(&self.affected, fault.judged_percentile());
+        let slow = within.is_some_and(|within| within > fault.blackout_limit());
+        // Operations of other clients may take twice as long as before the fault, or up to `BYSTANDER_LATENCY_FLOOR`.
         let slow = slow
             || percentile(&self.baseline, 99).is_some_and(|before| {
-                percentile(&self.others, 99).is_some_and(|p99| p99 > OTHERS_FREE.max(before * 2))
+                percentile(&self.others, 99)
+                    .is_some_and(|p99| p99 > BYSTANDER_LATENCY_FLOOR.max(before * 2))
             });
         match (self.broken.is_empty(), slow) {
-            (false, _) => Verdict::Broken,
-            _ if self.counts.cuts > 0 && self.counts.refused == 0 => Verdict::NotShown,
-            _ if fault == Fault::PowerCut && self.counts.lost == 0 => Verdict::NotShown,
-            (true, true) if loaded => Verdict::SlowUnderLoad,
-            (true, true) => Verdict::Slow,
-            (true, false) => Verdict::Good,
+            (false, _) => FaultVerdict::Broken,
+            _ if self.counts.cuts > 0 && self.counts.refused == 0 => FaultVerdict::NotShown,
+            _ if fault == Fault::PowerCut && self.counts.lost == 0 => FaultVerdict::NotShown,
+            (true, true) if loaded => FaultVerdict::SlowUnderLoad,
+            (true, true) => FaultVerdict::Slow,
+            (true, false) => FaultVerdict::Good,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
+enum FaultVerdict {
     Good,
     Slow,
     /// The limit was exceeded, but the machine is busy with other work.
@@ -80,53 +89,68 @@ enum Verdict {
     NotShown,
 }
 
-impl Verdict {
+impl FaultVerdict {
     fn text(self) -> &'static str {
         match self {
-            Verdict::Good => "ok",
-            Verdict::Slow => "TOO SLOW",
-            Verdict::SlowUnderLoad => "ok (slow)",
-            Verdict::Broken => "BROKEN",
-            Verdict::NotShown => "NOT SHOWN",
+            FaultVerdict::Good => "ok",
+            FaultVerdict::Slow => "TOO SLOW",
+            FaultVerdict::SlowUnderLoad => "ok (slow)",
+            FaultVerdict::Broken => "BROKEN",
+            FaultVerdict::NotShown => "NOT SHOWN",
         }
     }
 }
 
 /// How the table is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
+pub enum TableFormat {
     /// Aligned columns.
     Plain,
     Markdown,
 }
 
 /// Formats the table: one line per fault, and the totals below it.
-pub fn table(rounds: &[RoundResult], faults: &[Fault], loaded: bool, form: Form) -> String {
+pub fn table(
+    rounds: &[RoundResult],
+    faults: &[Fault],
+    loaded: bool,
+    format: TableFormat,
+) -> String {
     let mut lines = vec![headings()];
-    let mut done = Counts::default();
+    let mut total_counts = WorkCounts::default();
     for fault in faults {
-        let sum = Sum::of(rounds, *fault);
-        if sum.rounds == 0 {
+        let totals = FaultTotals::of(rounds, *fault);
+        if totals.rounds == 0 {
             continue;
         }
-        done.add(sum.counts);
+        total_counts.add(totals.counts);
         let lost = COLUMNS.iter().map(|(_, kinds)| {
-            kinds.iter().filter_map(|kind| sum.broken.get(kind)).sum::<u64>().to_string()
+            kinds.iter().filter_map(|kind| totals.broken.get(kind)).sum::<u64>().to_string()
         });
-        let mut line = vec![fault.name().to_owned(), sum.rounds.to_string()];
+        let mut line = vec![fault.name().to_owned(), totals.rounds.to_string()];
         line.extend(lost);
-        line.extend([50, 99, 100].map(|percent| seconds(percentile(&sum.affected, percent))));
-        line.push(seconds(Some(fault.limit())));
-        line.extend([99, 100].map(|percent| seconds(percentile(&sum.others, percent))));
-        line.push(sum.verdict(*fault, loaded).text().to_owned());
+        line.extend([50, 99, 100].map(|percent| seconds(percentile(&totals.affected, percent))));
+        line.push(seconds(Some(fault.blackout_limit())));
+        line.extend([99, 100].map(|percent| seconds(percentile(&totals.others, percent))));
+        line.push(totals.verdict(*fault, loaded).text().to_owned());
         lines.push(line);
     }
-    let mut text = match form {
-        Form::Plain => plain(&lines),
-        Form::Markdown => markdown(&lines),
+    let mut text = match format {
+        TableFormat::Plain => plain(&lines),
+        TableFormat::Markdown => markdown(&lines),
     };
-    let Counts { reclaimed, writes, creates, replays, locks, breaks, cached, cuts, refused, lost } =
-        done;
+    let WorkCounts {
+        reclaimed,
+        writes,
+        creates,
+        replays,
+        locks,
+        breaks,
+        cached,
+        cuts,
+        refused,
+        lost,
+    } = total_counts;
     let _ = writeln!(
         text,
         "done: {reclaimed} handles reclaimed, {writes} writes acknowledged, {creates} creates \
@@ -192,8 +216,8 @@ fn seconds(time: Option<Duration>) -> String {
 /// True if every judged fault is good.
 pub fn is_good(rounds: &[RoundResult], faults: &[Fault], loaded: bool) -> bool {
     faults.iter().all(|fault| {
-        let verdict = Sum::of(rounds, *fault).verdict(*fault, loaded);
-        matches!(verdict, Verdict::Good | Verdict::SlowUnderLoad)
+        let verdict = FaultTotals::of(rounds, *fault).verdict(*fault, loaded);
+        matches!(verdict, FaultVerdict::Good | FaultVerdict::SlowUnderLoad)
     })
 }
 
@@ -201,7 +225,7 @@ pub fn is_good(rounds: &[RoundResult], faults: &[Fault], loaded: bool) -> bool {
 mod tests {
     use super::*;
 
-    fn round(fault: Fault, millis: u64, broken: &[(Kind, u64)]) -> RoundResult {
+    fn round(fault: Fault, millis: u64, broken: &[(ViolationKind, u64)]) -> RoundResult {
         RoundResult {
             fault,
             number: 1,
@@ -209,8 +233,8 @@ mod tests {
             affected: vec![Duration::from_millis(millis)],
             others: Vec::new(),
             baseline: Vec::new(),
-            broken: broken.iter().copied().collect(),
-            counts: Counts::default(),
+            violations: broken.iter().copied().collect(),
+            counts: WorkCounts::default(),
         }
     }
 
@@ -220,9 +244,9 @@ mod tests {
         let slow = [round(fault, 9_000, &[])];
         assert!(!is_good(&slow, &[fault], false));
         assert!(is_good(&slow, &[fault], true));
-        let lost = [round(fault, 10, &[(Kind::LostWrite, 1)])];
+        let lost = [round(fault, 10, &[(ViolationKind::LostWrite, 1)])];
         assert!(!is_good(&lost, &[fault], true));
-        assert!(table(&lost, &[fault], true, Form::Plain).contains("BROKEN"));
+        assert!(table(&lost, &[fault], true, TableFormat::Plain).contains("BROKEN"));
         assert!(is_good(&[round(fault, 1_500, &[])], &[fault], false));
     }
 
@@ -230,12 +254,12 @@ mod tests {
     fn a_fence_that_refused_no_operation_does_not_count() {
         let fault = Fault::StopCut;
         let mut cut = round(fault, 10, &[]);
-        cut.counts = Counts { cuts: 1, ..Counts::default() };
+        cut.counts = WorkCounts { cuts: 1, ..WorkCounts::default() };
         assert!(!is_good(&[cut.clone()], &[fault], true));
-        let refusing = Counts { cuts: 1, refused: 7, ..Counts::default() };
+        let refusing = WorkCounts { cuts: 1, refused: 7, ..WorkCounts::default() };
         let other = RoundResult { counts: refusing, ..cut.clone() };
         assert!(is_good(&[cut, other.clone()], &[fault], false));
-        assert!(table(&[other], &[fault], false, Form::Plain).contains("1 frozen nodes"));
+        assert!(table(&[other], &[fault], false, TableFormat::Plain).contains("1 frozen nodes"));
     }
 
     #[test]
@@ -255,7 +279,7 @@ mod tests {
         let mut rounds = vec![round(fault, 200, &[]); 300];
         rounds[7].affected = vec![Duration::from_millis(301)];
         assert!(!is_good(&rounds, &[fault], false));
-        let text = table(&rounds, &[fault], false, Form::Markdown);
+        let text = table(&rounds, &[fault], false, TableFormat::Markdown);
         assert!(
             text.starts_with("| fault | rounds |") && text.contains("| TOO SLOW |\n"),
             "{text}"
@@ -265,7 +289,7 @@ mod tests {
     #[test]
     fn table_columns_are_aligned() {
         let rounds = [round(Fault::KillAll, 10, &[]), round(Fault::Stop, 12_345, &[])];
-        let text = table(&rounds, &Fault::ALL, false, Form::Plain);
+        let text = table(&rounds, &Fault::ALL, false, TableFormat::Plain);
         let table: Vec<&str> = text.lines().take(3).collect();
         assert!(table.iter().all(|line| line.len() == table[0].len()), "{text}");
     }

@@ -9,19 +9,19 @@
 //!
 //! The layer can also track unsynced changes, and restore the folder to what a power cut would leave.
 
+mod fence_socket;
 mod inodes;
-mod life;
 mod mount;
-mod passing;
+mod passthrough;
+mod process_io;
 mod storage;
-mod switch;
 #[cfg(test)]
 mod tests;
 mod unsynced;
 mod wire;
 
-pub use life::{Cut, Fate, Frozen, Life, Recorded};
+pub use fence_socket::{CutOffArguments, cut_off};
 pub use mount::remove_leftovers;
-pub use storage::Storage;
-pub use switch::{CutOff, cut_off};
-pub use unsynced::Lost;
+pub use process_io::{CutOffRecord, FreezeGuard, OperationOutcome, ProcessIo, RecordedOperation};
+pub use storage::LayeredStorage;
+pub use unsynced::LostChanges;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::life::Life;
-use super::passing::Passing;
-use super::unsynced::Unsynced;
+use super::passthrough::PassthroughFs;
+use super::process_io::ProcessIo;
+use super::unsynced::UnsyncedChanges;
 use super::wire::{self, Answer, REQUEST_MAX, Request, op};
 
 /// Threads that carry operations out: more than a node ever has syncs under way.
@@ -28,29 +28,29 @@ const OPTIONS: &str =
 
 /// A mount. When dropped, it is removed from its place. Files that are still open are served until they are
 /// closed.
-pub struct Mount {
+pub struct LayerMount {
     point: PathBuf,
     served: Arc<Served>,
 }
 
 struct Served {
     device: File,
-    passing: Passing,
-    life: Arc<Life>,
+    passing: PassthroughFs,
+    life: Arc<ProcessIo>,
     /// Operations that are held. None if operations pass.
     held: Mutex<Option<Vec<Request>>>,
 }
 
-impl Mount {
-    /// Mounts `folder` at `point` for one life.
+impl LayerMount {
+    /// Mounts `directory` at `point` for one life.
     pub fn new(
-        folder: &Path,
+        directory: &Path,
         point: &Path,
-        life: Arc<Life>,
-        unsynced: Option<Arc<Unsynced>>,
-    ) -> Result<Mount, String> {
-        let at = |errno: Errno| format!("{}: {errno}", folder.display());
-        let passing = Passing::new(folder, unsynced).map_err(at)?;
+        life: Arc<ProcessIo>,
+        unsynced: Option<Arc<UnsyncedChanges>>,
+    ) -> Result<LayerMount, String> {
+        let at = |errno: Errno| format!("{}: {errno}", directory.display());
+        let passing = PassthroughFs::new(directory, unsynced).map_err(at)?;
         let device = File::options().read(true).write(true).open("/dev/fuse");
         let device = device.map_err(|error| format!("/dev/fuse: {error}"))?;
         let given = device.try_clone().map_err(|error| format!("/dev/fuse: {error}"))?;
@@ -59,7 +59,7 @@ impl Mount {
         mount.arg(format!("{SOURCE}{}", std::process::id())).arg(point).stdin(given);
         run(mount)?;
         let served = Arc::new(Served { device, passing, life, held: Mutex::default() });
-        let made = Mount { point: point.to_owned(), served };
+        let made = LayerMount { point: point.to_owned(), served };
         for _ in 0..WORKERS {
             let served = made.served.clone();
             let started = thread::Builder::new().name("layer".to_owned());
@@ -68,7 +68,7 @@ impl Mount {
         Ok(made)
     }
 
-    pub fn life(&self) -> &Arc<Life> {
+    pub fn process_io(&self) -> &Arc<ProcessIo> {
         &self.served.life
     }
 
@@ -102,7 +102,7 @@ impl Mount {
     }
 }
 
-impl Drop for Mount {
+impl Drop for LayerMount {
     fn drop(&mut self) {
         // A process that waits for a held operation would wait for ever.
         if let Err(error) = self.release() {

@@ -8,26 +8,26 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::life::{Cut, Life};
-use super::mount::Mount;
-use super::switch::Switch;
-use super::unsynced::{Lost, Unsynced};
-use crate::random::Random;
+use super::fence_socket::FenceSocket;
+use super::mount::LayerMount;
+use super::process_io::{CutOffRecord, ProcessIo};
+use super::unsynced::{LostChanges, UnsyncedChanges};
+use crate::random::SeededRandom;
 
 /// The storage of a cluster. It is unmounted when it is dropped.
-pub struct Storage {
+pub struct LayeredStorage {
     /// The folder that contains the files.
-    folder: PathBuf,
-    points: Points,
+    directory: PathBuf,
+    points: MountPoints,
     /// Receives fence commands.
-    switch: Option<Switch>,
+    fence_socket: Option<FenceSocket>,
     /// Unsynced changes, if they are tracked.
-    unsynced: Option<Arc<Unsynced>>,
-    present: Arc<Mutex<Present>>,
+    unsynced: Option<Arc<UnsyncedChanges>>,
+    state: Arc<Mutex<MountState>>,
 }
 
 /// Mount points of the nodes.
-enum Points {
+enum MountPoints {
     /// One mount point per node below this folder.
     Below(PathBuf),
     /// A single mount point.
@@ -36,49 +36,55 @@ enum Points {
 
 /// Present mounts, and present and earlier lives.
 #[derive(Default)]
-pub struct Present {
-    mounts: BTreeMap<u64, Mount>,
+pub struct MountState {
+    mounts: BTreeMap<u64, LayerMount>,
     /// All lives since the round began, the oldest first.
-    lives: Vec<Arc<Life>>,
+    process_ios: Vec<Arc<ProcessIo>>,
 }
 
-impl Storage {
-    /// The storage in `folder`, with a fence command. The mount points and the command's socket are below
+impl LayeredStorage {
+    /// The storage in `directory`, with a fence command. The mount points and the command's socket are below
     /// `root`.
-    pub fn new(folder: &Path, root: &Path) -> Result<Storage, String> {
+    pub fn with_fence_socket(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
         let points = root.join("storage");
         fs::create_dir_all(&points).map_err(|error| format!("{}: {error}", points.display()))?;
-        let present = Arc::<Mutex<Present>>::default();
-        let switch = Some(Switch::listen(&Storage::socket(root), present.clone())?);
-        let points = Points::Below(points);
-        Ok(Storage { folder: folder.to_owned(), points, switch, unsynced: None, present })
-    }
-
-    /// The storage in `folder`, with its unsynced changes tracked. The mount points are below `root`.
-    pub fn that_forgets(folder: &Path, root: &Path) -> Result<Storage, String> {
-        Ok(Storage {
-            folder: folder.to_owned(),
-            points: Points::Below(root.join("storage")),
-            switch: None,
-            unsynced: Some(Arc::new(Unsynced::new(&root.join("removed"))?)),
-            present: Arc::default(),
+        let state = Arc::<Mutex<MountState>>::default();
+        let fence_socket = Some(FenceSocket::listen(&LayeredStorage::socket(root), state.clone())?);
+        let points = MountPoints::Below(points);
+        Ok(LayeredStorage {
+            directory: directory.to_owned(),
+            points,
+            fence_socket,
+            unsynced: None,
+            state,
         })
     }
 
-    /// Moves `folder` below `root`, to be mounted at its former path. Unsynced changes are tracked.
-    pub fn over(folder: &Path, root: &Path) -> Result<Storage, String> {
-        let name = folder.file_name().ok_or("a folder without a name")?;
-        let beneath = root.join("beneath").join(name);
-        let at = |error: std::io::Error| format!("{}: {error}", beneath.display());
+    /// The storage in `directory`, with its unsynced changes tracked. The mount points are below `root`.
+    pub fn crashable(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
+        Ok(LayeredStorage {
+            directory: directory.to_owned(),
+            points: MountPoints::Below(root.join("storage")),
+            fence_socket: None,
+            unsynced: Some(Arc::new(UnsyncedChanges::new(&root.join("removed"))?)),
+            state: Arc::default(),
+        })
+    }
+
+    /// Moves `directory` below `root`, to be mounted at its former path. Unsynced changes are tracked.
+    pub fn crashable_in_place(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
+        let name = directory.file_name().ok_or("a folder without a name")?;
+        let backing = root.join("beneath").join(name);
+        let at = |error: std::io::Error| format!("{}: {error}", backing.display());
         fs::create_dir_all(root.join("beneath")).map_err(at)?;
-        fs::rename(folder, &beneath).map_err(at)?;
+        fs::rename(directory, &backing).map_err(at)?;
         let removed = root.join("beneath").join(format!("{}-removed", name.display()));
-        Ok(Storage {
-            folder: beneath,
-            points: Points::Single(folder.to_owned()),
-            switch: None,
-            unsynced: Some(Arc::new(Unsynced::new(&removed)?)),
-            present: Arc::default(),
+        Ok(LayeredStorage {
+            directory: backing,
+            points: MountPoints::Single(directory.to_owned()),
+            fence_socket: None,
+            unsynced: Some(Arc::new(UnsyncedChanges::new(&removed)?)),
+            state: Arc::default(),
         })
     }
 
@@ -88,109 +94,119 @@ impl Storage {
     }
 
     /// Mount point of a node.
-    pub fn point(&self, node: u64) -> PathBuf {
+    pub fn mount_point(&self, node: u64) -> PathBuf {
         match &self.points {
-            Points::Below(points) => points.join(format!("node{node}")),
-            Points::Single(point) => point.clone(),
+            MountPoints::Below(points) => points.join(format!("node{node}")),
+            MountPoints::Single(point) => point.clone(),
         }
     }
 
     /// Mounts the storage for a new process of a node. It does not wait for operations of an earlier process.
-    pub fn begin(&self, node: u64) -> Result<Arc<Life>, String> {
-        let mut present = self.present.lock();
-        present.mounts.remove(&node);
-        let point = self.point(node);
+    pub fn mount_for_new_process(&self, node: u64) -> Result<Arc<ProcessIo>, String> {
+        let mut state = self.state.lock();
+        state.mounts.remove(&node);
+        let point = self.mount_point(node);
         fs::create_dir_all(&point).map_err(|error| format!("{}: {error}", point.display()))?;
-        let life = Arc::new(Life::new(node));
+        let process_io = Arc::new(ProcessIo::new(node));
         let unsynced = self.unsynced.clone();
-        present.mounts.insert(node, Mount::new(&self.folder, &point, life.clone(), unsynced)?);
-        present.lives.push(life.clone());
-        Ok(life)
+        state
+            .mounts
+            .insert(node, LayerMount::new(&self.directory, &point, process_io.clone(), unsynced)?);
+        state.process_ios.push(process_io.clone());
+        Ok(process_io)
     }
 
     /// The present life of a node.
-    pub fn life(&self, node: u64) -> Result<Arc<Life>, String> {
-        let present = self.present.lock();
-        let mount = present.mounts.get(&node).ok_or("no such node")?;
-        Ok(mount.life().clone())
+    pub fn process_io(&self, node: u64) -> Result<Arc<ProcessIo>, String> {
+        let state = self.state.lock();
+        let mount = state.mounts.get(&node).ok_or("no such node")?;
+        Ok(mount.process_io().clone())
     }
 
     /// Holds all changes of a node from now on.
     pub fn hold(&self, node: u64) {
-        if let Some(mount) = self.present.lock().mounts.get(&node) {
+        if let Some(mount) = self.state.lock().mounts.get(&node) {
             mount.hold();
         }
     }
 
     /// Number of a node's operations that are held.
     pub fn held(&self, node: u64) -> usize {
-        self.present.lock().mounts.get(&node).map_or(0, Mount::held)
+        self.state.lock().mounts.get(&node).map_or(0, LayerMount::held)
     }
 
     /// Lets a node's held operations continue. Returns their number.
     pub fn release(&self, node: u64) -> Result<usize, String> {
-        self.present.lock().mounts.get(&node).map_or(Ok(0), Mount::release)
+        self.state.lock().mounts.get(&node).map_or(Ok(0), LayerMount::release)
     }
 
     /// Begins a round. Discards operations that ended before `at`, and lives without a mount.
     pub fn forget_before(&self, at: Instant) {
-        let mut present = self.present.lock();
-        for life in &present.lives {
-            life.forget_before(at);
+        let mut state = self.state.lock();
+        for process_io in &state.process_ios {
+            process_io.forget_before(at);
         }
-        let now: Vec<Arc<Life>> =
-            present.mounts.values().map(|mount| mount.life().clone()).collect();
-        present.lives.retain(|life| now.iter().any(|present| Arc::ptr_eq(life, present)));
+        let now: Vec<Arc<ProcessIo>> =
+            state.mounts.values().map(|mount| mount.process_io().clone()).collect();
+        state
+            .process_ios
+            .retain(|process_io| now.iter().any(|state| Arc::ptr_eq(process_io, state)));
     }
 
     /// Every life since the round began.
-    pub fn lives(&self) -> Vec<Arc<Life>> {
-        self.present.lock().lives.clone()
+    pub fn process_ios(&self) -> Vec<Arc<ProcessIo>> {
+        self.state.lock().process_ios.clone()
     }
 
-    /// All operations since the round began as text, one per line, with their times since `begun`.
-    pub fn record(&self, begun: Instant) -> String {
-        self.lives().iter().map(|life| life.record(begun)).collect()
+    /// All operations since the round began as text, one per line, with their times since `started_at`.
+    pub fn operations_text(&self, started_at: Instant) -> String {
+        self.process_ios().iter().map(|process_io| process_io.operations_text(started_at)).collect()
     }
 
-    /// Simulates a power failure. No operation may be under way. Of a hundred unsynced changes, `survive`
+    /// Simulates a power failure. No operation may be under way. Of a hundred unsynced changes, `survival_percent`
     /// survive.
-    pub fn lose(&self, random: &mut Random, survive: u64) -> Result<Lost, String> {
+    pub fn lose_unsynced(
+        &self,
+        random: &mut SeededRandom,
+        survival_percent: u64,
+    ) -> Result<LostChanges, String> {
         let unsynced = self.unsynced.as_ref().ok_or("a storage that forgets nothing")?;
-        let lost = unsynced.lose(random, survive);
-        lost.map_err(|why| format!("{}: {why}", self.folder.display()))
+        let lost = unsynced.lose(random, survival_percent);
+        lost.map_err(|reason| format!("{}: {reason}", self.directory.display()))
     }
 
     /// Unmounts everything. The nodes must have ended.
-    pub fn end(&self) {
-        if let Some(switch) = &self.switch {
-            switch.end();
+    pub fn unmount(&self) {
+        if let Some(fence_socket) = &self.fence_socket {
+            fence_socket.close();
         }
-        self.present.lock().mounts.clear();
+        self.state.lock().mounts.clear();
     }
 }
 
-impl Drop for Storage {
+impl Drop for LayeredStorage {
     fn drop(&mut self) {
-        self.end();
+        self.unmount();
     }
 }
 
-impl Present {
+impl MountState {
     /// Cuts off the life with this process id. A process that has ended without a life here had no operations
     /// under way: the first processes of the nodes use the folder without a layer.
-    pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> Result<Cut, String> {
-        let named = |life: &&Arc<Life>| life.node == node && life.pid() == Some(pid);
-        let life = self.lives.iter().rev().find(named);
-        match life {
-            Some(life) => {
-                let cut = life.cut_off(incarnation);
-                let its = |mount: &&Mount| Arc::ptr_eq(mount.life(), life);
-                self.mounts.values().find(its).into_iter().for_each(Mount::unlock);
+    pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> Result<CutOffRecord, String> {
+        let matches =
+            |process_io: &&Arc<ProcessIo>| process_io.node == node && process_io.pid() == Some(pid);
+        let process_io = self.process_ios.iter().rev().find(matches);
+        match process_io {
+            Some(process_io) => {
+                let cut = process_io.cut_off(incarnation);
+                let is_its_mount =
+                    |mount: &&LayerMount| Arc::ptr_eq(mount.process_io(), process_io);
+                self.mounts.values().find(is_its_mount).into_iter().for_each(LayerMount::unlock);
                 Ok(cut)
             }
             None if !Path::new(&format!("/proc/{pid}")).exists() => {
-                Ok(Cut { at: Instant::now(), incarnation })
+                Ok(CutOffRecord { at: Instant::now(), incarnation })
             }
             None => Err(format!("process {pid} is no life of node {node} here")),
         }

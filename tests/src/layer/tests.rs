@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
-use super::{Fate, Storage};
+use super::{LayeredStorage, OperationOutcome};
 
 fn scratch(name: &str) -> PathBuf {
     let path = std::env::temp_dir().join(format!("holdfast-layer-{name}-{}", std::process::id()));
@@ -14,22 +14,22 @@ fn scratch(name: &str) -> PathBuf {
 }
 
 /// None if this process may not mount. The test then ends.
-fn storage(root: &std::path::Path) -> Option<Storage> {
+fn storage(root: &std::path::Path) -> Option<LayeredStorage> {
     if !rustix::process::geteuid().is_root() || File::open("/dev/fuse").is_err() {
         println!("not run: it takes root and /dev/fuse");
         return None;
     }
-    Some(Storage::new(&root.join("beneath"), root).unwrap())
+    Some(LayeredStorage::with_fence_socket(&root.join("beneath"), root).unwrap())
 }
 
 #[test]
 fn the_layer_passes_file_operations_on() {
     let root = scratch("passes");
     let Some(storage) = storage(&root) else { return };
-    storage.begin(1).unwrap();
-    storage.begin(2).unwrap();
-    let one = storage.point(1);
-    let two = storage.point(2);
+    storage.mount_for_new_process(1).unwrap();
+    storage.mount_for_new_process(2).unwrap();
+    let one = storage.mount_point(1);
+    let two = storage.mount_point(2);
 
     fs::create_dir(one.join("dir")).unwrap();
     let mut file = File::create_new(one.join("dir/file")).unwrap();
@@ -74,48 +74,57 @@ fn the_layer_passes_file_operations_on() {
 fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
     let root = scratch("cuts");
     let Some(storage) = storage(&root) else { return };
-    let life = storage.begin(1).unwrap();
-    life.set_pid(11);
-    storage.begin(2).unwrap();
-    let file = File::create_new(storage.point(1).join("file")).unwrap();
+    let process_io = storage.mount_for_new_process(1).unwrap();
+    process_io.set_pid(11);
+    storage.mount_for_new_process(2).unwrap();
+    let file = File::create_new(storage.mount_point(1).join("file")).unwrap();
     file.write_at(b"before", 0).unwrap();
 
     storage.hold(1);
     let late = std::thread::Builder::new().spawn(move || file.write_at(b"after!", 0)).unwrap();
-    let other = OpenOptions::new().write(true).open(storage.point(2).join("file")).unwrap();
+    let other = OpenOptions::new().write(true).open(storage.mount_point(2).join("file")).unwrap();
     other.write_at(b"taken!", 0).unwrap();
-    life.cut_off(5);
+    process_io.cut_off(5);
     // The write may reach the layer only after this. It is refused then, too.
     storage.release(1).unwrap();
     assert!(late.join().unwrap().is_err());
     assert_eq!(fs::read(root.join("beneath/file")).unwrap(), b"taken!");
-    assert_eq!(fs::metadata(storage.point(1).join("file")).unwrap_err().raw_os_error(), Some(5));
-    life.read(|recorded| {
-        assert!(recorded.iter().any(|one| one.fate == Fate::Refused && one.operation == "write"));
+    assert_eq!(
+        fs::metadata(storage.mount_point(1).join("file")).unwrap_err().raw_os_error(),
+        Some(5)
+    );
+    process_io.with_operations(|recorded| {
+        assert!(
+            recorded
+                .iter()
+                .any(|one| one.outcome == OperationOutcome::Refused && one.operation == "write")
+        );
     });
 
     // The next life of the node is not cut off.
-    storage.begin(1).unwrap();
-    assert_eq!(fs::read(storage.point(1).join("file")).unwrap(), b"taken!");
+    storage.mount_for_new_process(1).unwrap();
+    assert_eq!(fs::read(storage.mount_point(1).join("file")).unwrap(), b"taken!");
     drop(other);
     drop(storage);
     fs::remove_dir_all(&root).unwrap();
 }
 
 /// A folder behind a layer that tracks unsynced changes.
-fn forgetful(root: &std::path::Path) -> Option<(Storage, PathBuf)> {
+fn crashable_storage(root: &std::path::Path) -> Option<(LayeredStorage, PathBuf)> {
     storage(root)?;
-    let storage = Storage::over(&root.join("beneath"), &root.join("layer")).unwrap();
-    storage.begin(1).unwrap();
-    let point = storage.point(1);
+    let storage =
+        LayeredStorage::crashable_in_place(&root.join("beneath"), &root.join("layer")).unwrap();
+    storage.mount_for_new_process(1).unwrap();
+    let point = storage.mount_point(1);
     Some((storage, point))
 }
 
 /// Simulates a power failure, and mounts the folder for the next life.
-fn cut_power(storage: &Storage, survive: u64) -> super::Lost {
-    storage.life(1).unwrap().freeze().end();
-    let lost = storage.lose(&mut crate::random::Random::new(3), survive).unwrap();
-    storage.begin(1).unwrap();
+fn cut_power(storage: &LayeredStorage, survival_percent: u64) -> super::LostChanges {
+    storage.process_io(1).unwrap().freeze().cut_off();
+    let lost =
+        storage.lose_unsynced(&mut crate::random::SeededRandom::new(3), survival_percent).unwrap();
+    storage.mount_for_new_process(1).unwrap();
     lost
 }
 
@@ -126,7 +135,7 @@ fn sync(path: &std::path::Path) {
 #[test]
 fn a_power_cut_leaves_what_was_synced() {
     let root = scratch("power");
-    let Some((storage, point)) = forgetful(&root) else { return };
+    let Some((storage, point)) = crashable_storage(&root) else { return };
     let at = |name: &str| point.join(name);
     fs::create_dir(at("dir")).unwrap();
     fs::write(at("dir/kept"), [1; 2000]).unwrap();
@@ -170,7 +179,7 @@ fn a_power_cut_leaves_what_was_synced() {
     fs::rename(at("dir/removed"), at("elsewhere")).unwrap();
     fs::remove_file(at("gone")).unwrap();
     sync(&point);
-    assert_eq!(cut_power(&storage, 0).all(), 0);
+    assert_eq!(cut_power(&storage, 0).total(), 0);
     assert!(!at("dir/removed").exists() && !at("gone").exists());
     assert_eq!(fs::read(at("elsewhere")).unwrap(), b"still there");
 
@@ -185,7 +194,7 @@ fn a_power_cut_leaves_what_was_synced() {
 #[test]
 fn a_socket_and_a_lock_work_beneath_a_layer() {
     let root = scratch("sockets");
-    let Some((storage, point)) = forgetful(&root) else { return };
+    let Some((storage, point)) = crashable_storage(&root) else { return };
     let socket = point.join("socket");
     let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     std::os::unix::net::UnixStream::connect(&socket).unwrap();
@@ -205,10 +214,10 @@ fn a_socket_and_a_lock_work_beneath_a_layer() {
 fn a_lock_of_one_node_blocks_the_others() {
     let root = scratch("locks");
     let Some(storage) = storage(&root) else { return };
-    storage.begin(1).unwrap();
-    storage.begin(2).unwrap();
+    storage.mount_for_new_process(1).unwrap();
+    storage.mount_for_new_process(2).unwrap();
     File::create(root.join("beneath/file")).unwrap();
-    let open = |node| File::open(storage.point(node).join("file")).unwrap();
+    let open = |node| File::open(storage.mount_point(node).join("file")).unwrap();
     let first = open(1);
     let second = open(2);
     let lock = rustix::fs::flock;
@@ -216,7 +225,7 @@ fn a_lock_of_one_node_blocks_the_others() {
     lock(&second, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap_err();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| lock(&second, rustix::fs::FlockOperation::LockExclusive));
-        while storage.life(2).unwrap().read(<[_]>::len) < 20 {
+        while storage.process_io(2).unwrap().with_operations(<[_]>::len) < 20 {
             std::thread::yield_now();
         }
         assert!(!waiting.is_finished());

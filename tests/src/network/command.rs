@@ -5,18 +5,18 @@ use std::process::{Child, Command, Stdio};
 
 /// Runs a program. The error contains the program's own message.
 pub fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
-    said(program, arguments).map(drop)
+    output_of(program, arguments).map(drop)
 }
 
 /// Runs a program and returns its output.
-pub fn said(program: &str, arguments: &[&str]) -> Result<String, String> {
+pub fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => {
-            let why = String::from_utf8_lossy(&output.stderr);
-            Err(format!("«{program} {}»: {}", arguments.join(" "), why.trim()))
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            Err(format!("«{program} {}»: {}", arguments.join(" "), stderr.trim()))
         }
     }
 }
@@ -27,33 +27,35 @@ pub fn ip(arguments: &[&str]) -> Result<(), String> {
 }
 
 /// Runs several commands of `ip` in a namespace, or on the host.
-pub fn ip_batch(space: Option<&str>, commands: &[String]) -> Result<(), String> {
-    ip_all(vec![(space.map(str::to_owned), commands.to_vec())])
+pub fn ip_batch(namespace: Option<&str>, commands: &[String]) -> Result<(), String> {
+    ip_all(vec![(namespace.map(str::to_owned), commands.to_vec())])
 }
 
 /// Runs commands of `ip` in several namespaces at once.
 pub fn ip_all(batches: Vec<(Option<String>, Vec<String>)>) -> Result<(), String> {
-    let started: Vec<Child> =
-        batches.iter().map(|(space, commands)| start(space, commands)).collect::<Result<_, _>>()?;
-    let mut done = Ok(());
-    for (child, (space, commands)) in started.into_iter().zip(&batches) {
+    let started: Vec<Child> = batches
+        .iter()
+        .map(|(namespace, commands)| start(namespace, commands))
+        .collect::<Result<_, _>>()?;
+    let mut result = Ok(());
+    for (child, (namespace, commands)) in started.into_iter().zip(&batches) {
         let output = child.wait_with_output().map_err(|error| format!("ip: {error}"))?;
         if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr);
-            let space = space.as_deref();
-            let space = space.unwrap_or("the host");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let namespace = namespace.as_deref();
+            let namespace = namespace.unwrap_or("the host");
             let commands = commands.join("; ");
-            done = Err(format!("ip, in {space}: {}; of: {commands}", why.trim()));
+            result = Err(format!("ip, in {namespace}: {}; of: {commands}", stderr.trim()));
         }
     }
-    done
+    result
 }
 
-fn start(space: &Option<String>, commands: &[String]) -> Result<Child, String> {
+fn start(namespace: &Option<String>, commands: &[String]) -> Result<Child, String> {
     let failed = |error: std::io::Error| format!("ip: {error}");
     let mut command = Command::new("ip");
-    if let Some(space) = space {
-        command.args(["-n", space]);
+    if let Some(namespace) = namespace {
+        command.args(["-n", namespace]);
     }
     let mut child = command
         .args(["-batch", "-"])

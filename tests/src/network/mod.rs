@@ -18,75 +18,91 @@ use command::{ip, ip_all, ip_batch, run};
 pub use leftovers::remove_leftovers;
 
 /// Prefix of the namespaces' names, before the id of the process that created them.
-const NAME: &str = "holdfast-";
+const NAMESPACE_PREFIX: &str = "holdfast-";
 
 /// One end of a network path.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Member {
+pub enum NetworkEndpoint {
     /// The runner's host with its clients.
     Clients,
     Node(u64),
 }
 
 /// A network for tests. It is removed when it is dropped.
-pub struct Network {
+pub struct TestNetwork {
     nodes: u64,
     /// Third number of the clients' addresses.
     range: u8,
     /// The runner's interface to the switch.
-    wire: String,
+    host_interface: String,
 }
 
-impl Network {
+impl TestNetwork {
     /// A node's interface to the switch.
     pub const INTERFACE: &str = "wire";
 
     /// Creates the network. Needs root.
-    pub fn new(nodes: u64) -> Result<Network, String> {
+    pub fn new(nodes: u64) -> Result<TestNetwork, String> {
         remove_leftovers()?;
-        let wire = format!("hf{}", std::process::id());
-        let network = Network { nodes, range: free_range()?, wire };
-        network.make()?;
+        let host_interface = format!("hf{}", std::process::id());
+        let network = TestNetwork { nodes, range: free_range()?, host_interface };
+        network.create()?;
         Ok(network)
     }
 
-    fn make(&self) -> Result<(), String> {
-        let switch = self.switch();
+    fn create(&self) -> Result<(), String> {
+        let switch = self.switch_namespace();
         ip(&["netns", "add", &switch])?;
         ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
         ip(&["-n", &switch, "link", "set", "switch", "up"])?;
         ip(&[
-            "link", "add", &self.wire, "type", "veth", "peer", "name", "clients", "netns", &switch,
+            "link",
+            "add",
+            &self.host_interface,
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "clients",
+            "netns",
+            &switch,
         ])?;
-        let of_clients = self.hardware(Member::Clients);
-        let address = format!("{}/24", self.client_address(Member::Clients));
+        let of_clients = self.hardware(NetworkEndpoint::Clients);
+        let address = format!("{}/24", self.client_address(NetworkEndpoint::Clients));
         let mut commands = vec![
-            format!("link set {} address {of_clients}", self.wire),
-            format!("addr add {address} dev {}", self.wire),
-            format!("link set {} up", self.wire),
+            format!("link set {} address {of_clients}", self.host_interface),
+            format!("addr add {address} dev {}", self.host_interface),
+            format!("link set {} up", self.host_interface),
         ];
         self.plug("clients")?;
         for node in 1..=self.nodes {
-            self.make_node(node)?;
-            commands.push(self.way(Member::Clients, Member::Node(node), true));
+            self.create_node(node)?;
+            commands.push(self.neighbour_command(
+                NetworkEndpoint::Clients,
+                NetworkEndpoint::Node(node),
+                true,
+            ));
         }
         ip_batch(None, &commands)
     }
 
-    fn make_node(&self, node: u64) -> Result<(), String> {
-        let space = self.space(node);
+    fn create_node(&self, node: u64) -> Result<(), String> {
+        let namespace = self.namespace(node);
         let port = format!("node{node}");
-        ip(&["netns", "add", &space])?;
-        let switch = self.switch();
+        ip(&["netns", "add", &namespace])?;
+        let switch = self.switch_namespace();
         ip(&[
-            "-n", &space, "link", "add", "wire", "type", "veth", "peer", "name", &port, "netns",
-            &switch,
+            "-n", &namespace, "link", "add", "wire", "type", "veth", "peer", "name", &port,
+            "netns", &switch,
         ])?;
         self.plug(&port)?;
         // By default, the kernel refuses loopback addresses from other hosts.
         let local = "for all in /proc/sys/net/ipv4/conf/*/route_localnet; do echo 1 >$all; done";
-        run("nsenter", &[&format!("--net={}", path(&space)), "/bin/sh", "-c", local])?;
-        let own = Member::Node(node);
+        run(
+            "nsenter",
+            &[&format!("--net={}", namespace_path(&namespace)), "/bin/sh", "-c", local],
+        )?;
+        let own = NetworkEndpoint::Node(node);
         let mut commands = vec![
             "link set lo up".to_owned(),
             // By default, `lo` has all of 127.0.0.0/8.
@@ -95,7 +111,7 @@ impl Network {
             format!("link set wire address {}", self.hardware(own)),
             format!("addr add {}/24 dev wire", self.client_address(own)),
             "link set wire up".to_owned(),
-            self.way(own, Member::Clients, true),
+            self.neighbour_command(own, NetworkEndpoint::Clients, true),
         ];
         for other in (1..=self.nodes).filter(|other| *other != node) {
             commands.push(format!(
@@ -103,65 +119,76 @@ impl Network {
                 loopback(other),
                 loopback(node)
             ));
-            commands.push(self.way(own, Member::Node(other), true));
+            commands.push(self.neighbour_command(own, NetworkEndpoint::Node(other), true));
         }
-        ip_batch(Some(&space), &commands)
+        ip_batch(Some(&namespace), &commands)
     }
 
     fn plug(&self, port: &str) -> Result<(), String> {
-        ip(&["-n", &self.switch(), "link", "set", port, "master", "switch", "up"])
+        ip(&["-n", &self.switch_namespace(), "link", "set", port, "master", "switch", "up"])
     }
 
     /// Cuts paths at about the same time, each from its first member to its second.
-    pub fn cut(&self, ways: &[(Member, Member)]) -> Result<(), String> {
-        self.set(ways, false)
+    pub fn cut(&self, paths: &[(NetworkEndpoint, NetworkEndpoint)]) -> Result<(), String> {
+        self.set_paths(paths, false)
     }
 
     /// Disconnects a node from the switch: no packet reaches it or leaves it.
     pub fn unplug(&self, node: u64) -> Result<(), String> {
-        ip(&["-n", &self.switch(), "link", "set", &format!("node{node}"), "down"])
+        ip(&["-n", &self.switch_namespace(), "link", "set", &format!("node{node}"), "down"])
     }
 
     /// Connects a node to the switch again.
     pub fn plug_in(&self, node: u64) -> Result<(), String> {
-        ip(&["-n", &self.switch(), "link", "set", &format!("node{node}"), "up"])
+        ip(&["-n", &self.switch_namespace(), "link", "set", &format!("node{node}"), "up"])
     }
 
     /// Restores all paths.
     pub fn heal(&self) -> Result<(), String> {
-        let members: Vec<Member> = self.members().collect();
-        let ways = members.iter().flat_map(|from| members.iter().map(move |to| (*from, *to)));
-        let ways: Vec<(Member, Member)> = ways.filter(|(from, to)| from != to).collect();
-        self.set(&ways, true)
+        let members: Vec<NetworkEndpoint> = self.members().collect();
+        let paths = members.iter().flat_map(|from| members.iter().map(move |to| (*from, *to)));
+        let paths: Vec<(NetworkEndpoint, NetworkEndpoint)> =
+            paths.filter(|(from, to)| from != to).collect();
+        self.set_paths(&paths, true)
     }
 
-    fn set(&self, ways: &[(Member, Member)], open: bool) -> Result<(), String> {
-        let of = |member: Member| -> Vec<String> {
-            let own = ways.iter().filter(|(from, _)| *from == member);
-            own.map(|(from, to)| self.way(*from, *to, open)).collect()
+    fn set_paths(
+        &self,
+        paths: &[(NetworkEndpoint, NetworkEndpoint)],
+        open: bool,
+    ) -> Result<(), String> {
+        let of = |member: NetworkEndpoint| -> Vec<String> {
+            let own = paths.iter().filter(|(from, _)| *from == member);
+            own.map(|(from, to)| self.neighbour_command(*from, *to, open)).collect()
         };
         let each = self.members().map(|member| {
-            let space = match member {
-                Member::Clients => None,
-                Member::Node(node) => Some(self.space(node)),
+            let namespace = match member {
+                NetworkEndpoint::Clients => None,
+                NetworkEndpoint::Node(node) => Some(self.namespace(node)),
             };
-            (space, of(member))
+            (namespace, of(member))
         });
         ip_all(each.filter(|(_, commands)| !commands.is_empty()).collect())
     }
 
-    fn members(&self) -> impl Iterator<Item = Member> {
-        [Member::Clients].into_iter().chain((1..=self.nodes).map(Member::Node))
+    fn members(&self) -> impl Iterator<Item = NetworkEndpoint> {
+        [NetworkEndpoint::Clients].into_iter().chain((1..=self.nodes).map(NetworkEndpoint::Node))
     }
 
     /// The command that opens or cuts the path from `from` to `to`, to be run in the namespace of `from`.
-    fn way(&self, from: Member, to: Member, open: bool) -> String {
+    fn neighbour_command(&self, from: NetworkEndpoint, to: NetworkEndpoint, open: bool) -> String {
         /// A hardware address that no member has.
         const NOWHERE: &str = "02:48:46:ff:ff:ff";
         let (address, device): (IpAddr, &str) = match (from, to) {
-            (Member::Node(_), Member::Node(node)) => (loopback(node).into(), "wire"),
-            (Member::Node(_), Member::Clients) => (self.client_address(to), "wire"),
-            (Member::Clients, _) => (self.client_address(to), self.wire.as_str()),
+            (NetworkEndpoint::Node(_), NetworkEndpoint::Node(node)) => {
+                (loopback(node).into(), "wire")
+            }
+            (NetworkEndpoint::Node(_), NetworkEndpoint::Clients) => {
+                (self.client_address(to), "wire")
+            }
+            (NetworkEndpoint::Clients, _) => {
+                (self.client_address(to), self.host_interface.as_str())
+            }
         };
         let right = self.hardware(to);
         let hardware = if open { right.as_str() } else { NOWHERE };
@@ -170,56 +197,63 @@ impl Network {
 
     /// Address at which clients reach a node.
     pub fn address(&self, node: u64, port: u16) -> SocketAddr {
-        SocketAddr::new(self.client_address(Member::Node(node)), port)
+        SocketAddr::new(self.client_address(NetworkEndpoint::Node(node)), port)
     }
 
     /// A floating address: one in the clients' network that no member has of its own.
-    pub fn floating(&self, number: u64) -> IpAddr {
+    pub fn floating_address(&self, number: u64) -> IpAddr {
         Ipv4Addr::new(198, 18, self.range, 100 + number as u8).into()
     }
 
-    fn client_address(&self, member: Member) -> IpAddr {
+    fn client_address(&self, member: NetworkEndpoint) -> IpAddr {
         let last = match member {
-            Member::Clients => 254,
-            Member::Node(node) => node as u8,
+            NetworkEndpoint::Clients => 254,
+            NetworkEndpoint::Node(node) => node as u8,
         };
         Ipv4Addr::new(198, 18, self.range, last).into()
     }
 
-    fn hardware(&self, member: Member) -> String {
+    fn hardware(&self, member: NetworkEndpoint) -> String {
         let last = match member {
-            Member::Clients => 254,
-            Member::Node(node) => node,
+            NetworkEndpoint::Clients => 254,
+            NetworkEndpoint::Node(node) => node,
         };
         format!("02:48:46:00:{:02x}:{last:02x}", self.range)
     }
 
-    fn switch(&self) -> String {
-        format!("{NAME}{}-switch", std::process::id())
+    fn switch_namespace(&self) -> String {
+        format!("{NAMESPACE_PREFIX}{}-switch", std::process::id())
     }
 
-    fn space(&self, node: u64) -> String {
-        format!("{NAME}{}-node{node}", std::process::id())
+    fn namespace(&self, node: u64) -> String {
+        format!("{NAMESPACE_PREFIX}{}-node{node}", std::process::id())
     }
 
     /// Command prefix that runs a program in a node's namespace.
-    pub fn inside(&self, node: u64) -> Vec<String> {
-        vec!["nsenter".to_owned(), format!("--net={}", path(&self.space(node))), "--".to_owned()]
+    pub fn nsenter_prefix(&self, node: u64) -> Vec<String> {
+        vec![
+            "nsenter".to_owned(),
+            format!("--net={}", namespace_path(&self.namespace(node))),
+            "--".to_owned(),
+        ]
     }
 }
 
-impl Drop for Network {
+impl Drop for TestNetwork {
     fn drop(&mut self) {
         // The kernel may remove a namespace later. The runner's own interface must be gone at once.
-        if Path::new("/sys/class/net").join(&self.wire).exists()
-            && let Err(why) = ip(&["link", "delete", &self.wire])
+        if Path::new("/sys/class/net").join(&self.host_interface).exists()
+            && let Err(reason) = ip(&["link", "delete", &self.host_interface])
         {
-            eprintln!("{why}");
+            eprintln!("{reason}");
         }
-        let spaces = (1..=self.nodes).map(|node| self.space(node)).chain([self.switch()]);
-        for space in spaces.filter(|space| Path::new(&path(space)).exists()) {
-            if let Err(why) = ip(&["netns", "delete", &space]) {
-                eprintln!("{why}");
+        let namespaces =
+            (1..=self.nodes).map(|node| self.namespace(node)).chain([self.switch_namespace()]);
+        for namespace in
+            namespaces.filter(|namespace| Path::new(&namespace_path(namespace)).exists())
+        {
+            if let Err(reason) = ip(&["netns", "delete", &namespace]) {
+                eprintln!("{reason}");
             }
         }
     }
@@ -230,14 +264,14 @@ fn loopback(node: u64) -> Ipv4Addr {
 }
 
 /// The file that keeps a namespace open.
-fn path(space: &str) -> String {
-    format!("/run/netns/{space}")
+fn namespace_path(namespace: &str) -> String {
+    format!("/run/netns/{namespace}")
 }
 
 /// Third number of an address range that this host does not use.
 fn free_range() -> Result<u8, String> {
-    let used = command::said("ip", &["-o", "-4", "addr", "show"])?;
-    let routed = command::said("ip", &["-4", "route", "show"])?;
+    let used = command::output_of("ip", &["-o", "-4", "addr", "show"])?;
+    let routed = command::output_of("ip", &["-4", "route", "show"])?;
     let is_free = |range: &u8| {
         let start = format!("198.18.{range}.");
         !used.contains(&start) && !routed.contains(&start)
@@ -254,9 +288,9 @@ mod tests {
     use std::time::Duration;
 
     /// An echo server, killed when it is dropped.
-    struct Echo(Child);
+    struct EchoServer(Child);
 
-    impl Drop for Echo {
+    impl Drop for EchoServer {
         fn drop(&mut self) {
             self.0.kill().unwrap();
             self.0.wait().unwrap();
@@ -264,18 +298,18 @@ mod tests {
     }
 
     /// Starts an echo server in a node's namespace.
-    fn echo(network: &Network, node: u64, port: u16) -> Echo {
-        let words = network.inside(node);
+    fn echo(network: &TestNetwork, node: u64, port: u16) -> EchoServer {
+        let argv = network.nsenter_prefix(node);
         let program = "import socket,sys\n\
             s=socket.socket(); s.setsockopt(socket.SOL_SOCKET,socket.SO_REUSEADDR,1)\n\
             s.bind(('',int(sys.argv[1]))); s.listen()\n\
             while True:\n c,_=s.accept()\n while (d:=c.recv(99)): c.sendall(d)";
-        let child = Command::new(&words[0])
-            .args(&words[1..])
+        let child = Command::new(&argv[0])
+            .args(&argv[1..])
             .args(["python3", "-c", program, &port.to_string()])
             .spawn()
             .unwrap();
-        Echo(child)
+        EchoServer(child)
     }
 
     #[test]
@@ -284,7 +318,7 @@ mod tests {
             println!("not run: it takes root");
             return;
         }
-        let network = Network::new(2).unwrap();
+        let network = TestNetwork::new(2).unwrap();
         let _echo = echo(&network, 2, 7007);
         let address = network.address(2, 7007);
         let mut stream = loop {
@@ -293,42 +327,45 @@ mod tests {
                 Err(_) => std::thread::yield_now(),
             }
         };
-        let mut question = 0;
-        let mut asked = |wait: u64| {
+        let mut probe = 0;
+        let mut is_echoed = |wait: u64| {
             // Answers to earlier questions may arrive late.
-            question += 1;
+            probe += 1;
             stream.set_read_timeout(Some(Duration::from_millis(wait))).unwrap();
-            stream.write_all(&[question]).unwrap();
+            stream.write_all(&[probe]).unwrap();
             let mut answer = [0; 64];
             loop {
                 match stream.read(&mut answer) {
-                    Ok(length) if answer[..length].contains(&question) => return true,
+                    Ok(length) if answer[..length].contains(&probe) => return true,
                     Ok(length) if length > 0 => {}
                     _ => return false,
                 }
             }
         };
-        assert!(asked(1_000));
-        let here = Member::Clients;
-        let there = Member::Node(2);
-        for way in [(here, there), (there, here)] {
-            network.cut(&[way]).unwrap();
-            assert!(!asked(300), "{way:?} is cut");
+        assert!(is_echoed(1_000));
+        let here = NetworkEndpoint::Clients;
+        let there = NetworkEndpoint::Node(2);
+        for path_to_cut in [(here, there), (there, here)] {
+            network.cut(&[path_to_cut]).unwrap();
+            assert!(!is_echoed(300), "{path_to_cut:?} is cut");
             network.heal().unwrap();
-            assert!(asked(5_000), "{way:?} is whole again");
+            assert!(is_echoed(5_000), "{path_to_cut:?} is whole again");
         }
         // Nodes reach each other at their loopback addresses.
-        let words = network.inside(1);
+        let argv = network.nsenter_prefix(1);
         let connects = "import socket; socket.create_connection(('127.0.0.2',7007),2)";
         let connects = || {
-            let mut command = Command::new(&words[0]);
-            command.args(&words[1..]).args(["python3", "-c", connects]);
+            let mut command = Command::new(&argv[0]);
+            command.args(&argv[1..]).args(["python3", "-c", connects]);
             command.stderr(std::process::Stdio::null()).status().unwrap().success()
         };
         assert!(connects());
-        network.cut(&[(Member::Node(2), Member::Node(1))]).unwrap();
+        network.cut(&[(NetworkEndpoint::Node(2), NetworkEndpoint::Node(1))]).unwrap();
         assert!(!connects());
-        let made = [path(&network.space(1)), format!("/sys/class/net/{}", network.wire)];
+        let made = [
+            namespace_path(&network.namespace(1)),
+            format!("/sys/class/net/{}", network.host_interface),
+        ];
         assert!(made.iter().all(|made| Path::new(made).exists()));
         drop(network);
         assert!(!made.iter().any(|made| Path::new(made).exists()));

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::Outcome;
-use holdfast_machine::state::{Entry, State};
+use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_proto::types::*;
 
 const SESSIONS: u64 = 50;
 
 /// The kind of opens that a node has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Held {
+pub enum OpenKind {
     /// Persistent opens, each of a file of its own, three directories down.
     Persistent,
     /// Persistent opens, each of a file of its own and with a lease.
@@ -22,35 +22,35 @@ pub enum Held {
     OneFile,
 }
 
-impl Held {
-    pub const ALL: [(Held, &'static str, [u64; 3]); 4] = [
-        (Held::Persistent, "persistent, a file each", [25_000, 50_000, 100_000]),
-        (Held::Leased, "persistent and leased, a file each", [25_000, 50_000, 100_000]),
-        (Held::Volatile, "neither, a file each", [25_000, 50_000, 100_000]),
+impl OpenKind {
+    pub const ALL: [(OpenKind, &'static str, [u64; 3]); 4] = [
+        (OpenKind::Persistent, "persistent, a file each", [25_000, 50_000, 100_000]),
+        (OpenKind::Leased, "persistent and leased, a file each", [25_000, 50_000, 100_000]),
+        (OpenKind::Volatile, "neither, a file each", [25_000, 50_000, 100_000]),
         // Each open of one file is compared with the others: more would take long to set up.
-        (Held::OneFile, "leased, all of one file", [2_500, 5_000, 10_000]),
+        (OpenKind::OneFile, "leased, all of one file", [2_500, 5_000, 10_000]),
     ];
 }
 
 /// A replica, and how many entries were applied to it.
 #[derive(Clone)]
-pub struct Replica {
-    pub state: State,
+pub struct BenchReplica {
+    pub state: ClusterState,
     index: u64,
     sequence: u64,
 }
 
-impl Replica {
-    fn new() -> Replica {
-        let mut replica = Replica { state: State::default(), index: 0, sequence: 0 };
-        let nobody = NodeLife { node: NodeId(0), incarnation: Incarnation(0) };
-        let found = Command::FoundCluster {
+impl BenchReplica {
+    fn new() -> BenchReplica {
+        let mut replica = BenchReplica { state: ClusterState::default(), index: 0, sequence: 0 };
+        let unjoined = NodeIncarnation { node: NodeId(0), number: Incarnation(0) };
+        let bootstrap = Command::BootstrapCluster {
             cluster_id: guid(1, 1),
             server_guid: guid(1, 2),
             name: "holdfast".to_owned(),
-            timers: Timers::default(),
+            timers: ClusterTimers::default(),
         };
-        replica.apply(nobody, found);
+        replica.apply(unjoined, bootstrap);
         let nt_hash = [0; 16];
         let settings = UserSettings {
             name: "jane".to_owned(),
@@ -58,37 +58,42 @@ impl Replica {
             disabled: false,
             ..UserSettings::default()
         };
-        replica.apply(nobody, Command::PutUser { settings, replace: false });
+        replica.apply(unjoined, Command::PutUser { settings, replace: false });
         let settings = ShareSettings {
             name: "data".to_owned(),
             volume: VolumeId(1),
             continuously_available: true,
             ..ShareSettings::default()
         };
-        replica.apply(nobody, Command::PutShare { settings, replace: false });
+        replica.apply(unjoined, Command::PutShare { settings, replace: false });
         replica
     }
 
-    pub fn apply(&mut self, by: NodeLife, command: Command) -> Outcome {
-        self.apply_after(Duration::ZERO, by, command)
+    pub fn apply(&mut self, submitter: NodeIncarnation, command: Command) -> Outcome {
+        self.apply_after(Duration::ZERO, submitter, command)
     }
 
-    pub fn apply_after(&mut self, elapsed: Duration, by: NodeLife, command: Command) -> Outcome {
+    pub fn apply_after(
+        &mut self,
+        elapsed: Duration,
+        submitter: NodeIncarnation,
+        command: Command,
+    ) -> Outcome {
         self.index += 1;
         self.sequence += 1;
-        let NodeLife { node, incarnation } = by;
-        let submit = SubmitId { node, incarnation, sequence: self.sequence };
-        let entry = Entry { elapsed_nanos: elapsed.as_nanos() as u64, submit, command };
+        let NodeIncarnation { node, number } = submitter;
+        let submit = SubmitId { node, incarnation: number, sequence: self.sequence };
+        let entry = CommandEntry { elapsed_nanos: elapsed.as_nanos() as u64, submit, command };
         self.state.apply(self.index, &entry).outcome
     }
 
-    fn join(&mut self, node: u64) -> (NodeLife, u32) {
+    fn join(&mut self, node: u64) -> (NodeIncarnation, u32) {
         let node = NodeId(node);
         let identity = NodeIdentity { boot_id: "boot".to_owned(), ..NodeIdentity::default() };
         let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
-        match self.apply(NodeLife { node, incarnation: Incarnation(0) }, command) {
-            Outcome::Joined { incarnation, session_prefix } => {
-                (NodeLife { node, incarnation }, session_prefix)
+        match self.apply(NodeIncarnation { node, number: Incarnation(0) }, command) {
+            Outcome::Joined { incarnation: number, session_prefix } => {
+                (NodeIncarnation { node, number }, session_prefix)
             }
             other => panic!("{other:?}"),
         }
@@ -106,13 +111,13 @@ fn key(file: u64) -> FileKey {
 }
 
 /// A replica in which one node has that many opens, with this node and another one.
-pub fn cluster(held: Held, opens: u64) -> (Replica, NodeLife, NodeLife) {
-    let mut replica = Replica::new();
-    let (doomed, prefix) = replica.join(1);
+pub fn cluster(kind: OpenKind, opens: u64) -> (BenchReplica, NodeIncarnation, NodeIncarnation) {
+    let mut replica = BenchReplica::new();
+    let (victim, prefix) = replica.join(1);
     let (other, _) = replica.join(2);
     for number in 0..SESSIONS {
         let log_on = Command::LogOn {
-            life: doomed,
+            incarnation: victim,
             session: SessionId::new(prefix, number as u32 + 1),
             user: "jane".to_owned(),
             client_guid: guid(2, number),
@@ -120,29 +125,29 @@ pub fn cluster(held: Held, opens: u64) -> (Replica, NodeLife, NodeLife) {
             path: None,
             domain_sid: None,
         };
-        assert_eq!(replica.apply(doomed, log_on), Outcome::Done);
+        assert_eq!(replica.apply(victim, log_on), Outcome::Done);
     }
     for number in 0..opens {
-        let granted = replica.apply(doomed, open(held, prefix, number));
+        let granted = replica.apply(victim, open(kind, prefix, number));
         assert!(matches!(granted, Outcome::Granted(_)), "{granted:?}");
     }
-    (replica, doomed, other)
+    (replica, victim, other)
 }
 
-fn open(held: Held, prefix: u32, number: u64) -> Command {
+fn open(kind: OpenKind, prefix: u32, number: u64) -> Command {
     let session = number % SESSIONS;
-    let lease = matches!(held, Held::Leased | Held::OneFile).then(|| LeaseRequest {
+    let lease = matches!(kind, OpenKind::Leased | OpenKind::OneFile).then(|| LeaseRequest {
         key: guid(4, number),
         state: LeaseState::RH,
         parent_key: None,
         epoch: 0,
         version: 2,
     });
-    let (file, path) = match held {
-        Held::OneFile => (1_000, "department/projects/everybody.txt".to_owned()),
+    let (file, path) = match kind {
+        OpenKind::OneFile => (1_000, "department/projects/everybody.txt".to_owned()),
         _ => (1_000 + number, format!("department/projects/file-{number}.txt")),
     };
-    let persistent = matches!(held, Held::Persistent | Held::Leased);
+    let persistent = matches!(kind, OpenKind::Persistent | OpenKind::Leased);
     let access = AccessMask::READ_DATA | AccessMask::READ_ATTRIBUTES;
     let terms = OpenTerms {
         session: SessionId::new(prefix, session as u32 + 1),
@@ -157,8 +162,8 @@ fn open(held: Held, prefix: u32, number: u64) -> Command {
         create_options: CreateOptions::NONE,
         file_attributes: FileAttributes::NONE,
         durability: match persistent {
-            true => Durability::Persistent { timeout_millis: 180_000 },
-            false => Durability::None,
+            true => OpenDurability::Persistent { timeout_millis: 180_000 },
+            false => OpenDurability::None,
         },
         create_guid: persistent.then(|| guid(3, number)),
         replay: false,
@@ -168,8 +173,8 @@ fn open(held: Held, prefix: u32, number: u64) -> Command {
         continuously_available: true,
         app_instance: None,
         may_read: true,
-        linked: false,
+        has_hard_links: false,
     };
-    let place = Place { parent: key(3), ancestors: vec![key(1), key(2)], path };
-    Command::OpenFile { terms, file: key(file), place, directory: false }
+    let location = FileLocation { parent: key(3), ancestors: vec![key(1), key(2)], path };
+    Command::OpenFile { terms, file: key(file), location, directory: false }
 }

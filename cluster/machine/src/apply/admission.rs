@@ -7,59 +7,65 @@ use crate::planted::{self, PlantedBug};
 use crate::state::{SubmitLookup, limits};
 
 /// The decision whether an entry is carried out.
-pub(super) enum Admission {
+pub(super) enum EntryAdmission {
     /// The entry is carried out.
-    Carry,
+    Execute,
     /// The entry was carried out before, with this outcome.
     Repeat(Arc<Outcome>),
-    Refuse(Refusal),
+    Refuse(CommandRefusal),
 }
 
-impl Transition<'_> {
-    pub(super) fn admit(&self, command: &Command) -> Admission {
+impl StateTransition<'_> {
+    pub(super) fn admit(&self, command: &Command) -> EntryAdmission {
         match command {
             // Any node may submit a tick, and carrying it out twice changes nothing.
-            Command::Tick => return Admission::Carry,
+            Command::Tick => return EntryAdmission::Execute,
             // `join_node` recognizes a repeated join by the random number of its boot.
-            Command::JoinNode { node, .. } if *node == self.submit.node => return Admission::Carry,
-            Command::JoinNode { .. } => return Admission::Refuse(Refusal::InvalidParameter),
+            Command::JoinNode { node, .. } if *node == self.submit.node => {
+                return EntryAdmission::Execute;
+            }
+            Command::JoinNode { .. } => {
+                return EntryAdmission::Refuse(CommandRefusal::InvalidParameter);
+            }
             _ => {}
         }
         if self.submit.incarnation.0 == 0 {
             return match command.is_administrative() {
-                true => Admission::Carry,
-                false => Admission::Refuse(Refusal::NodeGone),
+                true => EntryAdmission::Execute,
+                false => EntryAdmission::Refuse(CommandRefusal::NodeGone),
             };
         }
-        if !self.state.counts(self.submitter()) {
+        if !self.state.is_active(self.submitter()) {
             sometimes!("submit_of_a_life_that_is_over");
-            return Admission::Refuse(Refusal::NodeGone);
+            return EntryAdmission::Refuse(CommandRefusal::NodeGone);
         }
-        let Some(window) = self.state.windows.get(&self.submitter()) else {
-            return Admission::Carry;
+        let Some(history) = self.state.submit_histories.get(&self.submitter()) else {
+            return EntryAdmission::Execute;
         };
-        match window.look_up(self.submit.sequence) {
-            SubmitLookup::New => Admission::Carry,
+        match history.look_up(self.submit.sequence) {
+            SubmitLookup::New => EntryAdmission::Execute,
             SubmitLookup::Repeat(outcome) => {
                 sometimes!("submit_carried_out_before");
-                Admission::Repeat(outcome)
+                EntryAdmission::Repeat(outcome)
             }
-            SubmitLookup::Forgotten => Admission::Refuse(Refusal::InsufficientResources),
+            SubmitLookup::Forgotten => {
+                EntryAdmission::Refuse(CommandRefusal::InsufficientResources)
+            }
         }
     }
 
     /// Keeps the outcome for a repeat of the same submit.
-    pub(super) fn remember(&mut self, command: &Command, outcome: &Outcome) {
-        let life = self.submitter();
+    pub(super) fn record_outcome(&mut self, command: &Command, outcome: &Outcome) {
+        let incarnation = self.submitter();
         let is_refused = matches!(outcome, Outcome::Refused(_));
         let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. })
             || is_refused && planted::is(PlantedBug::RefusalForgotten);
         // A decision of the node alone is never submitted again.
-        if repeatable || self.trace.is_some() || !self.state.counts(life) {
+        if repeatable || self.write_set.is_some() || !self.state.is_active(incarnation) {
             return;
         }
-        debug_assert!(self.state.windows.len() <= limits::NODES);
-        let window = self.state.windows.entry(life).or_default();
-        window.record(self.submit.sequence, outcome.clone());
+        debug_assert!(self.state.submit_histories.len() <= limits::NODES);
+        let history = self.state.submit_histories.entry(incarnation).or_default();
+        history.record(self.submit.sequence, outcome.clone());
     }
 }

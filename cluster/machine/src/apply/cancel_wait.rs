@@ -2,13 +2,13 @@
 
 use super::*;
 
-impl Transition<'_> {
-    pub(super) fn cancel_wait(&mut self, wait: SubmitId) -> Verdict {
-        if life_of(wait) != self.submitter() {
-            return Err(Refusal::InvalidParameter);
+impl StateTransition<'_> {
+    pub(super) fn cancel_wait(&mut self, wait: SubmitId) -> CommandResult {
+        if submitter_of(wait) != self.submitter() {
+            return Err(CommandRefusal::InvalidParameter);
         }
         match self.state.indexes.waits.get(&wait).copied() {
-            Some(number) => self.settle_wait(number, Outcome::Refused(Refusal::Cancelled)),
+            Some(number) => self.resolve_wait(number, Outcome::Refused(CommandRefusal::Cancelled)),
             None => sometimes!("cancelled_after_it_was_decided"),
         }
         Ok(Outcome::Done)

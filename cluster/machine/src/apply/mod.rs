@@ -7,8 +7,8 @@
 
 mod addresses;
 mod admission;
-mod settlement;
 mod tables;
+mod wait_resolution;
 mod waiting;
 
 mod cancel_wait;
@@ -27,147 +27,161 @@ use std::mem::take;
 use holdfast_proto::types::FileKey;
 use imbl::OrdSet;
 
-use crate::change::Change;
-use crate::command::{Command, NodeLife, SubmitId};
+use crate::change::DirectoryChange;
+use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::effect::Effect;
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::{CommandRefusal, Outcome};
 use crate::sometimes;
-use crate::state::{Applied, NameKey, SortedLocks, State, Trace, WaitNumber, WaitOn};
-use admission::Admission;
+use crate::state::{
+    ApplyResult, ClusterState, NameKey, SortedLocks, WaitNumber, WaitTarget, WriteSet,
+};
+use admission::EntryAdmission;
 
 /// One entry being applied.
-pub(crate) struct Transition<'a> {
-    state: &'a mut State,
+pub(crate) struct StateTransition<'a> {
+    state: &'a mut ClusterState,
     index: u64,
     submit: SubmitId,
     effects: Vec<Effect>,
-    changes: Vec<Change>,
+    changes: Vec<DirectoryChange>,
     /// Files whose waiting requests are to be decided again.
-    touched_files: BTreeSet<FileKey>,
+    dirty_files: BTreeSet<FileKey>,
     /// Names that are free again, with the requests that waited for them.
     freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
     /// Present if a node decides this alone: the entry is in no log.
-    trace: Option<Trace>,
+    write_set: Option<WriteSet>,
     /// The sorted locks of the file for which many ranges were tested last.
     sorted_locks: Option<(FileKey, SortedLocks)>,
 }
 
 /// The decision about a command that may wait.
 #[expect(clippy::large_enum_variant, reason = "lives no longer than a call")]
-enum Decided {
+enum CommandDecision {
     Now(Outcome),
-    Wait(WaitOn),
+    Wait(WaitTarget),
 }
 
-impl From<Refusal> for Decided {
-    fn from(refusal: Refusal) -> Decided {
-        Decided::Now(Outcome::Refused(refusal))
+impl From<CommandRefusal> for CommandDecision {
+    fn from(refusal: CommandRefusal) -> CommandDecision {
+        CommandDecision::Now(Outcome::Refused(refusal))
     }
 }
 
 /// The decision about a command that never waits.
-type Verdict = Result<Outcome, Refusal>;
+type CommandResult = Result<Outcome, CommandRefusal>;
 
-impl<'a> Transition<'a> {
-    pub(crate) fn new(state: &'a mut State, index: u64, submit: SubmitId) -> Transition<'a> {
-        Transition {
+impl<'a> StateTransition<'a> {
+    pub(crate) fn new(
+        state: &'a mut ClusterState,
+        index: u64,
+        submit: SubmitId,
+    ) -> StateTransition<'a> {
+        StateTransition {
             state,
             index,
             submit,
             effects: Vec::new(),
             changes: Vec::new(),
-            touched_files: BTreeSet::new(),
+            dirty_files: BTreeSet::new(),
             freed_names: BTreeMap::new(),
-            trace: None,
+            write_set: None,
             sorted_locks: None,
         }
     }
 
     /// Carries the command out, unless it was carried out before.
-    pub(crate) fn run(&mut self, command: &Command) -> Applied {
+    pub(crate) fn run(&mut self, command: &Command) -> ApplyResult {
         let outcome = match self.admit(command) {
-            Admission::Repeat(outcome) => outcome.as_ref().clone(),
-            Admission::Refuse(refusal) => Outcome::Refused(refusal),
-            Admission::Carry => {
-                let outcome = self.carry_out(command);
-                self.remember(command, &outcome);
-                self.settle();
+            EntryAdmission::Repeat(outcome) => outcome.as_ref().clone(),
+            EntryAdmission::Refuse(refusal) => Outcome::Refused(refusal),
+            EntryAdmission::Execute => {
+                let outcome = self.execute(command);
+                self.record_outcome(command, &outcome);
+                self.resolve_waits();
                 outcome
             }
         };
-        Applied { outcome, effects: take(&mut self.effects), changes: take(&mut self.changes) }
+        ApplyResult { outcome, effects: take(&mut self.effects), changes: take(&mut self.changes) }
     }
 
     /// Carries the command out for a node that decides alone, and traces what it touches.
-    pub(crate) fn run_alone(mut self, command: &Command) -> (Applied, Trace) {
-        self.trace = Some(Trace::default());
+    pub(crate) fn run_delegated(mut self, command: &Command) -> (ApplyResult, WriteSet) {
+        self.write_set = Some(WriteSet::default());
         let applied = self.run(command);
-        (applied, self.trace.unwrap_or_default())
+        (applied, self.write_set.unwrap_or_default())
     }
 
-    fn carry_out(&mut self, command: &Command) -> Outcome {
-        if !command.is_known_in(self.state.version()) {
-            return Outcome::Refused(Refusal::OldVersion);
+    fn execute(&mut self, command: &Command) -> Outcome {
+        if !command.is_supported_in(self.state.version()) {
+            return Outcome::Refused(CommandRefusal::OldVersion);
         }
-        if self.state.delegations_against(self.submit, command).is_some() {
+        if self.state.conflicting_delegation(self.submit, command).is_some() {
             sometimes!("command_meets_a_delegation");
-            return Outcome::Refused(Refusal::Delegated);
+            return Outcome::Refused(CommandRefusal::Delegated);
         }
-        match self.decide(self.submit, command) {
-            Some(Decided::Now(outcome)) => outcome,
-            Some(Decided::Wait(on)) => self.begin_wait(command, on),
-            None => self.change(command).unwrap_or_else(Outcome::Refused),
+        match self.decide_waitable(self.submit, command) {
+            Some(CommandDecision::Now(outcome)) => outcome,
+            Some(CommandDecision::Wait(wait_target)) => self.begin_wait(command, wait_target),
+            None => self.execute_immediate(command).unwrap_or_else(Outcome::Refused),
         }
     }
 
     /// Decides commands that may wait: when they are submitted, and again whenever what they wait for has changed.
     /// `None` for all others.
-    fn decide(&mut self, who: SubmitId, command: &Command) -> Option<Decided> {
-        let decided = match command {
-            Command::OpenFile { terms, file, place, directory } => {
-                self.open_file(who, terms, *file, place, *directory)
+    fn decide_waitable(
+        &mut self,
+        submit_id: SubmitId,
+        command: &Command,
+    ) -> Option<CommandDecision> {
+        let decision = match command {
+            Command::OpenFile { terms, file, location, directory } => {
+                self.open_file(submit_id, terms, *file, location, *directory)
             }
-            Command::BeginCreate { terms, place, target, directory } => {
-                self.begin_create(who, terms, place, *target, *directory)
+            Command::BeginCreate { terms, location, target, directory } => {
+                self.begin_create(submit_id, terms, location, *target, *directory)
             }
-            Command::ReconnectOpen { .. } => self.reconnect_open(who, command),
-            Command::BreakForIo { open } => self.break_for_io(who, *open),
+            Command::ReconnectOpen { .. } => self.reconnect_open(submit_id, command),
+            Command::BreakForIo { open } => self.break_for_io(submit_id, *open),
             Command::Lock { open, ranges, fail_immediately, sequence } => {
-                self.lock(who, *open, ranges, *fail_immediately, *sequence)
+                self.lock(submit_id, *open, ranges, *fail_immediately, *sequence)
             }
             Command::SetDeletePending { open, pending } => {
-                self.set_delete_pending(who, *open, *pending)
+                self.set_delete_pending(submit_id, *open, *pending)
             }
-            Command::BeginRename { .. } => self.begin_rename(who, command),
+            Command::BeginRename { .. } => self.begin_rename(submit_id, command),
             _ => return None,
         };
-        Some(decided)
+        Some(decision)
     }
 
     /// Carries out commands that never wait.
     #[expect(clippy::too_many_lines, reason = "one match, a line or two for each command")]
-    fn change(&mut self, command: &Command) -> Verdict {
+    fn execute_immediate(&mut self, command: &Command) -> CommandResult {
         match command {
             Command::Tick => self.tick(),
-            Command::FoundCluster { cluster_id, server_guid, name, timers } => {
-                self.found_cluster(*cluster_id, *server_guid, name, *timers)
+            Command::BootstrapCluster { cluster_id, server_guid, name, timers } => {
+                self.bootstrap_cluster(*cluster_id, *server_guid, name, *timers)
             }
-            Command::BeginVersion { version } => self.begin_version(*version),
+            Command::ActivateVersion { version } => self.activate_version(*version),
             Command::JoinNode { node, identity, proof } => self.join_node(*node, identity, proof),
-            Command::LeaveNode { life } => self.leave_node(*life),
+            Command::LeaveNode { incarnation } => self.leave_node(*incarnation),
             Command::RemoveNode { node } => self.remove_node(*node),
-            Command::SuspectNode { life, fencer } => self.suspect_node(*life, *fencer),
-            Command::NoteFencing { life, fencer, under_way } => {
-                self.note_fencing(*life, *fencer, *under_way)
+            Command::SuspectNode { incarnation, fencer } => {
+                self.suspect_node(*incarnation, *fencer)
             }
-            Command::ClearSuspicion { life } => self.clear_suspicion(*life),
-            Command::FenceNode { life, proof, volumes } => self.fence_node(*life, proof, volumes),
+            Command::RecordFencing { incarnation, fencer, in_progress } => {
+                self.record_fencing(*incarnation, *fencer, *in_progress)
+            }
+            Command::ClearSuspicion { incarnation } => self.clear_suspicion(*incarnation),
+            Command::FenceNode { incarnation, proof, volumes } => {
+                self.fence_node(*incarnation, proof, volumes)
+            }
             Command::PutShare { settings, replace } => self.put_share(settings, *replace),
             Command::RemoveShare { name } => self.remove_share(name),
             Command::PutUser { settings, replace } => self.put_user(settings, *replace),
             Command::RemoveUser { name } => self.remove_user(name),
-            Command::ChangeShareAccess { share, entries, removed, opened } => {
-                self.change_share_access(share, entries, removed, *opened)
+            Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {
+                self.change_share_access(share, entries, removed, *allow_everyone)
             }
             Command::SetAudit { share, kinds } => self.set_audit(share.as_deref(), *kinds),
             Command::ImportUsers { users, replace } => self.import_users(users, *replace),
@@ -187,23 +201,29 @@ impl<'a> Transition<'a> {
             Command::JudgeVolume { volume, unfit } => self.judge_volume(*volume, unfit.as_deref()),
             Command::RecordCoherence { volume, result } => self.record_coherence(*volume, *result),
             Command::ReportVolumes { troubles } => self.report_volumes(troubles),
-            Command::MarkVolume { volume, mark, replace } => {
-                self.mark_volume(*volume, *mark, *replace)
+            Command::RecordVolumeGuid { volume, guid, replace } => {
+                self.record_volume_guid(*volume, *guid, *replace)
             }
             Command::AddAddress { address } => self.add_address(*address),
             Command::RemoveAddress { address } => self.remove_address(*address),
             Command::MoveAddress { address, to } => self.move_address(*address, *to),
             Command::SpreadAddresses => self.spread_addresses(),
-            Command::CarryAddresses { life, carries } => self.carry_addresses(*life, *carries),
-            Command::ReleaseAddress { life, address } => self.release_address(*life, *address),
-            Command::ClientsTold { life, address } => self.clients_told(*life, *address),
+            Command::SetAddressEligibility { incarnation, eligible } => {
+                self.set_address_eligibility(*incarnation, *eligible)
+            }
+            Command::ReleaseAddress { incarnation, address } => {
+                self.release_address(*incarnation, *address)
+            }
+            Command::ConnectionsReset { incarnation, address } => {
+                self.connections_reset(*incarnation, *address)
+            }
             Command::RecordAuthenticator { time, digest, now } => {
                 self.record_authenticator(*time, *digest, *now)
             }
             Command::LogOn { .. } => self.log_on(command),
-            Command::EndSession { session, how } => self.end_session(*session, *how),
-            Command::GrantCreate { intent, file, action, place } => {
-                self.grant_create(*intent, *file, *action, place)
+            Command::EndSession { session, reason } => self.end_session(*session, *reason),
+            Command::GrantCreate { intent, file, action, location } => {
+                self.grant_create(*intent, *file, *action, location)
             }
             Command::FailCreate { intent, untouched } => self.fail_create(*intent, *untouched),
             Command::EndCreate { intent, file } => self.end_create(*intent, *file),
@@ -212,10 +232,10 @@ impl<'a> Transition<'a> {
                 self.close_open(*open, *abandoned, *unchanged, *changed)
             }
             Command::CloseDisconnected { open } => self.close_disconnected(*open),
-            Command::NoteChanges { opens } => self.note_changes(opens),
+            Command::ReportChanges { opens } => self.report_changes(opens),
             Command::CloseOpens { session, opens } => self.close_opens(*session, opens),
-            Command::GrantEffective { open } => self.grant_effective(*open),
-            Command::NoteUse { open } => self.note_use(*open),
+            Command::GrantBarrierPassed { open } => self.grant_barrier_passed(*open),
+            Command::RecordOpenUsed { open } => self.record_open_used(*open),
             Command::MakeResilient { open, timeout_millis } => {
                 self.make_resilient(*open, *timeout_millis)
             }
@@ -224,8 +244,8 @@ impl<'a> Transition<'a> {
             }
             Command::BreakListing { open } => self.break_listing(*open),
             Command::BreakDirectoryLeases { dir } => self.break_directory_leases(*dir),
-            Command::BreakSent { life, client_guid, key, epoch } => {
-                self.break_sent(*life, *client_guid, *key, *epoch)
+            Command::BreakSent { incarnation, client_guid, key, epoch } => {
+                self.break_sent(*incarnation, *client_guid, *key, *epoch)
             }
             Command::AckLeaseBreak { client_guid, key, state } => {
                 self.ack_lease_break(*client_guid, *key, *state)
@@ -240,11 +260,13 @@ impl<'a> Transition<'a> {
             }
             Command::CancelWait { wait } => self.cancel_wait(*wait),
             Command::EndDuty { duty, done } => self.end_duty(*duty, *done),
-            Command::Delegate { dir, place } => self.delegate(*dir, place),
-            Command::RecordFiles { files, returned } => self.record_files(files, *returned),
+            Command::Delegate { dir, location } => self.delegate(*dir, location),
+            Command::RecordFiles { files, returned_directory } => {
+                self.record_files(files, *returned_directory)
+            }
             Command::WatchTree { open } => self.watch_tree(*open),
-            Command::NoteSearch { open, pattern, last_name } => {
-                self.note_search(*open, pattern, last_name)
+            Command::RecordSearchPosition { open, pattern, last_name } => {
+                self.record_search_position(*open, pattern, last_name)
             }
             Command::OpenFile { .. }
             | Command::BeginCreate { .. }
@@ -257,16 +279,16 @@ impl<'a> Transition<'a> {
     }
 
     /// The life that submitted this entry.
-    fn submitter(&self) -> NodeLife {
-        life_of(self.submit)
+    fn submitter(&self) -> NodeIncarnation {
+        submitter_of(self.submit)
     }
 
-    fn effect(&mut self, effect: Effect) {
+    fn emit(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 }
 
 /// The life that a submit belongs to.
-fn life_of(submit: SubmitId) -> NodeLife {
-    NodeLife { node: submit.node, incarnation: submit.incarnation }
+fn submitter_of(submit: SubmitId) -> NodeIncarnation {
+    NodeIncarnation { node: submit.node, number: submit.incarnation }
 }

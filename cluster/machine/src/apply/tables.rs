@@ -7,32 +7,32 @@ use holdfast_proto::types::OpenId;
 
 use super::*;
 use crate::command::OpenRef;
-use crate::state::{Binding, FileState, Lease, LeaseId, Open};
+use crate::state::{FileState, Lease, LeaseId, Open, OpenBinding};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// The state of a file, created if there is none.
     pub(super) fn file_mut(&mut self, key: FileKey) -> &mut FileState {
-        self.trace_write(key);
-        let State { files, counterpart, .. } = &mut *self.state;
+        self.track_write(key);
+        let ClusterState { files, overlay, .. } = &mut *self.state;
         // A local step that writes a file of the log is dropped. Until it ends, it works on a copy.
-        let in_log = || counterpart.as_ref().and_then(|log| log.files.get(&key)).cloned();
+        let in_log = || overlay.as_ref().and_then(|replicated| replicated.files.get(&key)).cloned();
         Arc::make_mut(files.entry(key).or_insert_with(|| in_log().unwrap_or_default()))
     }
 
-    fn trace_write(&mut self, file: FileKey) {
-        if let Some(trace) = &mut self.trace {
-            trace.written_files.insert(file);
+    fn track_write(&mut self, file: FileKey) {
+        if let Some(write_set) = &mut self.write_set {
+            write_set.written_files.insert(file);
         }
     }
 
     /// Marks a file: the requests that wait there are decided again.
-    pub(super) fn touch(&mut self, file: FileKey) {
-        self.trace_write(file);
-        self.touched_files.insert(file);
+    pub(super) fn mark_dirty(&mut self, file: FileKey) {
+        self.track_write(file);
+        self.dirty_files.insert(file);
     }
 
     /// Removes the state of a file that is not in use any more.
-    pub(super) fn tidy(&mut self, key: FileKey) {
+    pub(super) fn remove_file_if_idle(&mut self, key: FileKey) {
         if self.state.file(key).is_some_and(FileState::is_idle) {
             self.state.files.remove(&key);
         }
@@ -45,24 +45,24 @@ impl Transition<'_> {
     }
 
     /// Changes an open in place.
-    pub(super) fn change_open(&mut self, id: OpenId, change: impl FnOnce(&mut Open)) {
-        let Some(file) = self.state.file_of(id) else { return };
-        self.trace_write(file);
-        let State { files, indexes, .. } = &mut *self.state;
+    pub(super) fn update_open(&mut self, id: OpenId, change: impl FnOnce(&mut Open)) {
+        let Some(file) = self.state.file_of_open(id) else { return };
+        self.track_write(file);
+        let ClusterState { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
-        if let Some((before, open)) = Arc::make_mut(state).opens.change(id, change) {
+        if let Some((before, open)) = Arc::make_mut(state).opens.update(id, change) {
             indexes.relink_open(file, &before, open);
         }
     }
 
     /// Changes the binding of an open, and only the indexes that follow from it. One entry may do this for hundreds of
     /// thousands of opens.
-    pub(super) fn bind_open(&mut self, id: OpenId, binding: Binding) {
-        let Some(file) = self.state.file_of(id) else { return };
-        self.trace_write(file);
-        let State { files, indexes, .. } = &mut *self.state;
+    pub(super) fn bind_open(&mut self, id: OpenId, binding: OpenBinding) {
+        let Some(file) = self.state.file_of_open(id) else { return };
+        self.track_write(file);
+        let ClusterState { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
-        Arc::make_mut(state).opens.bind(id, |open| {
+        Arc::make_mut(state).opens.update_binding(id, |open| {
             indexes.unlink_binding(open);
             open.binding = binding;
             indexes.link_binding(open);
@@ -70,15 +70,15 @@ impl Transition<'_> {
     }
 
     /// Removes an open from its file, and returns both.
-    pub(super) fn take_open(&mut self, id: OpenId) -> Option<(FileKey, Open)> {
-        let file = self.state.file_of(id)?;
+    pub(super) fn remove_open(&mut self, id: OpenId) -> Option<(FileKey, Open)> {
+        let file = self.state.file_of_open(id)?;
         let open = self.file_mut(file).opens.remove(id)?;
         self.state.indexes.unlink_open(file, &open);
         Some((file, open))
     }
 
     /// Changes, creates or removes a lease of a file.
-    pub(super) fn change_lease(
+    pub(super) fn update_lease(
         &mut self,
         file: FileKey,
         id: LeaseId,
@@ -97,17 +97,27 @@ impl Transition<'_> {
         self.state.file(file)?.lease(id).cloned()
     }
 
-    /// The open, if it has that generation and `life` serves it.
-    pub(super) fn own_open(&self, open: OpenRef, life: NodeLife) -> Result<&Open, Refusal> {
+    /// The open, if it has that generation and `incarnation` serves it.
+    pub(super) fn owned_open(
+        &self,
+        open: OpenRef,
+        incarnation: NodeIncarnation,
+    ) -> Result<&Open, CommandRefusal> {
         self.state
-            .open_at(open)
-            .filter(|found| found.bound_to().is_some_and(|(bound, _)| bound == life))
-            .ok_or(Refusal::StaleOpen)
+            .open_by_ref(open)
+            .filter(|open_record| {
+                open_record.bound_to().is_some_and(|(bound, _)| bound == incarnation)
+            })
+            .ok_or(CommandRefusal::StaleOpen)
     }
 
-    /// The file of an open, if the open has that generation and `life` serves it.
-    pub(super) fn own_file(&self, open: OpenRef, life: NodeLife) -> Result<FileKey, Refusal> {
-        self.own_open(open, life)?;
-        self.state.file_of(open.open).ok_or(Refusal::StaleOpen)
+    /// The file of an open, if the open has that generation and `incarnation` serves it.
+    pub(super) fn file_of_owned_open(
+        &self,
+        open: OpenRef,
+        incarnation: NodeIncarnation,
+    ) -> Result<FileKey, CommandRefusal> {
+        self.owned_open(open, incarnation)?;
+        self.state.file_of_open(open.open).ok_or(CommandRefusal::StaleOpen)
     }
 }

@@ -4,22 +4,29 @@ use std::sync::Arc;
 
 use super::*;
 use crate::log_time::LogTime;
-use crate::state::{FileState, Wait, WaitNumber, limits};
+use crate::state::{FileState, WaitNumber, WaitingRequest, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Makes the request wait. Refuses it if too many requests wait.
-    pub(super) fn begin_wait(&mut self, command: &Command, on: WaitOn) -> Outcome {
-        let crowded = match &on {
-            WaitOn::File(file) => self.state.file(*file).is_some_and(FileState::is_crowded),
-            WaitOn::Name(_) | WaitOn::Intent(_) => false,
+    pub(super) fn begin_wait(&mut self, command: &Command, wait_target: WaitTarget) -> Outcome {
+        let has_max_waiters = match &wait_target {
+            WaitTarget::File(file) => {
+                self.state.file(*file).is_some_and(FileState::has_max_waiters)
+            }
+            WaitTarget::Name(_) | WaitTarget::Intent(_) => false,
         };
-        if crowded || self.state.waits.len() >= limits::WAITS {
-            return Outcome::Refused(Refusal::InsufficientResources);
+        if has_max_waiters || self.state.waits.len() >= limits::WAITS {
+            return Outcome::Refused(CommandRefusal::InsufficientResources);
         }
         self.state.counters.wait += 1;
         let number = WaitNumber(self.state.counters.wait);
         let deadline = self.contender_deadline(command);
-        let wait = Wait { submit: self.submit, on, deadline, command: command.clone() };
+        let wait = WaitingRequest {
+            submit: self.submit,
+            target: wait_target,
+            deadline,
+            command: command.clone(),
+        };
         self.link_wait(number, wait);
         Outcome::Waiting(self.submit)
     }
@@ -36,45 +43,45 @@ impl Transition<'_> {
         }
     }
 
-    fn link_wait(&mut self, number: WaitNumber, wait: Wait) {
-        match &wait.on {
-            WaitOn::File(file) => {
+    fn link_wait(&mut self, number: WaitNumber, wait: WaitingRequest) {
+        match &wait.target {
+            WaitTarget::File(file) => {
                 self.file_mut(*file).waiters.insert(number);
             }
-            WaitOn::Intent(id) => {
+            WaitTarget::Intent(id) => {
                 if let Some(intent) = self.state.intents.get_mut(id) {
                     Arc::make_mut(intent).waiters.insert(number);
                 }
             }
-            WaitOn::Name(_) => {}
+            WaitTarget::Name(_) => {}
         }
         self.state.indexes.link_wait(number, &wait);
         self.state.waits.insert(number, Arc::new(wait));
     }
 
     /// Removes a waiting request.
-    pub(super) fn take_wait(&mut self, number: WaitNumber) -> Option<Wait> {
+    pub(super) fn remove_wait(&mut self, number: WaitNumber) -> Option<WaitingRequest> {
         let wait = Arc::unwrap_or_clone(self.state.waits.remove(&number)?);
         self.state.indexes.unlink_wait(number, &wait);
-        match &wait.on {
-            WaitOn::File(file) => {
+        match &wait.target {
+            WaitTarget::File(file) => {
                 self.file_mut(*file).waiters.remove(&number);
-                self.tidy(*file);
+                self.remove_file_if_idle(*file);
             }
-            WaitOn::Intent(id) => {
+            WaitTarget::Intent(id) => {
                 if let Some(intent) = self.state.intents.get_mut(id) {
                     Arc::make_mut(intent).waiters.remove(&number);
                 }
             }
-            WaitOn::Name(_) => {}
+            WaitTarget::Name(_) => {}
         }
         Some(wait)
     }
 
     /// Makes a waiting request wait for something else.
-    pub(super) fn move_wait(&mut self, number: WaitNumber, on: WaitOn) {
-        if let Some(wait) = self.take_wait(number) {
-            self.link_wait(number, Wait { on, ..wait });
+    pub(super) fn retarget_wait(&mut self, number: WaitNumber, wait_target: WaitTarget) {
+        if let Some(wait) = self.remove_wait(number) {
+            self.link_wait(number, WaitingRequest { target: wait_target, ..wait });
         }
     }
 }

@@ -17,24 +17,24 @@ pub enum FenceProof {
     Command { exit_status: i32 },
     /// No evidence but time: the node lease expired a while ago. Enough only for volumes whose shares allow it
     /// ([`super::ShareSettings::timed`]).
-    LeaseOver,
+    LeaseExpired,
 }
 
 impl FenceProof {
     /// True if the proof shows that the process has ended.
-    pub fn is_of_process(&self) -> bool {
+    pub fn proves_process_exit(&self) -> bool {
         match self {
             FenceProof::ProcessEnded { .. } | FenceProof::Rejoined | FenceProof::HostRebooted => {
                 true
             }
-            FenceProof::Command { .. } | FenceProof::LeaseOver => false,
+            FenceProof::Command { .. } | FenceProof::LeaseExpired => false,
         }
     }
 
     /// The volumes that the proof covers if it was obtained for `volumes`. Empty: all volumes, because the end of a
     /// process concerns all of them.
-    pub fn about(&self, volumes: &[VolumeId]) -> Vec<VolumeId> {
-        match self.is_of_process() {
+    pub fn covered_volumes(&self, volumes: &[VolumeId]) -> Vec<VolumeId> {
+        match self.proves_process_exit() {
             true => Vec::new(),
             false => volumes.to_vec(),
         }
@@ -60,12 +60,12 @@ pub struct NodeIdentity {
     /// The newest version of the state machine that the node supports ([`crate::version`]).
     pub machine_version: u32,
     /// Id of the node's data directory. All joins of a node must have the same one.
-    pub folder: Option<Guid>,
+    pub data_directory_id: Option<Guid>,
     /// The storage may carry operations out after their process has ended. Only the site's fence command can then prove
     /// that this life can do no more.
-    pub fenced_by_command: bool,
-    /// Volumes for which only the fence command is a proof, if `fenced_by_command` is not set for all.
-    pub volumes_by_command: Vec<VolumeId>,
+    pub requires_fence_command: bool,
+    /// Volumes for which only the fence command is a proof, if `requires_fence_command` is not set for all.
+    pub fence_command_volumes: Vec<VolumeId>,
     /// The clients through which this life reaches its volumes, where the storage can evict a single client.
     ///
     /// Only fencers read this field and the next, and no decision of the state machine depends on them: replicas before
@@ -88,7 +88,7 @@ pub struct StorageClient {
 
 impl NodeIdentity {
     /// The newest version of the state machine that the node supports. A node that reports none supports the first.
-    pub fn known_version(&self) -> u32 {
+    pub fn supported_version(&self) -> u32 {
         self.machine_version.max(version::FIRST)
     }
 }
@@ -102,10 +102,16 @@ mod tests {
         let volumes = [VolumeId(1), VolumeId(2)];
         let ended = FenceProof::ProcessEnded { pid: 7, lock_dropped: true };
         for proof in [ended, FenceProof::Rejoined, FenceProof::HostRebooted] {
-            assert!(proof.is_of_process() && proof.about(&volumes).is_empty(), "{proof:?}");
+            assert!(
+                proof.proves_process_exit() && proof.covered_volumes(&volumes).is_empty(),
+                "{proof:?}"
+            );
         }
-        for proof in [FenceProof::Command { exit_status: 0 }, FenceProof::LeaseOver] {
-            assert!(!proof.is_of_process() && proof.about(&volumes) == volumes, "{proof:?}");
+        for proof in [FenceProof::Command { exit_status: 0 }, FenceProof::LeaseExpired] {
+            assert!(
+                !proof.proves_process_exit() && proof.covered_volumes(&volumes) == volumes,
+                "{proof:?}"
+            );
         }
     }
 }

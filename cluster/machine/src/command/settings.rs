@@ -66,7 +66,7 @@ impl core::fmt::Debug for UserSettings {
 /// The cluster's timers, in milliseconds of replicated time. Set when the cluster is founded; simulations use shorter
 /// ones.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Timers {
+pub struct ClusterTimers {
     /// Time to acknowledge the break of a lease.
     pub break_ack_millis: u64,
     /// Time to acknowledge the break of a lease that a persistent open holds.
@@ -81,16 +81,16 @@ pub struct Timers {
     pub durable_max_millis: u64,
 }
 
-impl Timers {
+impl ClusterTimers {
     /// `break_ack_persistent_millis` of clusters that were founded before version 4 of the machine. A client that wrote
     /// its cache back for longer lost the lease while it wrote.
     const SHORT_BREAK_ACK_MILLIS: u64 = 60_000;
 
     /// The timers from version 4 on.
-    pub(crate) fn since_version_4(self) -> Timers {
+    pub(crate) fn upgraded_to_version_4(self) -> ClusterTimers {
         match self.break_ack_persistent_millis {
-            Timers::SHORT_BREAK_ACK_MILLIS => Timers {
-                break_ack_persistent_millis: Timers::default().break_ack_persistent_millis,
+            ClusterTimers::SHORT_BREAK_ACK_MILLIS => ClusterTimers {
+                break_ack_persistent_millis: ClusterTimers::default().break_ack_persistent_millis,
                 ..self
             },
             _ => self,
@@ -98,9 +98,9 @@ impl Timers {
     }
 }
 
-impl Default for Timers {
-    fn default() -> Timers {
-        Timers {
+impl Default for ClusterTimers {
+    fn default() -> ClusterTimers {
+        ClusterTimers {
             break_ack_millis: 35_000,
             break_ack_persistent_millis: 180_000,
             contender_wait_millis: 200_000,

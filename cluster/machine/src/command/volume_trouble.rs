@@ -8,7 +8,7 @@ pub struct VolumeTrouble {
     pub volume: VolumeId,
     pub kind: VolumeTroubleKind,
     /// The cause, for administrators.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Why a node cannot serve a volume.

@@ -6,15 +6,15 @@ use holdfast_proto::pb::{log, snapshot as pb};
 
 use super::EncodingError;
 use super::record::record;
-use super::value::Encoded;
+use super::value::ProtobufCodec;
 use crate::command::ClientPath;
-use crate::state::{Destination, FloatingAddress};
+use crate::state::{AddressDestination, FloatingAddress};
 
 record!(ClientPath => log::ClientPath {
     address: bare, port: bare, client: bare, client_port: bare
 });
 
-impl Encoded for IpAddr {
+impl ProtobufCodec for IpAddr {
     type Pb = Vec<u8>;
     fn to_pb(&self) -> Vec<u8> {
         match self {
@@ -29,48 +29,52 @@ impl Encoded for IpAddr {
     }
 }
 
-impl Encoded for Destination {
+impl ProtobufCodec for AddressDestination {
     type Pb = pb::Destination;
     fn to_pb(&self) -> pb::Destination {
         use pb::destination::{self as message, Kind};
         let kind = match self {
-            Destination::Anywhere => Kind::Anywhere(message::Anywhere {}),
-            Destination::Node(node) => Kind::Node(message::Node { node: node.to_pb() }),
-            Destination::Nowhere => Kind::Nowhere(message::Nowhere {}),
+            AddressDestination::Anywhere => Kind::Anywhere(message::Anywhere {}),
+            AddressDestination::Node(node) => Kind::Node(message::Node { node: node.to_pb() }),
+            AddressDestination::Nowhere => Kind::Nowhere(message::Nowhere {}),
         };
         pb::Destination { kind: Some(kind) }
     }
-    fn from_pb(pb: pb::Destination) -> Result<Destination, EncodingError> {
+    fn from_pb(pb: pb::Destination) -> Result<AddressDestination, EncodingError> {
         use pb::destination::Kind;
         Ok(match pb.kind.ok_or(EncodingError::Missing("where an address is to go"))? {
-            Kind::Anywhere(_) => Destination::Anywhere,
-            Kind::Node(inner) => Destination::Node(Encoded::from_pb(inner.node)?),
-            Kind::Nowhere(_) => Destination::Nowhere,
+            Kind::Anywhere(_) => AddressDestination::Anywhere,
+            Kind::Node(inner) => AddressDestination::Node(ProtobufCodec::from_pb(inner.node)?),
+            Kind::Nowhere(_) => AddressDestination::Nowhere,
         })
     }
 }
 
-impl Encoded for (IpAddr, FloatingAddress) {
+impl ProtobufCodec for (IpAddr, FloatingAddress) {
     type Pb = pb::Address;
     fn to_pb(&self) -> pb::Address {
         let (address, record) = self;
         pb::Address {
             address: address.to_pb(),
-            holder: record.holder.as_ref().map(Encoded::to_pb),
-            leaving: record.leaving.as_ref().map(Encoded::to_pb),
-            doubted: record.doubted.as_ref().map(Encoded::to_pb),
-            free_from: record.free_from.as_ref().map(Encoded::to_pb),
-            left: record.left.iter().map(Encoded::to_pb).collect(),
+            holder: record.holder.as_ref().map(ProtobufCodec::to_pb),
+            moving_to: record.moving_to.as_ref().map(ProtobufCodec::to_pb),
+            holder_suspected_at: record.holder_suspected_at.as_ref().map(ProtobufCodec::to_pb),
+            assignable_at: record.assignable_at.as_ref().map(ProtobufCodec::to_pb),
+            stale_connections: record.stale_connections.iter().map(ProtobufCodec::to_pb).collect(),
         }
     }
     fn from_pb(pb: pb::Address) -> Result<(IpAddr, FloatingAddress), EncodingError> {
         let record = FloatingAddress {
-            holder: pb.holder.map(Encoded::from_pb).transpose()?,
-            leaving: pb.leaving.map(Encoded::from_pb).transpose()?,
-            doubted: pb.doubted.map(Encoded::from_pb).transpose()?,
-            free_from: pb.free_from.map(Encoded::from_pb).transpose()?,
-            left: pb.left.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?,
+            holder: pb.holder.map(ProtobufCodec::from_pb).transpose()?,
+            moving_to: pb.moving_to.map(ProtobufCodec::from_pb).transpose()?,
+            holder_suspected_at: pb.holder_suspected_at.map(ProtobufCodec::from_pb).transpose()?,
+            assignable_at: pb.assignable_at.map(ProtobufCodec::from_pb).transpose()?,
+            stale_connections: pb
+                .stale_connections
+                .into_iter()
+                .map(ProtobufCodec::from_pb)
+                .collect::<Result<_, _>>()?,
         };
-        Ok((Encoded::from_pb(pb.address)?, record))
+        Ok((ProtobufCodec::from_pb(pb.address)?, record))
     }
 }

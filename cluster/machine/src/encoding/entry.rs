@@ -5,31 +5,31 @@ use holdfast_proto::pb::log as pb;
 use prost::Message;
 
 use super::record::{choice, record};
-use super::value::Encoded;
+use super::value::ProtobufCodec;
 use super::{ENTRY_FORMAT, EncodingError};
 use crate::command::{CoherenceResult, Command, VolumeTrouble};
-use crate::state::Entry;
+use crate::state::CommandEntry;
 
 record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare });
-record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, why: bare });
+record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: bare });
 
 choice!(Command => pb::Command, pb::command::Kind {
     Tick(pb::Tick) {},
-    FoundCluster(pb::FoundCluster) { cluster_id: bare, server_guid: bare, name: bare, timers: msg },
-    BeginVersion(pb::BeginVersion) { version: bare },
+    BootstrapCluster(pb::BootstrapCluster) { cluster_id: bare, server_guid: bare, name: bare, timers: msg },
+    ActivateVersion(pb::ActivateVersion) { version: bare },
     JoinNode(pb::JoinNode) { node: bare, identity: msg, proof: msg },
-    LeaveNode(pb::LeaveNode) { life: msg },
+    LeaveNode(pb::LeaveNode) { incarnation: msg },
     RemoveNode(pb::RemoveNode) { node: bare },
-    SuspectNode(pb::SuspectNode) { life: msg, fencer: bare },
-    NoteFencing(pb::NoteFencing) { life: msg, fencer: bare, under_way: bare },
-    ClearSuspicion(pb::ClearSuspicion) { life: msg },
-    FenceNode(pb::FenceNode) { life: msg, proof: msg, volumes: many },
+    SuspectNode(pb::SuspectNode) { incarnation: msg, fencer: bare },
+    RecordFencing(pb::RecordFencing) { incarnation: msg, fencer: bare, in_progress: bare },
+    ClearSuspicion(pb::ClearSuspicion) { incarnation: msg },
+    FenceNode(pb::FenceNode) { incarnation: msg, proof: msg, volumes: many },
     PutShare(pb::PutShare) { settings: msg, replace: bare },
     RemoveShare(pb::RemoveShare) { name: bare },
     PutUser(pb::PutUser) { settings: msg, replace: bare },
     RemoveUser(pb::RemoveUser) { name: bare },
     ChangeShareAccess(pb::ChangeShareAccess) {
-        share: bare, entries: many, removed: many, opened: bare
+        share: bare, entries: many, removed: many, allow_everyone: bare
     },
     SetAudit(pb::SetAudit) { share: opt, kinds: bare },
     ImportUsers(pb::ImportUsers) { users: many, replace: bare },
@@ -43,23 +43,23 @@ choice!(Command => pb::Command, pb::command::Kind {
     JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
     RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
     ReportVolumes(pb::ReportVolumes) { troubles: many },
-    MarkVolume(pb::MarkVolume) { volume: bare, mark: bare, replace: bare },
+    RecordVolumeGuid(pb::RecordVolumeGuid) { volume: bare, guid: bare, replace: bare },
     AddAddress(pb::AddAddress) { address: bare },
     RemoveAddress(pb::RemoveAddress) { address: bare },
     MoveAddress(pb::MoveAddress) { address: bare, to: bare },
     SpreadAddresses(pb::SpreadAddresses) {},
-    CarryAddresses(pb::CarryAddresses) { life: msg, carries: bare },
-    ReleaseAddress(pb::ReleaseAddress) { life: msg, address: bare },
-    ClientsTold(pb::ClientsTold) { life: msg, address: bare },
+    SetAddressEligibility(pb::SetAddressEligibility) { incarnation: msg, eligible: bare },
+    ReleaseAddress(pb::ReleaseAddress) { incarnation: msg, address: bare },
+    ConnectionsReset(pb::ConnectionsReset) { incarnation: msg, address: bare },
     RecordAuthenticator(pb::RecordAuthenticator) { time: bare, digest: bare, now: bare },
     LogOn(pb::LogOn) {
-        life: msg, session: bare, user: bare, client_guid: bare, dialect: bare, path: opt,
+        incarnation: msg, session: bare, user: bare, client_guid: bare, dialect: bare, path: opt,
         domain_sid: opt
     },
-    EndSession(pb::EndSession) { session: bare, how: bare },
-    OpenFile(pb::OpenFile) { terms: msg, file: msg, place: msg, directory: bare },
-    BeginCreate(pb::BeginCreate) { terms: msg, place: msg, target: opt, directory: bare },
-    GrantCreate(pb::GrantCreate) { intent: bare, file: msg, action: bare, place: msg },
+    EndSession(pb::EndSession) { session: bare, reason: bare },
+    OpenFile(pb::OpenFile) { terms: msg, file: msg, location: msg, directory: bare },
+    BeginCreate(pb::BeginCreate) { terms: msg, location: msg, target: opt, directory: bare },
+    GrantCreate(pb::GrantCreate) { intent: bare, file: msg, action: bare, location: msg },
     FailCreate(pb::FailCreate) { intent: bare, untouched: bare },
     EndCreate(pb::EndCreate) { intent: bare, file: msg },
     ReconnectOpen(pb::ReconnectOpen) {
@@ -69,13 +69,13 @@ choice!(Command => pb::Command, pb::command::Kind {
     ReleaseOpen(pb::ReleaseOpen) { open: msg },
     CloseOpen(pb::CloseOpen) { open: msg, abandoned: bare, unchanged: bare, changed: bare },
     CloseDisconnected(pb::CloseDisconnected) { open: msg },
-    NoteChanges(pb::NoteChanges) { opens: many },
+    ReportChanges(pb::ReportChanges) { opens: many },
     CloseOpens(pb::CloseOpens) { session: bare, opens: many },
-    GrantEffective(pb::GrantEffective) { open: msg },
-    NoteUse(pb::NoteUse) { open: msg },
+    GrantBarrierPassed(pb::GrantBarrierPassed) { open: msg },
+    RecordOpenUsed(pb::RecordOpenUsed) { open: msg },
     MakeResilient(pb::MakeResilient) { open: msg, timeout_millis: bare },
     SetPosition(pb::SetPosition) { open: msg, position: bare, mode: bare },
-    BreakSent(pb::BreakSent) { life: msg, client_guid: bare, key: bare, epoch: bare },
+    BreakSent(pb::BreakSent) { incarnation: msg, client_guid: bare, key: bare, epoch: bare },
     AckLeaseBreak(pb::AckLeaseBreak) { client_guid: bare, key: bare, state: bare },
     AckOplockBreak(pb::AckOplockBreak) { open: msg, level: bare },
     BreakForIo(pb::BreakForIo) { open: msg },
@@ -88,18 +88,18 @@ choice!(Command => pb::Command, pb::command::Kind {
     CancelWait(pb::CancelWait) { wait: msg },
     SetDeletePending(pb::SetDeletePending) { open: msg, pending: bare },
     BeginRename(pb::BeginRename) {
-        open: msg, to: msg, replace: opt, replace_if_exists: bare, aside: opt,
+        open: msg, to: msg, replace: opt, replace_if_exists: bare, hidden_location: opt,
         link: bare, moves_own_opens: bare
     },
     EndDuty(pb::EndDuty) { duty: bare, done: bare },
-    Delegate(pb::Delegate) { dir: msg, place: msg },
-    RecordFiles(pb::RecordFiles) { files: many, returned: opt },
+    Delegate(pb::Delegate) { dir: msg, location: msg },
+    RecordFiles(pb::RecordFiles) { files: many, returned_directory: opt },
     WatchTree(pb::WatchTree) { open: msg },
-    NoteSearch(pb::NoteSearch) { open: msg, pattern: bare, last_name: bare },
+    RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });
 
 /// Encodes an entry.
-pub fn encode_entry(entry: &Entry) -> Bytes {
+pub fn encode_entry(entry: &CommandEntry) -> Bytes {
     let message = pb::Entry {
         format: ENTRY_FORMAT,
         elapsed_nanos: entry.elapsed_nanos,
@@ -110,7 +110,7 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
 }
 
 /// Decodes an entry. Anything that this version does not know is an error: the node must stop and not skip the entry.
-pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EncodingError> {
+pub fn decode_entry(bytes: &[u8]) -> Result<CommandEntry, EncodingError> {
     let message =
         pb::Entry::decode(bytes).map_err(|error| EncodingError::Malformed(error.to_string()))?;
     if message.format != ENTRY_FORMAT {
@@ -118,10 +118,10 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, EncodingError> {
     }
     let submit = message.submit.ok_or(EncodingError::Missing("submit"))?;
     let command = message.command.ok_or(EncodingError::Missing("command"))?;
-    let entry = Entry {
+    let entry = CommandEntry {
         elapsed_nanos: message.elapsed_nanos,
-        submit: Encoded::from_pb(submit)?,
-        command: Encoded::from_pb(command)?,
+        submit: ProtobufCodec::from_pb(submit)?,
+        command: ProtobufCodec::from_pb(command)?,
     };
     if encode_entry(&entry) != bytes {
         return Err(EncodingError::UnknownFields);

@@ -6,8 +6,8 @@
 mod address;
 mod entry;
 mod file;
-mod forgetful;
 mod outcome;
+mod planted_omissions;
 mod record;
 mod snapshot;
 mod terms;

@@ -4,32 +4,32 @@ use holdfast_proto::pb::snapshot as pb;
 
 use super::EncodingError;
 use super::record::{choice, record};
-use super::value::Encoded;
+use super::value::ProtobufCodec;
 use crate::outcome::{
-    Barrier, BrokenLease, Duty, DutyKind, LeaseGrant, OpenGrant, Outcome, Refusal,
+    BrokenLease, CommandRefusal, Duty, DutyKind, GrantBarrier, LeaseGrant, OpenGrant, Outcome,
 };
 
-record!(Barrier => pb::Barrier { file: msg, index: bare, nodes: many });
-record!(BrokenLease => pb::BrokenLease { client_guid: bare, key: bare, epoch: bare, teller: opt });
+record!(GrantBarrier => pb::Barrier { file: msg, index: bare, nodes: many });
+record!(BrokenLease => pb::BrokenLease { client_guid: bare, key: bare, epoch: bare, notifier: opt });
 record!(LeaseGrant => pb::LeaseGrant {
     key: bare, state: bare, epoch: bare, version: bare, parent_key: opt, breaking: bare
 });
 record!(OpenGrant => pb::OpenGrant {
-    open: msg, file: msg, place: msg, directory: bare, share: bare, action: bare, access: bare,
+    open: msg, file: msg, location: msg, directory: bare, share: bare, action: bare, access: bare,
     share_access: bare, create_options: bare, durability: msg, create_guid: opt, lease: opt,
-    oplock: bare, channel_sequence: bare, attached: bare, barrier: msg, search: opt,
+    oplock: bare, channel_sequence: bare, reattached: bare, barrier: msg, search: opt,
     position: bare, mode: bare
 });
 record!(Duty => pb::Duty { id: bare, share: bare, kind: msg });
 choice!(DutyKind => pb::DutyKind, pb::duty_kind::Kind {
-    Delete(pb::duty_kind::Delete) { file: msg, place: msg, directory: bare },
+    Delete(pb::duty_kind::Delete) { file: msg, location: msg, directory: bare },
     Rename(pb::duty_kind::Rename) {
-        file: msg, from: msg, to: msg, replace: opt, directory: bare, aside: opt,
+        file: msg, from: msg, to: msg, replace: opt, directory: bare, hidden_location: opt,
         link: bare
     },
 });
 
-impl Encoded for (String, String) {
+impl ProtobufCodec for (String, String) {
     type Pb = pb::Search;
     fn to_pb(&self) -> pb::Search {
         pb::Search { pattern: self.0.clone(), last_name: self.1.clone() }
@@ -42,14 +42,14 @@ impl Encoded for (String, String) {
 /// Declares the number of each refusal. Numbers never change; new ones are added.
 macro_rules! refusals {
     ($($name:ident = $number:literal),* $(,)?) => {
-        impl Encoded for Refusal {
+        impl ProtobufCodec for CommandRefusal {
             type Pb = u32;
             fn to_pb(&self) -> u32 {
-                match self { $(Refusal::$name => $number),* }
+                match self { $(CommandRefusal::$name => $number),* }
             }
-            fn from_pb(pb: u32) -> Result<Refusal, EncodingError> {
+            fn from_pb(pb: u32) -> Result<CommandRefusal, EncodingError> {
                 match pb {
-                    $($number => Ok(Refusal::$name),)*
+                    $($number => Ok(CommandRefusal::$name),)*
                     _ => Err(EncodingError::OutOfRange("refusal")),
                 }
             }
@@ -83,7 +83,7 @@ refusals!(
     NotFound = 24,
     InUse = 25,
     NodeLives = 26,
-    OtherFolder = 27,
+    OtherDirectory = 27,
     UnfitVolume = 28,
     OtherFencing = 29,
     Removed = 40,
@@ -94,19 +94,19 @@ refusals!(
     Delegated = 72,
 );
 
-fn list<T: Encoded>(items: &[T]) -> Vec<T::Pb> {
-    items.iter().map(Encoded::to_pb).collect()
+fn encode_list<T: ProtobufCodec>(items: &[T]) -> Vec<T::Pb> {
+    items.iter().map(ProtobufCodec::to_pb).collect()
 }
 
-fn unlist<T: Encoded>(items: Vec<T::Pb>) -> Result<Vec<T>, EncodingError> {
+fn decode_list<T: ProtobufCodec>(items: Vec<T::Pb>) -> Result<Vec<T>, EncodingError> {
     items.into_iter().map(T::from_pb).collect()
 }
 
-fn must<T: Encoded>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
+fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
     T::from_pb(item.ok_or(EncodingError::Missing(what))?)
 }
 
-impl Encoded for Outcome {
+impl ProtobufCodec for Outcome {
     type Pb = pb::Outcome;
 
     fn to_pb(&self) -> pb::Outcome {
@@ -127,39 +127,44 @@ impl Encoded for Outcome {
             Outcome::Intent { intent, index, broken } => Kind::Intent(message::Intent {
                 intent: intent.to_pb(),
                 index: *index,
-                broken: list(broken),
+                broken: encode_list(broken),
             }),
             Outcome::OwnedBy { open, owner, session } => Kind::OwnedBy(message::OwnedBy {
                 open: Some(open.to_pb()),
                 owner: Some(owner.to_pb()),
                 session: session.to_pb(),
             }),
-            Outcome::LeftBehind { open, owner, session } => Kind::LeftBehind(message::OwnedBy {
-                open: Some(open.to_pb()),
-                owner: Some(owner.to_pb()),
-                session: session.to_pb(),
-            }),
+            Outcome::AppInstanceConflict { open, owner, session } => {
+                Kind::LeftBehind(message::OwnedBy {
+                    open: Some(open.to_pb()),
+                    owner: Some(owner.to_pb()),
+                    session: session.to_pb(),
+                })
+            }
             Outcome::Locked { barrier, replayed, broken } => Kind::Locked(message::Locked {
                 barrier: Some(barrier.to_pb()),
                 replayed: *replayed,
-                broken: list(broken),
+                broken: encode_list(broken),
             }),
-            Outcome::Broken { index, leases } => {
-                Kind::Broken(message::Broken { index: *index, leases: list(leases) })
+            Outcome::LeasesBroken { index, leases } => {
+                Kind::Broken(message::Broken { index: *index, leases: encode_list(leases) })
             }
             Outcome::Closed { duty } => {
-                Kind::Closed(message::Closed { duty: duty.as_ref().map(Encoded::to_pb) })
+                Kind::Closed(message::Closed { duty: duty.as_ref().map(ProtobufCodec::to_pb) })
             }
-            Outcome::Ended { detached, duties } => {
-                Kind::Ended(message::Ended { detached: list(detached), duties: list(duties) })
-            }
+            Outcome::OpensEnded { detached, duties } => Kind::Ended(message::Ended {
+                detached: encode_list(detached),
+                duties: encode_list(duties),
+            }),
             Outcome::DeletePendingSet { barrier, changed } => {
                 Kind::DeletePendingSet(message::DeletePendingSet {
                     barrier: Some(barrier.to_pb()),
                     changed: *changed,
                 })
             }
-            Outcome::Begun { duty } => Kind::Begun(message::Begun { duty: Some(duty.to_pb()) }),
+            Outcome::DutyStarted { duty } => {
+                Kind::Begun(message::Begun { duty: Some(duty.to_pb()) })
+            }
         };
         pb::Outcome { kind: Some(kind) }
     }
@@ -168,47 +173,48 @@ impl Encoded for Outcome {
         use pb::outcome::Kind;
         Ok(match pb.kind.ok_or(EncodingError::Missing("outcome"))? {
             Kind::Done(_) => Outcome::Done,
-            Kind::Refused(inner) => Outcome::Refused(Encoded::from_pb(inner.refusal)?),
-            Kind::Waiting(inner) => Outcome::Waiting(must(inner.wait, "wait")?),
+            Kind::Refused(inner) => Outcome::Refused(ProtobufCodec::from_pb(inner.refusal)?),
+            Kind::Waiting(inner) => Outcome::Waiting(required(inner.wait, "wait")?),
             Kind::Joined(inner) => Outcome::Joined {
-                incarnation: Encoded::from_pb(inner.incarnation)?,
+                incarnation: ProtobufCodec::from_pb(inner.incarnation)?,
                 session_prefix: inner.session_prefix,
             },
-            Kind::Granted(inner) => Outcome::Granted(Box::new(must(inner.grant, "grant")?)),
+            Kind::Granted(inner) => Outcome::Granted(Box::new(required(inner.grant, "grant")?)),
             Kind::Intent(inner) => Outcome::Intent {
-                intent: Encoded::from_pb(inner.intent)?,
+                intent: ProtobufCodec::from_pb(inner.intent)?,
                 index: inner.index,
-                broken: unlist(inner.broken)?,
+                broken: decode_list(inner.broken)?,
             },
             Kind::OwnedBy(inner) => Outcome::OwnedBy {
-                open: must(inner.open, "open")?,
-                owner: must(inner.owner, "owner")?,
-                session: Encoded::from_pb(inner.session)?,
+                open: required(inner.open, "open")?,
+                owner: required(inner.owner, "owner")?,
+                session: ProtobufCodec::from_pb(inner.session)?,
             },
-            Kind::LeftBehind(inner) => Outcome::LeftBehind {
-                open: must(inner.open, "open")?,
-                owner: must(inner.owner, "owner")?,
-                session: Encoded::from_pb(inner.session)?,
+            Kind::LeftBehind(inner) => Outcome::AppInstanceConflict {
+                open: required(inner.open, "open")?,
+                owner: required(inner.owner, "owner")?,
+                session: ProtobufCodec::from_pb(inner.session)?,
             },
             Kind::Locked(inner) => Outcome::Locked {
-                barrier: must(inner.barrier, "barrier")?,
+                barrier: required(inner.barrier, "barrier")?,
                 replayed: inner.replayed,
-                broken: unlist(inner.broken)?,
+                broken: decode_list(inner.broken)?,
             },
             Kind::Broken(inner) => {
-                Outcome::Broken { index: inner.index, leases: unlist(inner.leases)? }
+                Outcome::LeasesBroken { index: inner.index, leases: decode_list(inner.leases)? }
             }
             Kind::Closed(inner) => {
-                Outcome::Closed { duty: inner.duty.map(Encoded::from_pb).transpose()? }
+                Outcome::Closed { duty: inner.duty.map(ProtobufCodec::from_pb).transpose()? }
             }
-            Kind::Ended(inner) => {
-                Outcome::Ended { detached: unlist(inner.detached)?, duties: unlist(inner.duties)? }
-            }
+            Kind::Ended(inner) => Outcome::OpensEnded {
+                detached: decode_list(inner.detached)?,
+                duties: decode_list(inner.duties)?,
+            },
             Kind::DeletePendingSet(inner) => {
-                let barrier = must(inner.barrier, "barrier")?;
+                let barrier = required(inner.barrier, "barrier")?;
                 Outcome::DeletePendingSet { barrier, changed: inner.changed }
             }
-            Kind::Begun(inner) => Outcome::Begun { duty: must(inner.duty, "duty")? },
+            Kind::Begun(inner) => Outcome::DutyStarted { duty: required(inner.duty, "duty")? },
         })
     }
 }

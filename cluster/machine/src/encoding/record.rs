@@ -5,7 +5,7 @@
 /// that may be absent, `many` a list, `map` a map as a list of pairs.
 macro_rules! record {
     ($type:ty => $pb:path { $($field:ident: $mode:ident),* $(,)? }) => {
-        impl Encoded for $type {
+        impl ProtobufCodec for $type {
             type Pb = $pb;
             fn to_pb(&self) -> $pb {
                 let Self { $($field),* } = self;
@@ -18,21 +18,21 @@ macro_rules! record {
             }
         }
     };
-    (@to bare $field:ident) => { Encoded::to_pb($field) };
-    (@to msg $field:ident) => { Some(Encoded::to_pb($field)) };
-    (@to opt $field:ident) => { $field.as_ref().map(Encoded::to_pb) };
-    (@to many $field:ident) => { $field.iter().map(Encoded::to_pb).collect() };
+    (@to bare $field:ident) => { ProtobufCodec::to_pb($field) };
+    (@to msg $field:ident) => { Some(ProtobufCodec::to_pb($field)) };
+    (@to opt $field:ident) => { $field.as_ref().map(ProtobufCodec::to_pb) };
+    (@to many $field:ident) => { $field.iter().map(ProtobufCodec::to_pb).collect() };
     (@to map $field:ident) => {
-        $field.iter().map(|(key, value)| Encoded::to_pb(&(*key, *value))).collect()
+        $field.iter().map(|(key, value)| ProtobufCodec::to_pb(&(*key, *value))).collect()
     };
-    (@from bare $field:ident) => { Encoded::from_pb($field)? };
+    (@from bare $field:ident) => { ProtobufCodec::from_pb($field)? };
     (@from msg $field:ident) => {
-        Encoded::from_pb($field.ok_or(EncodingError::Missing(stringify!($field)))?)?
+        ProtobufCodec::from_pb($field.ok_or(EncodingError::Missing(stringify!($field)))?)?
     };
-    (@from opt $field:ident) => { $field.map(Encoded::from_pb).transpose()? };
-    (@from map $field:ident) => { crate::encoding::value::pairs($field)? };
+    (@from opt $field:ident) => { $field.map(ProtobufCodec::from_pb).transpose()? };
+    (@from map $field:ident) => { crate::encoding::value::decode_map($field)? };
     (@from many $field:ident) => {
-        $field.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?
+        $field.into_iter().map(ProtobufCodec::from_pb).collect::<Result<_, _>>()?
     };
 }
 
@@ -42,7 +42,7 @@ macro_rules! choice {
     ($type:ident => $pb:path, $kind:path {
         $($variant:ident ($($vpb:ident)::+) { $($field:ident: $mode:ident),* $(,)? }),* $(,)?
     }) => {
-        impl Encoded for $type {
+        impl ProtobufCodec for $type {
             type Pb = $pb;
             fn to_pb(&self) -> $pb {
                 use $kind as Kind;

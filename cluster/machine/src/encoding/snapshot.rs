@@ -11,15 +11,15 @@ use prost::Message;
 
 use super::file::{file_from_pb, file_to_pb};
 use super::record::record;
-use super::value::Encoded;
+use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
-use crate::command::{IntentId, NodeLife};
+use crate::command::{IntentId, NodeIncarnation};
 use crate::outcome::Outcome;
 use crate::state::{
-    ClusterInfo, CoherenceRecord, Counters, Delegation, DutyRecord, GroupRecord, Indexes, Intent,
-    NameKey, NodeEnd, NodeRecord, NodeStatus, ReplayCache, SessionRecord, ShareRecord, State,
-    SubmitHistory, SubmitHistoryParts, UnfitVolume, UserRecord, VolumeMark, Wait, WaitNumber,
-    WaitOn,
+    ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
+    IncarnationEnd, Intent, NameKey, NodeRecord, NodeStatus, ReplayCache, SessionRecord,
+    ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume, UserRecord,
+    VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
 };
 
 record!(ClusterInfo => pb::ClusterInfo {
@@ -27,10 +27,10 @@ record!(ClusterInfo => pb::ClusterInfo {
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many
 });
-record!(VolumeMark => pb::VolumeMark { volume: bare, mark: bare });
+record!(VolumeGuidRecord => pb::VolumeMark { volume: bare, guid: bare });
 record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });
-record!(UnfitVolume => pb::UnfitVolume { volume: bare, why: bare });
-record!(Counters => pb::Counters {
+record!(UnfitVolume => pb::UnfitVolume { volume: bare, reason: bare });
+record!(IdCounters => pb::Counters {
     joins: bare, open: bare, intent: bare, duty: bare, wait: bare, share: bare, rid: bare
 });
 record!(ShareRecord => pb::Share { id: bare, settings: msg, access: many, audit: bare });
@@ -39,11 +39,11 @@ record!(GroupRecord => pb::Group { rid: bare, name: bare, sid: opt });
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
 record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg });
 
-fn must<T: Encoded>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
+fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
     T::from_pb(item.ok_or(EncodingError::Missing(what))?)
 }
 
-impl Encoded for NodeStatus {
+impl ProtobufCodec for NodeStatus {
     type Pb = pb::NodeStatus;
     fn to_pb(&self) -> pb::NodeStatus {
         use pb::node_status::{self as message, Kind};
@@ -52,10 +52,10 @@ impl Encoded for NodeStatus {
             NodeStatus::Suspected { fencer } => {
                 Kind::Suspected(message::Suspected { fencer: fencer.to_pb() })
             }
-            NodeStatus::Ended(NodeEnd::Fenced(proof)) => {
+            NodeStatus::Ended(IncarnationEnd::Fenced(proof)) => {
                 Kind::Fenced(message::Fenced { proof: Some(proof.to_pb()) })
             }
-            NodeStatus::Ended(NodeEnd::Left) => Kind::Left(message::Left {}),
+            NodeStatus::Ended(IncarnationEnd::Left) => Kind::Left(message::Left {}),
         };
         pb::NodeStatus { kind: Some(kind) }
     }
@@ -64,36 +64,38 @@ impl Encoded for NodeStatus {
         Ok(match pb.kind.ok_or(EncodingError::Missing("node status"))? {
             Kind::Live(_) => NodeStatus::Live,
             Kind::Suspected(inner) => {
-                NodeStatus::Suspected { fencer: Encoded::from_pb(inner.fencer)? }
+                NodeStatus::Suspected { fencer: ProtobufCodec::from_pb(inner.fencer)? }
             }
-            Kind::Fenced(inner) => NodeStatus::Ended(NodeEnd::Fenced(must(inner.proof, "proof")?)),
-            Kind::Left(_) => NodeStatus::Ended(NodeEnd::Left),
+            Kind::Fenced(inner) => {
+                NodeStatus::Ended(IncarnationEnd::Fenced(required(inner.proof, "proof")?))
+            }
+            Kind::Left(_) => NodeStatus::Ended(IncarnationEnd::Left),
         })
     }
 }
 
-impl Encoded for WaitOn {
+impl ProtobufCodec for WaitTarget {
     type Pb = pb::WaitOn;
     fn to_pb(&self) -> pb::WaitOn {
         use pb::wait_on::{self as message, Kind};
         let kind = match self {
-            WaitOn::File(file) => Kind::File(message::File { file: Some(file.to_pb()) }),
-            WaitOn::Name(name) => Kind::Name(message::Name { name: Some(name.to_pb()) }),
-            WaitOn::Intent(intent) => Kind::Intent(message::Intent { intent: intent.to_pb() }),
+            WaitTarget::File(file) => Kind::File(message::File { file: Some(file.to_pb()) }),
+            WaitTarget::Name(name) => Kind::Name(message::Name { name: Some(name.to_pb()) }),
+            WaitTarget::Intent(intent) => Kind::Intent(message::Intent { intent: intent.to_pb() }),
         };
         pb::WaitOn { kind: Some(kind) }
     }
-    fn from_pb(pb: pb::WaitOn) -> Result<WaitOn, EncodingError> {
+    fn from_pb(pb: pb::WaitOn) -> Result<WaitTarget, EncodingError> {
         use pb::wait_on::Kind;
         Ok(match pb.kind.ok_or(EncodingError::Missing("what is waited for"))? {
-            Kind::File(inner) => WaitOn::File(must(inner.file, "file")?),
-            Kind::Name(inner) => WaitOn::Name(must(inner.name, "name")?),
-            Kind::Intent(inner) => WaitOn::Intent(Encoded::from_pb(inner.intent)?),
+            Kind::File(inner) => WaitTarget::File(required(inner.file, "file")?),
+            Kind::Name(inner) => WaitTarget::Name(required(inner.name, "name")?),
+            Kind::Intent(inner) => WaitTarget::Intent(ProtobufCodec::from_pb(inner.intent)?),
         })
     }
 }
 
-impl Encoded for (NodeId, NodeRecord) {
+impl ProtobufCodec for (NodeId, NodeRecord) {
     type Pb = pb::Node;
     fn to_pb(&self) -> pb::Node {
         let (node, record) = self;
@@ -104,58 +106,66 @@ impl Encoded for (NodeId, NodeRecord) {
             session_prefix: record.session_prefix,
             join_sequence: record.join_sequence,
             status: Some(record.status.to_pb()),
-            left_volumes: record.left.iter().map(Encoded::to_pb).collect(),
-            fencers: record.fencers.iter().map(Encoded::to_pb).collect(),
-            volume_troubles: record.volume_troubles.iter().map(Encoded::to_pb).collect(),
+            unfenced_volumes: record.unfenced_volumes.iter().map(ProtobufCodec::to_pb).collect(),
+            fencers: record.fencers.iter().map(ProtobufCodec::to_pb).collect(),
+            volume_troubles: record.volume_troubles.iter().map(ProtobufCodec::to_pb).collect(),
         }
     }
     fn from_pb(pb: pb::Node) -> Result<(NodeId, NodeRecord), EncodingError> {
         let record = NodeRecord {
-            identity: must(pb.identity, "identity")?,
-            incarnation: Encoded::from_pb(pb.incarnation)?,
+            identity: required(pb.identity, "identity")?,
+            incarnation: ProtobufCodec::from_pb(pb.incarnation)?,
             session_prefix: pb.session_prefix,
             join_sequence: pb.join_sequence,
-            status: must(pb.status, "node status")?,
-            left: pb.left_volumes.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?,
-            fencers: pb.fencers.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?,
+            status: required(pb.status, "node status")?,
+            unfenced_volumes: pb
+                .unfenced_volumes
+                .into_iter()
+                .map(ProtobufCodec::from_pb)
+                .collect::<Result<_, _>>()?,
+            fencers: pb
+                .fencers
+                .into_iter()
+                .map(ProtobufCodec::from_pb)
+                .collect::<Result<_, _>>()?,
             volume_troubles: pb
                 .volume_troubles
                 .into_iter()
-                .map(Encoded::from_pb)
+                .map(ProtobufCodec::from_pb)
                 .collect::<Result<_, _>>()?,
         };
-        Ok((Encoded::from_pb(pb.node)?, record))
+        Ok((ProtobufCodec::from_pb(pb.node)?, record))
     }
 }
 
-impl Encoded for (SessionId, SessionRecord) {
+impl ProtobufCodec for (SessionId, SessionRecord) {
     type Pb = pb::Session;
     fn to_pb(&self) -> pb::Session {
         let (id, session) = self;
         pb::Session {
             id: id.to_pb(),
-            life: Some(session.life.to_pb()),
+            incarnation: Some(session.incarnation.to_pb()),
             user: session.user.clone(),
             client_guid: session.client_guid.to_pb(),
             dialect: session.dialect.to_pb(),
-            path: session.path.as_ref().map(Encoded::to_pb),
-            domain_sid: session.domain_sid.as_ref().map(Encoded::to_pb),
+            path: session.path.as_ref().map(ProtobufCodec::to_pb),
+            domain_sid: session.domain_sid.as_ref().map(ProtobufCodec::to_pb),
         }
     }
     fn from_pb(pb: pb::Session) -> Result<(SessionId, SessionRecord), EncodingError> {
         let session = SessionRecord {
-            life: must(pb.life, "life")?,
+            incarnation: required(pb.incarnation, "life")?,
             user: pb.user,
-            client_guid: Encoded::from_pb(pb.client_guid)?,
-            dialect: Encoded::from_pb(pb.dialect)?,
-            path: pb.path.map(Encoded::from_pb).transpose()?,
-            domain_sid: pb.domain_sid.map(Encoded::from_pb).transpose()?,
+            client_guid: ProtobufCodec::from_pb(pb.client_guid)?,
+            dialect: ProtobufCodec::from_pb(pb.dialect)?,
+            path: pb.path.map(ProtobufCodec::from_pb).transpose()?,
+            domain_sid: pb.domain_sid.map(ProtobufCodec::from_pb).transpose()?,
         };
-        Ok((Encoded::from_pb(pb.id)?, session))
+        Ok((ProtobufCodec::from_pb(pb.id)?, session))
     }
 }
 
-impl Encoded for (IntentId, Arc<Intent>) {
+impl ProtobufCodec for (IntentId, Arc<Intent>) {
     type Pb = pb::Intent;
     fn to_pb(&self) -> pb::Intent {
         let (id, intent) = self;
@@ -164,86 +174,91 @@ impl Encoded for (IntentId, Arc<Intent>) {
             owner: Some(intent.owner.to_pb()),
             orphaned: intent.orphaned,
             terms: Some(intent.terms.to_pb()),
-            place: Some(intent.place.to_pb()),
-            target: intent.target.as_ref().map(Encoded::to_pb),
+            location: Some(intent.location.to_pb()),
+            target: intent.target.as_ref().map(ProtobufCodec::to_pb),
             directory: intent.directory,
         }
     }
     fn from_pb(pb: pb::Intent) -> Result<(IntentId, Arc<Intent>), EncodingError> {
         let intent = Intent {
-            owner: must(pb.owner, "owner")?,
+            owner: required(pb.owner, "owner")?,
             orphaned: pb.orphaned,
-            terms: must(pb.terms, "terms")?,
-            place: must(pb.place, "place")?,
-            target: pb.target.map(Encoded::from_pb).transpose()?,
+            terms: required(pb.terms, "terms")?,
+            location: required(pb.location, "place")?,
+            target: pb.target.map(ProtobufCodec::from_pb).transpose()?,
             directory: pb.directory,
             waiters: OrdSet::new(),
         };
-        Ok((Encoded::from_pb(pb.id)?, Arc::new(intent)))
+        Ok((ProtobufCodec::from_pb(pb.id)?, Arc::new(intent)))
     }
 }
 
-impl Encoded for (WaitNumber, Arc<Wait>) {
+impl ProtobufCodec for (WaitNumber, Arc<WaitingRequest>) {
     type Pb = pb::Wait;
     fn to_pb(&self) -> pb::Wait {
         let (number, wait) = self;
         pb::Wait {
             number: number.0,
             submit: Some(wait.submit.to_pb()),
-            on: Some(wait.on.to_pb()),
-            deadline: wait.deadline.as_ref().map(Encoded::to_pb),
+            target: Some(wait.target.to_pb()),
+            deadline: wait.deadline.as_ref().map(ProtobufCodec::to_pb),
             command: Some(wait.command.to_pb()),
         }
     }
-    fn from_pb(pb: pb::Wait) -> Result<(WaitNumber, Arc<Wait>), EncodingError> {
-        let wait = Wait {
-            submit: must(pb.submit, "submit")?,
-            on: must(pb.on, "what is waited for")?,
-            deadline: pb.deadline.map(Encoded::from_pb).transpose()?,
-            command: must(pb.command, "command")?,
+    fn from_pb(pb: pb::Wait) -> Result<(WaitNumber, Arc<WaitingRequest>), EncodingError> {
+        let wait = WaitingRequest {
+            submit: required(pb.submit, "submit")?,
+            target: required(pb.target, "what is waited for")?,
+            deadline: pb.deadline.map(ProtobufCodec::from_pb).transpose()?,
+            command: required(pb.command, "command")?,
         };
         Ok((WaitNumber(pb.number), Arc::new(wait)))
     }
 }
 
-impl Encoded for (FileKey, Delegation) {
+impl ProtobufCodec for (FileKey, Delegation) {
     type Pb = pb::Delegation;
     fn to_pb(&self) -> pb::Delegation {
         let (dir, delegation) = self;
         pb::Delegation {
             dir: Some(dir.to_pb()),
             holder: Some(delegation.holder.to_pb()),
-            place: Some(delegation.place.to_pb()),
-            since: delegation.since,
+            location: Some(delegation.location.to_pb()),
+            request_sequence: delegation.request_sequence,
             first_id: delegation.first_id,
         }
     }
     fn from_pb(pb: pb::Delegation) -> Result<(FileKey, Delegation), EncodingError> {
         let delegation = Delegation {
-            holder: must(pb.holder, "holder")?,
-            place: must(pb.place, "place")?,
-            since: pb.since,
+            holder: required(pb.holder, "holder")?,
+            location: required(pb.location, "place")?,
+            request_sequence: pb.request_sequence,
             first_id: pb.first_id,
         };
-        Ok((must(pb.dir, "directory")?, delegation))
+        Ok((required(pb.dir, "directory")?, delegation))
     }
 }
 
-fn window_to_pb(life: NodeLife, window: &SubmitHistory) -> pb::Window {
-    let SubmitHistoryParts { floor, outstanding, outcomes } = window.parts();
+fn submit_history_to_pb(incarnation: NodeIncarnation, history: &SubmitHistory) -> pb::Window {
+    let SubmitHistoryParts { floor, missing, outcomes } = history.parts();
     let outcomes = outcomes
         .into_iter()
         .map(|(sequence, outcome)| pb::Remembered { sequence, outcome: Some(outcome.to_pb()) })
         .collect();
-    pb::Window { life: Some(life.to_pb()), floor, outcomes, outstanding }
+    pb::Window { incarnation: Some(incarnation.to_pb()), floor, outcomes, missing }
 }
 
-fn window_from_pb(pb: pb::Window) -> Result<(NodeLife, SubmitHistory), EncodingError> {
+fn submit_history_from_pb(
+    pb: pb::Window,
+) -> Result<(NodeIncarnation, SubmitHistory), EncodingError> {
     let mut outcomes: Vec<(u64, Outcome)> = Vec::with_capacity(pb.outcomes.len());
     for remembered in pb.outcomes {
-        outcomes.push((remembered.sequence, must(remembered.outcome, "outcome")?));
+        outcomes.push((remembered.sequence, required(remembered.outcome, "outcome")?));
     }
-    Ok((must(pb.life, "life")?, SubmitHistory::from_parts(pb.floor, pb.outstanding, outcomes)))
+    Ok((
+        required(pb.incarnation, "life")?,
+        SubmitHistory::from_parts(pb.floor, pb.missing, outcomes),
+    ))
 }
 
 fn domain_user_to_pb((sid, name): (&Sid, &String)) -> pb::DomainUser {
@@ -260,69 +275,77 @@ fn replay_cache_from_pb(
 ) -> Result<ReplayCache, EncodingError> {
     let mut authenticators = OrdSet::new();
     for row in rows {
-        authenticators.insert((row.time, Encoded::from_pb(row.digest)?));
+        authenticators.insert((row.time, ProtobufCodec::from_pb(row.digest)?));
     }
     Ok(ReplayCache { authenticators, forgotten_before })
 }
 
 /// Encodes a snapshot. Equal states give equal bytes.
-pub fn encode_snapshot(state: &State) -> Bytes {
-    let pairs = pb::Snapshot {
+pub fn encode_snapshot(state: &ClusterState) -> Bytes {
+    let message = pb::Snapshot {
         format: SNAPSHOT_FORMAT,
         time: state.time.to_pb(),
-        cluster: state.cluster.as_ref().map(Encoded::to_pb),
+        cluster: state.cluster.as_ref().map(ProtobufCodec::to_pb),
         counters: Some(state.counters.to_pb()),
         nodes: state.nodes.iter().map(|(id, node)| (*id, node.clone()).to_pb()).collect(),
-        shares: state.shares.values().map(Encoded::to_pb).collect(),
-        users: state.users.values().map(Encoded::to_pb).collect(),
+        shares: state.shares.values().map(ProtobufCodec::to_pb).collect(),
+        users: state.users.values().map(ProtobufCodec::to_pb).collect(),
         sessions: state.sessions.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
         files: state.files.iter().map(|(key, file)| file_to_pb(*key, file)).collect(),
         intents: state.intents.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
         duties: state.duties.values().map(|row| row.as_ref().to_pb()).collect(),
         waits: state.waits.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
-        windows: state.windows.iter().map(|(life, row)| window_to_pb(*life, row)).collect(),
+        windows: state
+            .submit_histories
+            .iter()
+            .map(|(incarnation, row)| submit_history_to_pb(*incarnation, row))
+            .collect(),
         addresses: state.addresses.iter().map(|(at, row)| (at, row.clone()).to_pb()).collect(),
-        carriers: state.addresses.carriers().map(|life| life.to_pb()).collect(),
-        removed_nodes: state.removed.iter().map(Encoded::to_pb).collect(),
+        carriers: state
+            .addresses
+            .eligible_holders()
+            .map(|incarnation| incarnation.to_pb())
+            .collect(),
+        removed_nodes: state.removed_nodes.iter().map(ProtobufCodec::to_pb).collect(),
         delegations: state.delegations.iter().map(|(dir, it)| (*dir, it.clone()).to_pb()).collect(),
         domain_users: state.domain_users.iter().map(domain_user_to_pb).collect(),
-        groups: state.groups.values().map(Encoded::to_pb).collect(),
+        groups: state.groups.values().map(ProtobufCodec::to_pb).collect(),
         authenticators: state.replay_cache.authenticators.iter().map(authenticator_to_pb).collect(),
         authenticators_forgotten_before: state.replay_cache.forgotten_before,
     };
-    pairs.encode_to_vec().into()
+    message.encode_to_vec().into()
 }
 
 /// Decodes a snapshot, and checks the invariants between its tables.
-pub fn decode_snapshot(bytes: &[u8]) -> Result<State, EncodingError> {
+pub fn decode_snapshot(bytes: &[u8]) -> Result<ClusterState, EncodingError> {
     let message =
         pb::Snapshot::decode(bytes).map_err(|error| EncodingError::Malformed(error.to_string()))?;
     if message.format != SNAPSHOT_FORMAT {
         return Err(EncodingError::UnknownFormat { found: message.format, known: SNAPSHOT_FORMAT });
     }
-    let state = tables(message)?;
+    let state = state_from_pb(message)?;
     state.check_tables().map_err(EncodingError::Inconsistent)?;
     if encode_snapshot(&state) != bytes {
         return Err(EncodingError::UnknownFields);
     }
-    Ok(super::forgetful::forget(state))
+    Ok(super::planted_omissions::drop_planted_omissions(state))
 }
 
-fn tables(message: pb::Snapshot) -> Result<State, EncodingError> {
+fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
     let forgotten_before = message.authenticators_forgotten_before;
-    let mut state = State {
-        time: Encoded::from_pb(message.time)?,
-        cluster: message.cluster.map(Encoded::from_pb).transpose()?,
-        counters: must(message.counters, "counters")?,
+    let mut state = ClusterState {
+        time: ProtobufCodec::from_pb(message.time)?,
+        cluster: message.cluster.map(ProtobufCodec::from_pb).transpose()?,
+        counters: required(message.counters, "counters")?,
         replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
-        ..State::default()
+        ..ClusterState::default()
     };
     for node in message.nodes {
-        let (id, node) = Encoded::from_pb(node)?;
+        let (id, node) = ProtobufCodec::from_pb(node)?;
         state.nodes.insert(id, node);
     }
     for node in message.removed_nodes {
-        state.removed.insert(Encoded::from_pb(node)?);
+        state.removed_nodes.insert(ProtobufCodec::from_pb(node)?);
     }
     for share in message.shares {
         let share = ShareRecord::from_pb(share)?;
@@ -333,14 +356,14 @@ fn tables(message: pb::Snapshot) -> Result<State, EncodingError> {
         state.users.insert(FoldedName::new(&user.settings.name), user);
     }
     for user in message.domain_users {
-        state.domain_users.insert(must(user.sid, "SID")?, user.name);
+        state.domain_users.insert(required(user.sid, "SID")?, user.name);
     }
     for group in message.groups {
         let group = GroupRecord::from_pb(group)?;
         state.groups.insert(FoldedName::new(&group.name), group);
     }
     for session in message.sessions {
-        let (id, session) = Encoded::from_pb(session)?;
+        let (id, session) = ProtobufCodec::from_pb(session)?;
         state.sessions.insert(id, session);
     }
     for file in message.files {
@@ -348,50 +371,50 @@ fn tables(message: pb::Snapshot) -> Result<State, EncodingError> {
         state.files.insert(key, Arc::new(file));
     }
     for intent in message.intents {
-        let (id, intent) = Encoded::from_pb(intent)?;
+        let (id, intent) = ProtobufCodec::from_pb(intent)?;
         state.intents.insert(id, intent);
     }
     for duty in message.duties {
         let record = DutyRecord::from_pb(duty)?;
         state.duties.insert(record.duty.id, Arc::new(record));
     }
-    for window in message.windows {
-        let (life, window) = window_from_pb(window)?;
-        state.windows.insert(life, window);
+    for history in message.windows {
+        let (incarnation, history) = submit_history_from_pb(history)?;
+        state.submit_histories.insert(incarnation, history);
     }
     for address in message.addresses {
-        let (at, record) = Encoded::from_pb(address)?;
+        let (at, record) = ProtobufCodec::from_pb(address)?;
         state.addresses.insert(at, record);
     }
-    for life in message.carriers {
-        state.addresses.note_carrier(Encoded::from_pb(life)?, true);
+    for incarnation in message.carriers {
+        state.addresses.set_eligible(ProtobufCodec::from_pb(incarnation)?, true);
     }
     for delegation in message.delegations {
-        let (dir, delegation) = Encoded::from_pb(delegation)?;
+        let (dir, delegation) = ProtobufCodec::from_pb(delegation)?;
         state.delegations.insert(dir, delegation);
     }
     for wait in message.waits {
-        let (number, wait) = Encoded::from_pb(wait)?;
+        let (number, wait) = ProtobufCodec::from_pb(wait)?;
         link_waiter(&mut state, number, &wait);
         state.waits.insert(number, wait);
     }
-    state.indexes = Indexes::rebuild(&state);
+    state.indexes = StateIndexes::rebuild(&state);
     Ok(state)
 }
 
 /// Adds a waiting request to the file or intent that it waits for. If that is missing, the state's check reports it.
-fn link_waiter(state: &mut State, number: WaitNumber, wait: &Wait) {
-    match &wait.on {
-        WaitOn::File(key) => {
+fn link_waiter(state: &mut ClusterState, number: WaitNumber, wait: &WaitingRequest) {
+    match &wait.target {
+        WaitTarget::File(key) => {
             if let Some(file) = state.files.get_mut(key) {
                 Arc::make_mut(file).waiters.insert(number);
             }
         }
-        WaitOn::Intent(id) => {
+        WaitTarget::Intent(id) => {
             if let Some(intent) = state.intents.get_mut(id) {
                 Arc::make_mut(intent).waiters.insert(number);
             }
         }
-        WaitOn::Name(_) => {}
+        WaitTarget::Name(_) => {}
     }
 }

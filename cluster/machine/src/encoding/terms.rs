@@ -5,18 +5,19 @@ use holdfast_proto::types::Sid;
 
 use super::EncodingError;
 use super::record::{choice, record};
-use super::value::Encoded;
+use super::value::ProtobufCodec;
 use crate::command::{
-    AppInstance, AppInstanceVersion, ChangedOpen, DomainSettings, Durability, FenceProof,
-    LeaseRequest, LockRange, LockSequence, NodeIdentity, NodeLife, OpenRef, OpenTerms, Place,
-    ShareEntry, ShareSettings, StorageClient, SubmitId, Timers, UserSettings,
+    AppInstance, AppInstanceVersion, ChangedOpen, ClusterTimers, DomainSettings, FenceProof,
+    FileLocation, LeaseRequest, LockRange, LockSequence, NodeIdentity, NodeIncarnation,
+    OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings, StorageClient, SubmitId,
+    UserSettings,
 };
 
-record!(NodeLife => pb::NodeLife { node: bare, incarnation: bare });
+record!(NodeIncarnation => pb::NodeIncarnation { node: bare, number: bare });
 record!(SubmitId => pb::SubmitId { node: bare, incarnation: bare, sequence: bare });
 record!(OpenRef => pb::OpenRef { open: bare, generation: bare });
 record!(ChangedOpen => pb::ChangedOpen { open: msg, changed: bare });
-record!(Place => pb::Place { parent: msg, ancestors: many, path: bare });
+record!(FileLocation => pb::FileLocation { parent: msg, ancestors: many, path: bare });
 record!(Sid => pb::Sid { authority: bare, sub_authorities: many });
 record!(LeaseRequest => pb::LeaseRequest {
     key: bare, state: bare, parent_key: opt, epoch: bare, version: bare
@@ -25,8 +26,8 @@ record!(LockRange => pb::LockRange { offset: bare, length: bare, exclusive: bare
 record!(LockSequence => pb::LockSequence { index: bare, number: bare });
 record!(NodeIdentity => pb::NodeIdentity {
     name: bare, smb_address: bare, peer_address: bare, boot_id: bare, pid: bare,
-    process_start: bare, lock_path: bare, machine_version: bare, folder: opt,
-    fenced_by_command: bare, volumes_by_command: many, storage_clients: many,
+    process_start: bare, lock_path: bare, machine_version: bare, data_directory_id: opt,
+    requires_fence_command: bare, fence_command_volumes: many, storage_clients: many,
     watchdog_seconds: bare
 });
 record!(StorageClient => pb::StorageClient {
@@ -46,7 +47,7 @@ record!(DomainSettings => pb::DomainSettings {
     realm: bare, keytab: bare, maps_names: bare, ntlm: bare, administrators: many,
     short_name: bare
 });
-record!(Timers => pb::Timers {
+record!(ClusterTimers => pb::Timers {
     break_ack_millis: bare, break_ack_persistent_millis: bare, contender_wait_millis: bare,
     persistent_millis: bare, durable_millis: bare, durable_max_millis: bare
 });
@@ -55,11 +56,11 @@ record!(OpenTerms => pb::OpenTerms {
     access: bare, share_access: bare, disposition: bare, create_options_raw: bare,
     create_options: bare, file_attributes: bare, durability: msg, create_guid: opt, replay: bare,
     lease: opt, oplock: bare, channel_sequence: bare, continuously_available: bare,
-    app_instance: opt, may_read: bare, linked: bare
+    app_instance: opt, may_read: bare, has_hard_links: bare
 });
 record!(AppInstance => pb::AppInstance { id: bare, version: opt });
 record!(AppInstanceVersion => pb::AppInstanceVersion { high: bare, low: bare });
-choice!(Durability => pb::Durability, pb::durability::Kind {
+choice!(OpenDurability => pb::Durability, pb::durability::Kind {
     None(pb::durability::None) {},
     Durable(pb::durability::Durable) { timeout_millis: bare },
     Persistent(pb::durability::Persistent) { timeout_millis: bare },
@@ -70,5 +71,5 @@ choice!(FenceProof => pb::FenceProof, pb::fence_proof::Kind {
     Rejoined(pb::fence_proof::Rejoined) {},
     HostRebooted(pb::fence_proof::HostRebooted) {},
     Command(pb::fence_proof::Command) { exit_status: bare },
-    LeaseOver(pb::fence_proof::LeaseOver) {},
+    LeaseExpired(pb::fence_proof::LeaseExpired) {},
 });

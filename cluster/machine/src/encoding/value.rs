@@ -10,24 +10,24 @@ use imbl::OrdMap;
 
 use super::EncodingError;
 use crate::command::{
-    DirectoryLeases, DutyId, EndHow, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule,
+    DirectoryLeases, DutyId, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule, SessionEndReason,
     VolumeTroubleKind,
 };
 use crate::log_time::LogTime;
 
 /// A type with a protobuf encoding.
-pub(super) trait Encoded: Sized {
+pub(super) trait ProtobufCodec: Sized {
     type Pb;
     fn to_pb(&self) -> Self::Pb;
     fn from_pb(pb: Self::Pb) -> Result<Self, EncodingError>;
 }
 
 /// Makes a map from the list of its pairs.
-pub(super) fn pairs<K: Ord + Clone, V: Clone, P>(
+pub(super) fn decode_map<K: Ord + Clone, V: Clone, P>(
     list: Vec<P>,
 ) -> Result<OrdMap<K, V>, EncodingError>
 where
-    (K, V): Encoded<Pb = P>,
+    (K, V): ProtobufCodec<Pb = P>,
 {
     let mut map = OrdMap::new();
     for pair in list {
@@ -39,7 +39,7 @@ where
 
 macro_rules! same {
     ($($type:ty),*) => {
-        $(impl Encoded for $type {
+        $(impl ProtobufCodec for $type {
             type Pb = $type;
             fn to_pb(&self) -> $type { self.clone() }
             fn from_pb(pb: $type) -> Result<$type, EncodingError> { Ok(pb) }
@@ -50,7 +50,7 @@ same!(u64, u32, i32, bool, String);
 
 macro_rules! narrow {
     ($($type:ty),*) => {
-        $(impl Encoded for $type {
+        $(impl ProtobufCodec for $type {
             type Pb = u32;
             fn to_pb(&self) -> u32 { u32::from(*self) }
             fn from_pb(pb: u32) -> Result<$type, EncodingError> {
@@ -63,7 +63,7 @@ narrow!(u8, u16);
 
 macro_rules! wraps {
     ($($type:ident: $inner:ty),*) => {
-        $(impl Encoded for $type {
+        $(impl ProtobufCodec for $type {
             type Pb = $inner;
             fn to_pb(&self) -> $inner { self.0 }
             fn from_pb(pb: $inner) -> Result<$type, EncodingError> { Ok($type(pb)) }
@@ -77,7 +77,7 @@ wraps!(
     FileAttributes: u32, LeaseState: u32, CompletionFilter: u32
 );
 
-impl Encoded for [u8; 16] {
+impl ProtobufCodec for [u8; 16] {
     type Pb = Vec<u8>;
     fn to_pb(&self) -> Vec<u8> {
         self.to_vec()
@@ -87,7 +87,7 @@ impl Encoded for [u8; 16] {
     }
 }
 
-impl Encoded for Guid {
+impl ProtobufCodec for Guid {
     type Pb = Vec<u8>;
     fn to_pb(&self) -> Vec<u8> {
         self.0.to_vec()
@@ -97,7 +97,7 @@ impl Encoded for Guid {
     }
 }
 
-impl Encoded for LeaseName {
+impl ProtobufCodec for LeaseName {
     type Pb = Vec<u8>;
     fn to_pb(&self) -> Vec<u8> {
         self.to_bytes()
@@ -109,7 +109,7 @@ impl Encoded for LeaseName {
 
 macro_rules! bytes {
     ($($type:ident),*) => {
-        $(impl Encoded for $type {
+        $(impl ProtobufCodec for $type {
             type Pb = Vec<u8>;
             fn to_pb(&self) -> Vec<u8> { self.0.clone() }
             fn from_pb(pb: Vec<u8>) -> Result<$type, EncodingError> { Ok($type(pb)) }
@@ -118,7 +118,7 @@ macro_rules! bytes {
 }
 bytes!(Keytab, KerberosKeys);
 
-impl Encoded for DirectoryLeases {
+impl ProtobufCodec for DirectoryLeases {
     type Pb = u32;
     fn to_pb(&self) -> u32 {
         *self as u32
@@ -128,7 +128,7 @@ impl Encoded for DirectoryLeases {
     }
 }
 
-impl Encoded for NtlmRule {
+impl ProtobufCodec for NtlmRule {
     type Pb = u32;
     fn to_pb(&self) -> u32 {
         match self {
@@ -145,7 +145,7 @@ impl Encoded for NtlmRule {
     }
 }
 
-impl Encoded for VolumeTroubleKind {
+impl ProtobufCodec for VolumeTroubleKind {
     type Pb = u32;
     fn to_pb(&self) -> u32 {
         match self {
@@ -162,7 +162,7 @@ impl Encoded for VolumeTroubleKind {
     }
 }
 
-impl Encoded for FoldedName {
+impl ProtobufCodec for FoldedName {
     type Pb = String;
     fn to_pb(&self) -> String {
         self.as_str().to_owned()
@@ -172,7 +172,7 @@ impl Encoded for FoldedName {
     }
 }
 
-impl Encoded for FileKey {
+impl ProtobufCodec for FileKey {
     type Pb = pb::FileKey;
     fn to_pb(&self) -> pb::FileKey {
         pb::FileKey {
@@ -187,7 +187,7 @@ impl Encoded for FileKey {
     }
 }
 
-impl Encoded for CreateAction {
+impl ProtobufCodec for CreateAction {
     type Pb = u32;
     fn to_pb(&self) -> u32 {
         *self as u32
@@ -205,19 +205,19 @@ impl Encoded for CreateAction {
     }
 }
 
-impl Encoded for EndHow {
+impl ProtobufCodec for SessionEndReason {
     type Pb = u32;
     fn to_pb(&self) -> u32 {
         match self {
-            EndHow::ConnectionLost => 0,
-            EndHow::LogOff => 1,
-            EndHow::Closed => 2,
+            SessionEndReason::ConnectionLost => 0,
+            SessionEndReason::LogOff => 1,
+            SessionEndReason::Closed => 2,
         }
     }
-    fn from_pb(pb: u32) -> Result<EndHow, EncodingError> {
-        [EndHow::ConnectionLost, EndHow::LogOff, EndHow::Closed]
+    fn from_pb(pb: u32) -> Result<SessionEndReason, EncodingError> {
+        [SessionEndReason::ConnectionLost, SessionEndReason::LogOff, SessionEndReason::Closed]
             .into_iter()
-            .find(|how| how.to_pb() == pb)
+            .find(|reason| reason.to_pb() == pb)
             .ok_or(EncodingError::OutOfRange("the way a session ends"))
     }
 }

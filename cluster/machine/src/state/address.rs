@@ -9,28 +9,28 @@ use core::net::IpAddr;
 use holdfast_proto::types::NodeId;
 use imbl::{OrdMap, OrdSet};
 
-use super::{NodeStatus, State};
-use crate::command::{ClientPath, NodeLife};
+use super::{ClusterState, NodeStatus};
+use crate::command::{ClientPath, NodeIncarnation};
 use crate::log_time::LogTime;
 
 /// A floating address, with the clients that a lost holder left behind.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FloatingAddress {
     /// The life that has the address on its interface, or may have it.
-    pub holder: Option<NodeLife>,
+    pub holder: Option<NodeIncarnation>,
     /// Set while the holder is to give the address up: where the address goes then.
-    pub leaving: Option<Destination>,
+    pub moving_to: Option<AddressDestination>,
     /// When the suspicion of the holder began.
-    pub doubted: Option<LogTime>,
+    pub holder_suspected_at: Option<LogTime>,
     /// Set without a holder: until then the last one may have the address on its interface.
-    pub free_from: Option<LogTime>,
+    pub assignable_at: Option<LogTime>,
     /// Connections of clients to a holder whose life is over. The clients may not know that yet.
-    pub left: OrdSet<ClientPath>,
+    pub stale_connections: OrdSet<ClientPath>,
 }
 
 /// Where an address goes after its holder has given it up.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Destination {
+pub enum AddressDestination {
     /// The fit node that has the fewest addresses.
     Anywhere,
     /// This node, if it takes addresses then.
@@ -41,111 +41,117 @@ pub enum Destination {
 
 /// The floating addresses of the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Addresses {
-    all: OrdMap<IpAddr, FloatingAddress>,
+pub struct FloatingAddresses {
+    records: OrdMap<IpAddr, FloatingAddress>,
     /// Lives that take addresses: they serve, and have an interface for them.
-    carriers: OrdSet<NodeLife>,
+    eligible_holders: OrdSet<NodeIncarnation>,
 }
 
-impl Addresses {
+impl FloatingAddresses {
     /// Each address with its record, in order.
     pub fn iter(&self) -> impl Iterator<Item = (IpAddr, &FloatingAddress)> {
-        self.all.iter().map(|(address, record)| (*address, record))
+        self.records.iter().map(|(address, record)| (*address, record))
     }
 
     /// The record of an address, if the cluster has that address.
     pub fn get(&self, address: IpAddr) -> Option<&FloatingAddress> {
-        self.all.get(&address)
+        self.records.get(&address)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.records.len()
     }
 
     /// Lives that take addresses, suspected ones included.
-    pub fn carriers(&self) -> impl Iterator<Item = NodeLife> {
-        self.carriers.iter().copied()
+    pub fn eligible_holders(&self) -> impl Iterator<Item = NodeIncarnation> {
+        self.eligible_holders.iter().copied()
     }
 
     /// True if that life takes addresses.
-    pub fn is_carrier(&self, life: NodeLife) -> bool {
-        self.carriers.contains(&life)
+    pub fn is_eligible(&self, incarnation: NodeIncarnation) -> bool {
+        self.eligible_holders.contains(&incarnation)
     }
 
     /// Number of addresses that a life has or is about to get, without those that leave it.
-    pub fn load(&self, life: NodeLife) -> usize {
-        let stays = |record: &&FloatingAddress| match record.leaving {
-            None => record.holder == Some(life),
-            Some(Destination::Node(node)) => node == life.node,
-            Some(Destination::Anywhere | Destination::Nowhere) => false,
+    pub fn assigned_count(&self, incarnation: NodeIncarnation) -> usize {
+        let is_assigned = |record: &&FloatingAddress| match record.moving_to {
+            None => record.holder == Some(incarnation),
+            Some(AddressDestination::Node(node)) => node == incarnation.node,
+            Some(AddressDestination::Anywhere | AddressDestination::Nowhere) => false,
         };
-        self.all.values().filter(stays).count()
+        self.records.values().filter(is_assigned).count()
     }
 
     pub(crate) fn insert(&mut self, address: IpAddr, record: FloatingAddress) {
-        self.all.insert(address, record);
+        self.records.insert(address, record);
     }
 
     pub(crate) fn remove(&mut self, address: IpAddr) -> Option<FloatingAddress> {
-        self.all.remove(&address)
+        self.records.remove(&address)
     }
 
-    pub(crate) fn note_carrier(&mut self, life: NodeLife, carries: bool) {
-        if carries {
-            self.carriers.insert(life);
+    pub(crate) fn set_eligible(&mut self, incarnation: NodeIncarnation, eligible: bool) {
+        if eligible {
+            self.eligible_holders.insert(incarnation);
         } else {
-            self.carriers.remove(&life);
+            self.eligible_holders.remove(&incarnation);
         }
     }
 }
 
-impl State {
+impl ClusterState {
     /// The floating addresses.
-    pub fn addresses(&self) -> &Addresses {
+    pub fn addresses(&self) -> &FloatingAddresses {
         &self.addresses
     }
 
     /// The life that holds a floating address.
-    pub fn holder_of(&self, address: IpAddr) -> Option<NodeLife> {
+    pub fn address_holder(&self, address: IpAddr) -> Option<NodeIncarnation> {
         self.addresses.get(address)?.holder
     }
 
     /// Lives that may be given an address now: they take addresses and are not suspected.
-    pub fn fit_carriers(&self) -> impl Iterator<Item = NodeLife> {
-        self.addresses.carriers().filter(|life| {
-            self.node(life.node).is_some_and(|record| {
-                record.incarnation == life.incarnation && record.status == NodeStatus::Live
+    pub fn live_eligible_holders(&self) -> impl Iterator<Item = NodeIncarnation> {
+        self.addresses.eligible_holders().filter(|incarnation| {
+            self.node(incarnation.node).is_some_and(|record| {
+                record.incarnation == incarnation.number && record.status == NodeStatus::Live
             })
         })
     }
 
     /// Connections through a floating address to sessions that a life serves.
-    pub fn paths_through(
+    pub fn connections_through(
         &self,
         address: IpAddr,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
     ) -> impl Iterator<Item = ClientPath> {
-        self.node_sessions(life)
+        self.node_sessions(incarnation)
             .filter_map(|id| self.session(id)?.path)
             .filter(move |path| path.address == address)
     }
 
     pub(crate) fn check_addresses(&self) -> Result<(), String> {
-        let fit = self.fit_carriers().next().is_some();
-        if let Some(life) = self.addresses.carriers().find(|life| !self.counts(*life)) {
-            return Err(format!("{life:?} has ended and takes addresses"));
+        let has_eligible_node = self.live_eligible_holders().next().is_some();
+        if let Some(incarnation) =
+            self.addresses.eligible_holders().find(|incarnation| !self.is_active(*incarnation))
+        {
+            return Err(format!("{incarnation:?} has ended and takes addresses"));
         }
         for (address, record) in self.addresses.iter() {
-            let wrong = match record.holder {
-                Some(life) if !self.counts(life) => "its holder has ended",
-                Some(_) if record.free_from.is_some() => "it has a holder and waits for its end",
+            let violation = match record.holder {
+                Some(incarnation) if !self.is_active(incarnation) => "its holder has ended",
+                Some(_) if record.assignable_at.is_some() => {
+                    "it has a holder and waits for its end"
+                }
                 Some(_) => continue,
-                None if record.leaving.is_some() => "nobody holds it, and it leaves",
-                None if record.doubted.is_some() => "nobody holds it, and is doubted",
-                None if record.free_from.is_none() && fit => "it is free, and nobody was given it",
+                None if record.moving_to.is_some() => "nobody holds it, and it leaves",
+                None if record.holder_suspected_at.is_some() => "nobody holds it, and is doubted",
+                None if record.assignable_at.is_none() && has_eligible_node => {
+                    "it is free, and nobody was given it"
+                }
                 None => continue,
             };
-            return Err(format!("{address}: {wrong}"));
+            return Err(format!("{address}: {violation}"));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@
 
 use holdfast_proto::types::{NodeId, VolumeId};
 
-use crate::state::{NodeRecord, State};
+use crate::state::{ClusterState, NodeRecord};
 use crate::version;
 
 /// Records that a node has a volume.
@@ -18,11 +18,12 @@ pub struct CoherenceRecord {
     pub passed: bool,
 }
 
-impl State {
+impl ClusterState {
     /// The record of a node for a volume; none until the node has reported that it has the volume.
     pub fn coherence_record(&self, volume: VolumeId, node: NodeId) -> Option<&CoherenceRecord> {
         let records = &self.cluster.as_ref()?.coherence_records;
-        let at = records.binary_search_by_key(&(volume, node), |known| (known.volume, known.node));
+        let at =
+            records.binary_search_by_key(&(volume, node), |record| (record.volume, record.node));
         at.ok().map(|at| &records[at])
     }
 
@@ -33,7 +34,7 @@ impl State {
             return cluster.is_some_and(|cluster| cluster.exempt_volumes.contains(&volume));
         }
         // A new cluster keeps the first version until all its founders run.
-        let is_old = |record: &NodeRecord| record.identity.known_version() < version::COHERENCE;
+        let is_old = |record: &NodeRecord| record.identity.supported_version() < version::COHERENCE;
         self.version() > version::FIRST || self.nodes().any(|(_, record)| is_old(record))
     }
 
@@ -41,18 +42,20 @@ impl State {
     pub fn may_serve_volume(&self, volume: VolumeId, node: NodeId) -> bool {
         let Some(own) = self.node(node).filter(|own| !own.has_ended()) else { return false };
         let is_own_host = |record: &NodeRecord| record.identity.boot_id == own.identity.boot_id;
-        let running = || self.nodes().filter(|(_, record)| !record.has_ended());
-        if running().all(|(_, record)| is_own_host(record)) || self.is_exempt_from_coherence(volume)
+        let active_nodes = || self.nodes().filter(|(_, record)| !record.has_ended());
+        if active_nodes().all(|(_, record)| is_own_host(record))
+            || self.is_exempt_from_coherence(volume)
         {
             return true;
         }
         let has_passed = |id| self.coherence_record(volume, id).is_some_and(|known| known.passed);
-        if running().any(|(id, _)| has_passed(id)) {
-            return running().any(|(id, record)| has_passed(id) && is_own_host(record));
+        if active_nodes().any(|(id, _)| has_passed(id)) {
+            return active_nodes().any(|(id, record)| has_passed(id) && is_own_host(record));
         }
         let has_volume =
             |id| self.version() < version::COHERENCE || self.coherence_record(volume, id).is_some();
-        let with_volume = running().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
+        let with_volume =
+            active_nodes().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
         with_volume.min_by_key(|record| record.incarnation).is_some_and(is_own_host)
     }
 }

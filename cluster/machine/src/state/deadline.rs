@@ -9,7 +9,7 @@ use super::wait::WaitNumber;
 
 /// What is to be done when a deadline has passed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum DeadlineRow {
+pub enum DeadlineAction {
     /// Close a disconnected open, if it still has that generation.
     Open { open: OpenId, generation: u64 },
     /// End a lease break of that epoch, if it was not acknowledged.

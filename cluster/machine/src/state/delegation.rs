@@ -10,46 +10,48 @@
 
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
 
-use super::{Beneath, FileState, NameKey, Open, State, WaitNumber, limits};
-use crate::command::{Command, NodeLife, Place, SubmitId};
+use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
+use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::planted::{self, PlantedBug};
 use crate::version::DELEGATION_BY_DIRECTORY;
 
 /// A directory in which one node decides alone.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Delegation {
-    pub holder: NodeLife,
+    pub holder: NodeIncarnation,
     /// The place of the directory itself.
-    pub place: Place,
+    pub location: FileLocation,
     /// Sequence of the submit that asked for the delegation. Earlier submits of the holder may concern files that it
     /// decides about by now, and are refused.
-    pub since: u64,
-    /// The first of [`limits::DELEGATED_IDS`] ids of opens, intents and duties that the holder gives out.
+    pub request_sequence: u64,
+    /// The first of [`timeouts::DELEGATED_IDS`] ids of opens, intents and duties that the holder gives out.
     pub first_id: u64,
 }
 
 impl Delegation {
-    /// True if `place` was reached through the same directories as the delegated one. If not, a rename of one of them
+    /// True if `location` was reached through the same directories as the delegated one. If not, a rename of one of them
     /// would not recall the delegation.
-    pub fn has_same_ancestors(&self, place: &Place) -> bool {
-        match place.ancestors.split_last() {
-            Some((parent, above)) => *parent == self.place.parent && above == self.place.ancestors,
-            None => self.place.path.is_empty(),
+    pub fn has_same_ancestors(&self, location: &FileLocation) -> bool {
+        match location.ancestors.split_last() {
+            Some((parent, ancestors)) => {
+                *parent == self.location.parent && ancestors == self.location.ancestors
+            }
+            None => self.location.path.is_empty(),
         }
     }
 }
 
 /// The directories above a place, its own directory included.
-fn above(place: &Place) -> impl Iterator<Item = FileKey> {
-    place.ancestors.iter().copied().chain([place.parent])
+fn enclosing_directories(location: &FileLocation) -> impl Iterator<Item = FileKey> {
+    location.ancestors.iter().copied().chain([location.parent])
 }
 
-/// True if `place` lies beneath `dir`.
-pub fn is_beneath(place: &Place, dir: FileKey) -> bool {
-    above(place).any(|above| above == dir)
+/// True if `location` lies beneath `dir`.
+pub fn is_beneath(location: &FileLocation, dir: FileKey) -> bool {
+    enclosing_directories(location).any(|ancestor| ancestor == dir)
 }
 
-impl State {
+impl ClusterState {
     /// Every delegated directory.
     pub fn delegations(&self) -> impl Iterator<Item = (FileKey, &Delegation)> {
         self.delegations.iter().map(|(dir, delegation)| (*dir, delegation))
@@ -65,65 +67,74 @@ impl State {
         self.version() >= DELEGATION_BY_DIRECTORY
     }
 
-    /// The delegated directories that cover `place`, or are `file` itself.
-    pub(crate) fn delegated_at(
+    /// The delegated directories that cover `location`, or are `file` itself.
+    pub(crate) fn delegations_covering(
         &self,
-        place: &Place,
+        location: &FileLocation,
         file: Option<FileKey>,
     ) -> impl Iterator<Item = FileKey> {
         let (tree, directory) = match self.delegates_by_directory() {
-            true => (None, Some(place.listed_in())),
-            false => (Some(above(place)), None),
+            true => (None, Some(location.listing_directory())),
+            false => (Some(enclosing_directories(location)), None),
         };
         let covering = tree.into_iter().flatten().chain(directory).chain(file);
-        covering.filter(|dir| self.delegations.contains_key(dir)).take(self.delegations_seen())
+        covering
+            .filter(|dir| self.delegations.contains_key(dir))
+            .take(self.delegation_search_limit())
     }
 
     /// How many delegations a search finds. Entries before version 9 were decided by the first one alone.
-    fn delegations_seen(&self) -> usize {
+    fn delegation_search_limit(&self) -> usize {
         if self.delegates_by_directory() { usize::MAX } else { 1 }
     }
 
-    /// The holder of the delegation that covers `place`.
-    pub(crate) fn holder_at(&self, place: &Place) -> Option<NodeLife> {
-        let dir = self.delegated_at(place, None).next()?;
+    /// The holder of the delegation that covers `location`.
+    pub(crate) fn delegation_holder_at(&self, location: &FileLocation) -> Option<NodeIncarnation> {
+        let dir = self.delegations_covering(location, None).next()?;
         self.delegation(dir).map(|delegation| delegation.holder)
     }
 
     /// The delegations in whose way a command stands: their holders must return them before it can be decided.
-    pub fn delegations_against(&self, who: SubmitId, command: &Command) -> Option<FileKey> {
+    pub fn conflicting_delegation(
+        &self,
+        submit_id: SubmitId,
+        command: &Command,
+    ) -> Option<FileKey> {
         if self.delegations.is_empty() {
             return None;
         }
-        let life = NodeLife { node: who.node, incarnation: who.incarnation };
-        let is_others = |dir: &FileKey| {
-            self.delegation(*dir).is_some_and(|it| it.holder != life || who.sequence <= it.since)
+        let submitter = NodeIncarnation { node: submit_id.node, number: submit_id.incarnation };
+        let conflicts = |dir: &FileKey| {
+            self.delegation(*dir).is_some_and(|delegation| {
+                delegation.holder != submitter || submit_id.sequence <= delegation.request_sequence
+            })
         };
-        let reached =
-            |place: &Place, file: Option<FileKey>| self.delegated_at(place, file).find(is_others);
+        let conflict_at = |location: &FileLocation, file: Option<FileKey>| {
+            self.delegations_covering(location, file).find(conflicts)
+        };
         match command {
-            Command::OpenFile { place, file, .. } => reached(place, Some(*file)),
-            Command::BeginCreate { place, target, .. } => reached(place, *target),
+            Command::OpenFile { location, file, .. } => conflict_at(location, Some(*file)),
+            Command::BeginCreate { location, target, .. } => conflict_at(location, *target),
             Command::ReconnectOpen { open, .. } => {
-                reached(&self.open(*open)?.place, self.file_of(*open))
+                conflict_at(&self.open(*open)?.location, self.file_of_open(*open))
             }
             Command::BeginRename { open, to, replace, .. } => {
-                let file = self.file_of(open.open)?;
+                let file = self.file_of_open(open.open)?;
                 // The places that the holder knows would be out of date.
-                let moved = || {
+                let beneath_source = || {
                     let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
-                    self.delegated_in(file).find(|_| !is_ignored)
+                    self.delegations_in_subtree(file).find(|_| !is_ignored)
                 };
                 // The file would take the opens of other nodes with it.
-                let brings = || {
-                    self.delegated_at(to, None)
-                        .find(|_| !self.is_used_only_by(life, file, |_| true))
+                let receiving_foreign_opens = || {
+                    self.delegations_covering(to, None)
+                        .find(|_| !self.is_used_only_by(submitter, file, |_| true))
                 };
-                reached(to, *replace).or_else(moved).or_else(brings)
+                conflict_at(to, *replace).or_else(beneath_source).or_else(receiving_foreign_opens)
             }
             Command::WatchTree { open } => {
-                let file = self.file_of(open.open)?;
-                self.delegated_in(file).find(is_others)
+                let file = self.file_of_open(open.open)?;
+                self.delegations_in_subtree(file).find(conflicts)
             }
             Command::RemoveShare { name } => {
                 let volume = self.share_by_name(name)?.settings.volume;
@@ -135,160 +146,199 @@ impl State {
 
     /// The directory of another life beneath which the open may lie that a client wants back. The log does not know a
     /// durable open yet that the holder has granted just now.
-    pub fn delegation_that_may_hide(&self, from: NodeLife, command: &Command) -> Option<FileKey> {
+    pub fn delegation_hiding_open(
+        &self,
+        requester: NodeIncarnation,
+        command: &Command,
+    ) -> Option<FileKey> {
         let Command::ReconnectOpen { share, path, .. } = command else { return None };
         let volume = self.share(*share)?.settings.volume;
-        let is_above = |dir: &Place| {
+        let contains_path = |dir: &FileLocation| {
             let depth = dir.path.split('/').filter(|name| !name.is_empty()).count();
             let end = path.match_indices('/').map(|(at, _)| at).nth(depth.wrapping_sub(1));
             depth == 0
                 || end
                     .is_some_and(|end| FoldedName::new(&path[..end]) == FoldedName::new(&dir.path))
         };
-        let mut others = self.delegations.iter().filter(|(_, it)| it.holder != from);
-        others.find(|(dir, it)| dir.volume == volume && is_above(&it.place)).map(|(dir, _)| *dir)
+        let mut foreign =
+            self.delegations.iter().filter(|(_, delegation)| delegation.holder != requester);
+        foreign
+            .find(|(dir, delegation)| dir.volume == volume && contains_path(&delegation.location))
+            .map(|(dir, _)| *dir)
     }
 
     /// The delegated directories that are `dir` or lie beneath it.
-    fn delegated_in(&self, dir: FileKey) -> impl Iterator<Item = FileKey> {
-        let inside =
-            self.delegations().filter(move |(key, it)| *key == dir || is_beneath(&it.place, dir));
-        inside.map(|(key, _)| key).take(self.delegations_seen())
+    fn delegations_in_subtree(&self, dir: FileKey) -> impl Iterator<Item = FileKey> {
+        let inside = self
+            .delegations()
+            .filter(move |(key, delegation)| *key == dir || is_beneath(&delegation.location, dir));
+        inside.map(|(key, _)| key).take(self.delegation_search_limit())
     }
 
-    /// True if `life` can decide alone in a directory: no other node has anything open or under way there, and none
+    /// True if `candidate` can decide alone in a directory: no other node has anything open or under way there, and none
     /// watches the tree above it.
-    pub fn can_delegate(&self, life: NodeLife, dir: FileKey, place: &Place) -> bool {
-        let known = match self.delegates_by_directory() {
+    pub fn can_delegate(
+        &self,
+        candidate: NodeIncarnation,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> bool {
+        let overlapping = match self.delegates_by_directory() {
             true => self.delegation(dir).map(|_| dir),
-            false => self.delegated_at(place, Some(dir)).chain(self.delegated_in(dir)).next(),
+            false => self
+                .delegations_covering(location, Some(dir))
+                .chain(self.delegations_in_subtree(dir))
+                .next(),
         };
-        let is_renewal = known == Some(dir) && self.delegations[&dir].holder == life;
+        let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
         let has_room = self.delegations.len() < limits::DELEGATIONS;
-        let is_covered = |what| self.is_covered_by(what, dir);
-        self.counts(life)
-            && (known.is_none() && has_room || is_renewal)
+        let is_covered = |item| self.is_covered_by_delegation(item, dir);
+        self.is_active(candidate)
+            && (overlapping.is_none() && has_room || is_renewal)
             // Another node may be about to open the directory that it has just made, or to move it.
-            && self.reservation(&NameKey::of(place)).is_none()
-            && !self.may_be_moved(dir, place)
-            && !above(place).any(|above| self.is_tree_watched(above, life))
+            && self.reservation(&NameKey::of(location)).is_none()
+            && !self.may_have_pending_rename(dir, location)
+            && !enclosing_directories(location).any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
             && (planted::is(PlantedBug::DelegatedWhileUsed)
-                || self.is_used_only_by(life, dir, is_covered))
-            && !self.is_waited_for_by_others(life, dir)
+                || self.is_used_only_by(candidate, dir, is_covered))
+            && !self.has_foreign_waiters(candidate, dir)
     }
 
     /// True if a rename of the directory, or of one above it, may be waiting. A rename recalls delegations only when it
     /// is submitted.
-    fn may_be_moved(&self, dir: FileKey, place: &Place) -> bool {
-        let may_move = |dir| self.file(dir).is_some_and(FileState::may_move);
+    fn may_have_pending_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
+        let may_move = |dir| self.file(dir).is_some_and(FileState::may_be_renamed);
         self.delegates_by_directory()
-            && above(place).chain([dir]).any(may_move)
+            && enclosing_directories(location).chain([dir]).any(may_move)
             && !planted::is(PlantedBug::OpenedAloneBeneathRename)
     }
 
     /// True if a delegation of `dir` covers something that is beneath it.
-    fn is_covered_by(&self, what: Beneath, dir: FileKey) -> bool {
-        !self.delegates_by_directory() || self.is_listed_in(what, dir)
+    fn is_covered_by_delegation(&self, item: SubtreeItem, dir: FileKey) -> bool {
+        !self.delegates_by_directory() || self.is_directly_in(item, dir)
     }
 
     /// True if an open or a storage step concerns a name directly in `dir`.
-    pub(super) fn is_listed_in(&self, what: Beneath, dir: FileKey) -> bool {
-        let is_in = |place: &Place| place.listed_in() == dir;
-        match what {
-            Beneath::Open(id) => self.open(id).is_some_and(|open| is_in(&open.place)),
-            Beneath::Intent(id) => self.intent(id).is_some_and(|intent| is_in(&intent.place)),
-            Beneath::Duty(id) => self.duty(id).is_some_and(|it| it.places().into_iter().any(is_in)),
+    pub(super) fn is_directly_in(&self, item: SubtreeItem, dir: FileKey) -> bool {
+        let is_in = |location: &FileLocation| location.listing_directory() == dir;
+        match item {
+            SubtreeItem::Open(id) => self.open(id).is_some_and(|open| is_in(&open.location)),
+            SubtreeItem::Intent(id) => {
+                self.intent(id).is_some_and(|intent| is_in(&intent.location))
+            }
+            SubtreeItem::Duty(id) => {
+                self.duty(id).is_some_and(|record| record.locations().into_iter().any(is_in))
+            }
         }
     }
 
-    fn is_tree_watched(&self, dir: FileKey, except: NodeLife) -> bool {
-        let others = |open: &Open| open.bound_to().is_some_and(|(life, _)| life != except);
+    fn is_tree_watched_by_others(&self, dir: FileKey, except: NodeIncarnation) -> bool {
+        let is_foreign =
+            |open: &Open| open.bound_to().is_some_and(|(incarnation, _)| incarnation != except);
         self.file(dir)
-            .is_some_and(|state| state.opens().any(|open| open.watches_tree && others(open)))
+            .is_some_and(|state| state.opens().any(|open| open.watches_tree && is_foreign(open)))
     }
 
     fn is_used_only_by(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         dir: FileKey,
-        counts: impl Fn(Beneath) -> bool,
+        is_relevant: impl Fn(SubtreeItem) -> bool,
     ) -> bool {
-        let has_more = self.beneath(dir).nth(limits::DELEGATED_ROWS).is_some();
-        !has_more && self.used_by_others(life, dir, counts).is_none()
+        let exceeds_scan_limit =
+            self.subtree_items(dir).nth(limits::DELEGATION_SCAN_ITEMS).is_some();
+        !exceeds_scan_limit && self.find_foreign_use(incarnation, dir, is_relevant).is_none()
     }
 
-    /// Something beneath a directory that `counts` and that another node has open or under way, or its open of the
+    /// Something beneath a directory that `is_relevant` and that another node has open or under way, or its open of the
     /// directory itself.
-    fn used_by_others(
+    fn find_foreign_use(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         dir: FileKey,
-        counts: impl Fn(Beneath) -> bool,
-    ) -> Option<Beneath> {
-        let others = |open: &Open| open.bound_to().is_some_and(|(bound, _)| bound != life);
-        let mut inside =
-            self.beneath(dir).take(limits::DELEGATED_ROWS).filter(|what| counts(*what));
-        let found = inside.find(|what| match what {
-            Beneath::Open(open) => self.open(*open).is_some_and(others),
-            Beneath::Intent(id) => self.intent(*id).is_some_and(|intent| intent.owner != life),
-            Beneath::Duty(id) => self.duty(*id).is_some_and(|record| record.owner != life),
+        is_relevant: impl Fn(SubtreeItem) -> bool,
+    ) -> Option<SubtreeItem> {
+        let is_foreign =
+            |open: &Open| open.bound_to().is_some_and(|(server, _)| server != incarnation);
+        let mut items = self
+            .subtree_items(dir)
+            .take(limits::DELEGATION_SCAN_ITEMS)
+            .filter(|item| is_relevant(*item));
+        let foreign_item = items.find(|item| match item {
+            SubtreeItem::Open(open) => self.open(*open).is_some_and(is_foreign),
+            SubtreeItem::Intent(id) => {
+                self.intent(*id).is_some_and(|intent| intent.owner != incarnation)
+            }
+            SubtreeItem::Duty(id) => {
+                self.duty(*id).is_some_and(|record| record.owner != incarnation)
+            }
         });
-        let itself = || self.file(dir)?.opens().find(|open| others(open)).map(|it| it.id);
-        found.or_else(|| itself().map(Beneath::Open))
+        let foreign_directory_open =
+            || self.file(dir)?.opens().find(|open| is_foreign(open)).map(|it| it.id);
+        foreign_item.or_else(|| foreign_directory_open().map(SubtreeItem::Open))
     }
 
     /// True if a request of another node waits for something beneath the directory. It could be decided while the
     /// directory is delegated.
-    fn is_waited_for_by_others(&self, life: NodeLife, dir: FileKey) -> bool {
+    fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
         let mut waits = self.waits();
         let concerns = |command: &Command| match command {
-            Command::OpenFile { place, file, .. } => is_beneath(place, dir) || *file == dir,
-            Command::BeginCreate { place, .. } | Command::BeginRename { to: place, .. } => {
-                is_beneath(place, dir)
+            Command::OpenFile { location, file, .. } => is_beneath(location, dir) || *file == dir,
+            Command::BeginCreate { location, .. } | Command::BeginRename { to: location, .. } => {
+                is_beneath(location, dir)
             }
             Command::ReconnectOpen { open, .. } => {
-                self.open(*open).is_some_and(|open| is_beneath(&open.place, dir))
+                self.open(*open).is_some_and(|open| is_beneath(&open.location, dir))
             }
             // Such a request concerns an open, whose node was checked.
             _ => false,
         };
-        let found = waits.by_ref().take(limits::DELEGATED_ROWS).any(|(_, wait)| {
-            let by = NodeLife { node: wait.submit.node, incarnation: wait.submit.incarnation };
-            by != life && concerns(&wait.command)
+        let found = waits.by_ref().take(limits::DELEGATION_SCAN_ITEMS).any(|(_, wait)| {
+            let submitter =
+                NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
+            submitter != incarnation && concerns(&wait.command)
         });
-        let rest: Option<(WaitNumber, _)> = waits.next();
-        found || rest.is_some()
+        let unscanned: Option<(WaitNumber, _)> = waits.next();
+        found || unscanned.is_some()
     }
 
     /// The volumes with directories that are delegated to a life. It may have files open there that the log does not
     /// show.
-    pub(crate) fn volumes_delegated_to(&self, life: NodeLife) -> impl Iterator<Item = VolumeId> {
-        self.delegations().filter(move |(_, it)| it.holder == life).map(|(dir, _)| dir.volume)
+    pub(crate) fn volumes_delegated_to(
+        &self,
+        incarnation: NodeIncarnation,
+    ) -> impl Iterator<Item = VolumeId> {
+        self.delegations()
+            .filter(move |(_, delegation)| delegation.holder == incarnation)
+            .map(|(dir, _)| dir.volume)
     }
 
     /// The nodes other than `except` to which directories are delegated, each with one of these.
-    pub fn holders_except(&self, except: NodeId) -> impl Iterator<Item = (NodeLife, FileKey)> {
+    pub fn foreign_delegations(
+        &self,
+        except: NodeId,
+    ) -> impl Iterator<Item = (NodeIncarnation, FileKey)> {
         self.delegations()
-            .filter(move |(_, it)| it.holder.node != except)
-            .map(|(dir, it)| (it.holder, dir))
+            .filter(move |(_, delegation)| delegation.holder.node != except)
+            .map(|(dir, delegation)| (delegation.holder, dir))
     }
 
     /// Checks that delegations do not overlap, that their holders live, and that no other node uses them.
     pub(crate) fn check_delegations(&self) -> Result<(), String> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;
-            let above = self.delegated_at(&delegation.place, None).next();
-            if !self.delegates_by_directory() && above.is_some_and(|above| above != dir) {
-                return Err(format!("{dir} and {above:?} are delegated, and overlap"));
+            let covering = self.delegations_covering(&delegation.location, None).next();
+            if !self.delegates_by_directory() && covering.is_some_and(|covering| covering != dir) {
+                return Err(format!("{dir} and {covering:?} are delegated, and overlap"));
             }
-            if self.is_cut_off(holder, dir.volume) {
+            if self.is_fenced_on(holder, dir.volume) {
                 return Err(format!("{dir} is delegated to {holder:?}, which is cut off"));
             }
-            if let Some(what) =
-                self.used_by_others(holder, dir, |what| self.is_covered_by(what, dir))
+            if let Some(item) =
+                self.find_foreign_use(holder, dir, |item| self.is_covered_by_delegation(item, dir))
             {
                 return Err(format!(
-                    "{dir} is delegated to {holder:?}, and another node has {what:?}"
+                    "{dir} is delegated to {holder:?}, and another node has {item:?}"
                 ));
             }
         }

@@ -1,6 +1,6 @@
 //! Indexes: derived from the tables, and kept because they are read often.
 //!
-//! Invariant: equal to what [`Indexes::rebuild`] derives from the tables, as `State::check` verifies. Snapshots do not
+//! Invariant: equal to what [`StateIndexes::rebuild`] derives from the tables, as `ClusterState::check_invariants` verifies. Snapshots do not
 //! contain them.
 
 use core::net::IpAddr;
@@ -8,16 +8,16 @@ use core::net::IpAddr;
 use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId, ShareId, Sid};
 use imbl::{OrdMap, OrdSet};
 
-use super::State;
+use super::ClusterState;
 use super::address::FloatingAddress;
-use super::deadline::DeadlineRow;
-use super::file_state::{Binding, FileState, Lease, LeaseId, Open};
+use super::deadline::DeadlineAction;
+use super::file_state::{FileState, Lease, LeaseId, Open, OpenBinding};
 use super::intent::{DutyRecord, Intent, NameHolder};
 use super::path_quota::PathQuota;
 use super::session::SessionRecord;
 use super::settings::UserRecord;
-use super::wait::{NameKey, Reservation, Wait, WaitNumber, WaitOn};
-use crate::command::{DutyId, IntentId, NodeLife, Place, SubmitId};
+use super::wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest};
+use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, SubmitId};
 use crate::log_time::LogTime;
 use holdfast_proto::types::FoldedName;
 
@@ -32,53 +32,56 @@ pub enum GuidUse {
 
 /// Something at any depth beneath a directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
-pub enum Beneath {
+pub enum SubtreeItem {
     Open(OpenId),
     Intent(IntentId),
     Duty(DutyId),
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Indexes {
+pub(crate) struct StateIndexes {
     pub opens: OrdMap<OpenId, FileKey>,
     pub session_opens: OrdSet<(SessionId, OpenId)>,
-    pub node_opens: OrdSet<(NodeLife, OpenId)>,
+    pub node_opens: OrdSet<(NodeIncarnation, OpenId)>,
     pub create_guids: OrdSet<(CreateGuid, ClientGuid, GuidUse)>,
-    pub beneath: OrdSet<(FileKey, Beneath)>,
+    pub subtree_items: OrdSet<(FileKey, SubtreeItem)>,
     pub leases: OrdMap<LeaseId, FileKey>,
     /// Leases with a break notification that may not have reached the client yet.
-    pub notifications: OrdSet<LeaseId>,
+    pub pending_notifications: OrdSet<LeaseId>,
     pub client_sessions: OrdSet<(ClientGuid, SessionId)>,
-    pub node_sessions: OrdSet<(NodeLife, SessionId)>,
-    pub names: OrdMap<NameKey, Reservation>,
+    pub node_sessions: OrdSet<(NodeIncarnation, SessionId)>,
+    pub reservations: OrdMap<NameKey, NameReservation>,
     pub waits: OrdMap<SubmitId, WaitNumber>,
-    pub deadlines: OrdSet<(LogTime, DeadlineRow)>,
+    pub deadlines: OrdSet<(LogTime, DeadlineAction)>,
     pub shares: OrdMap<ShareId, FoldedName>,
     /// Users whose settings have a SID, by that SID.
     pub user_sids: OrdSet<(Sid, FoldedName)>,
     /// Names that are deleted as soon as nothing reserves them, with their files.
-    pub doomed: OrdSet<(NameKey, FileKey)>,
+    pub queued_deletions: OrdSet<(NameKey, FileKey)>,
     /// Memory for long places of opens and intents.
-    pub surplus: PathQuota,
+    pub path_quota: PathQuota,
 }
 
-/// The directories above `place`, without `file` itself: the root of a volume is its own parent.
-fn directories(place: &Place, file: Option<FileKey>) -> impl Iterator<Item = FileKey> {
-    let mut above: Vec<FileKey> = place.ancestors.clone();
-    above.push(place.parent);
-    above.into_iter().filter(move |dir| Some(*dir) != file)
+/// The directories above `location`, without `file` itself: the root of a volume is its own parent.
+fn enclosing_directories(
+    location: &FileLocation,
+    file: Option<FileKey>,
+) -> impl Iterator<Item = FileKey> {
+    let mut directories: Vec<FileKey> = location.ancestors.clone();
+    directories.push(location.parent);
+    directories.into_iter().filter(move |dir| Some(*dir) != file)
 }
 
-fn deadline_of(open: &Open) -> Option<(LogTime, DeadlineRow)> {
+fn deadline_of(open: &Open) -> Option<(LogTime, DeadlineAction)> {
     match open.binding {
-        Binding::Bound { .. } => None,
-        Binding::Disconnected { deadline } => {
-            Some((deadline, DeadlineRow::Open { open: open.id, generation: open.generation }))
+        OpenBinding::Bound { .. } => None,
+        OpenBinding::Disconnected { deadline } => {
+            Some((deadline, DeadlineAction::Open { open: open.id, generation: open.generation }))
         }
     }
 }
 
-impl Indexes {
+impl StateIndexes {
     pub fn link_user(&mut self, name: &FoldedName, user: &UserRecord) {
         if let Some(sid) = &user.settings.sid {
             self.user_sids.insert((sid.clone(), name.clone()));
@@ -101,22 +104,22 @@ impl Indexes {
         self.opens.insert(open.id, file);
         self.link_binding(open);
         self.link_create_guid(open);
-        self.link_place(file, open);
+        self.link_location(file, open);
     }
 
     pub fn unlink_open(&mut self, file: FileKey, open: &Open) {
         self.opens.remove(&open.id);
         self.unlink_binding(open);
         self.unlink_create_guid(open);
-        self.unlink_place(file, open);
+        self.unlink_location(file, open);
     }
 
     /// Updates the indexes of an open that was `before` until now. Only what differs is updated, because reclaims
     /// change little and come by the ten thousand.
     pub fn relink_open(&mut self, file: FileKey, before: &Open, open: &Open) {
-        let moved = before.place != open.place;
-        let account = |open: &Open| (open.binding, open.generation, open.surplus());
-        if account(before) != account(open) {
+        let moved = before.location != open.location;
+        let binding_key = |open: &Open| (open.binding, open.generation, open.excess_path_bytes());
+        if binding_key(before) != binding_key(open) {
             self.unlink_binding(before);
             self.link_binding(open);
         }
@@ -125,8 +128,8 @@ impl Indexes {
             self.link_create_guid(open);
         }
         if moved {
-            self.unlink_place(file, before);
-            self.link_place(file, open);
+            self.unlink_location(file, before);
+            self.link_location(file, open);
         }
     }
 
@@ -142,24 +145,24 @@ impl Indexes {
         }
     }
 
-    fn link_place(&mut self, file: FileKey, open: &Open) {
-        for dir in directories(&open.place, Some(file)) {
-            self.beneath.insert((dir, Beneath::Open(open.id)));
+    fn link_location(&mut self, file: FileKey, open: &Open) {
+        for dir in enclosing_directories(&open.location, Some(file)) {
+            self.subtree_items.insert((dir, SubtreeItem::Open(open.id)));
         }
     }
 
-    fn unlink_place(&mut self, file: FileKey, open: &Open) {
-        for dir in directories(&open.place, Some(file)) {
-            self.beneath.remove(&(dir, Beneath::Open(open.id)));
+    fn unlink_location(&mut self, file: FileKey, open: &Open) {
+        for dir in enclosing_directories(&open.location, Some(file)) {
+            self.subtree_items.remove(&(dir, SubtreeItem::Open(open.id)));
         }
     }
 
     /// Adds the rows that follow from the binding of an open.
     pub fn link_binding(&mut self, open: &Open) {
-        self.surplus.add(open.bound_to().map(|(_, session)| session), open.surplus());
-        if let Some((life, session)) = open.bound_to() {
+        self.path_quota.add(open.bound_to().map(|(_, session)| session), open.excess_path_bytes());
+        if let Some((incarnation, session)) = open.bound_to() {
             self.session_opens.insert((session, open.id));
-            self.node_opens.insert((life, open.id));
+            self.node_opens.insert((incarnation, open.id));
         }
         if let Some(row) = deadline_of(open) {
             self.deadlines.insert(row);
@@ -167,10 +170,11 @@ impl Indexes {
     }
 
     pub fn unlink_binding(&mut self, open: &Open) {
-        self.surplus.remove(open.bound_to().map(|(_, session)| session), open.surplus());
-        if let Some((life, session)) = open.bound_to() {
+        self.path_quota
+            .remove(open.bound_to().map(|(_, session)| session), open.excess_path_bytes());
+        if let Some((incarnation, session)) = open.bound_to() {
             self.session_opens.remove(&(session, open.id));
-            self.node_opens.remove(&(life, open.id));
+            self.node_opens.remove(&(incarnation, open.id));
         }
         if let Some(row) = deadline_of(open) {
             self.deadlines.remove(&row);
@@ -179,120 +183,120 @@ impl Indexes {
 
     pub fn link_lease(&mut self, file: FileKey, id: LeaseId, lease: &Lease) {
         self.leases.insert(id, file);
-        if lease.notification().is_some() {
-            self.notifications.insert(id);
+        if lease.pending_notification().is_some() {
+            self.pending_notifications.insert(id);
         }
         if let Some(timer) = lease.breaking.and_then(|breaking| breaking.timer) {
-            let row = DeadlineRow::Break { file, lease: id, epoch: lease.epoch };
+            let row = DeadlineAction::Break { file, lease: id, epoch: lease.epoch };
             self.deadlines.insert((timer.deadline, row));
         }
     }
 
     pub fn unlink_lease(&mut self, file: FileKey, id: LeaseId, lease: &Lease) {
         self.leases.remove(&id);
-        self.notifications.remove(&id);
+        self.pending_notifications.remove(&id);
         if let Some(timer) = lease.breaking.and_then(|breaking| breaking.timer) {
-            let row = DeadlineRow::Break { file, lease: id, epoch: lease.epoch };
+            let row = DeadlineAction::Break { file, lease: id, epoch: lease.epoch };
             self.deadlines.remove(&(timer.deadline, row));
         }
     }
 
     pub fn link_session(&mut self, id: SessionId, session: &SessionRecord) {
         self.client_sessions.insert((session.client_guid, id));
-        self.node_sessions.insert((session.life, id));
+        self.node_sessions.insert((session.incarnation, id));
     }
 
     pub fn unlink_session(&mut self, id: SessionId, session: &SessionRecord) {
         self.client_sessions.remove(&(session.client_guid, id));
-        self.node_sessions.remove(&(session.life, id));
+        self.node_sessions.remove(&(session.incarnation, id));
     }
 
     /// Adds an intent and reserves its name, which the caller has found free.
     pub fn link_intent(&mut self, id: IntentId, intent: &Intent) {
-        self.reserve(&intent.place, NameHolder::Intent(id));
-        self.surplus.add(Some(intent.terms.session), intent.surplus());
+        self.reserve(&intent.location, NameHolder::Intent(id));
+        self.path_quota.add(Some(intent.terms.session), intent.excess_path_bytes());
         if let Some(guid) = intent.terms.create_guid {
             self.create_guids.insert((guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
-        for dir in directories(&intent.place, intent.target) {
-            self.beneath.insert((dir, Beneath::Intent(id)));
+        for dir in enclosing_directories(&intent.location, intent.target) {
+            self.subtree_items.insert((dir, SubtreeItem::Intent(id)));
         }
     }
 
     /// Removes an intent, but not the reservation of its name: the caller must first settle the requests that wait for
     /// the name.
     pub fn unlink_intent(&mut self, id: IntentId, intent: &Intent) {
-        self.surplus.remove(Some(intent.terms.session), intent.surplus());
+        self.path_quota.remove(Some(intent.terms.session), intent.excess_path_bytes());
         if let Some(guid) = intent.terms.create_guid {
             self.create_guids.remove(&(guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
-        for dir in directories(&intent.place, intent.target) {
-            self.beneath.remove(&(dir, Beneath::Intent(id)));
+        for dir in enclosing_directories(&intent.location, intent.target) {
+            self.subtree_items.remove(&(dir, SubtreeItem::Intent(id)));
         }
     }
 
     pub fn link_duty(&mut self, record: &DutyRecord) {
-        for place in record.places() {
-            self.reserve(place, NameHolder::Duty(record.duty.id));
-            for dir in directories(place, Some(record.file())) {
-                self.beneath.insert((dir, Beneath::Duty(record.duty.id)));
+        for location in record.locations() {
+            self.reserve(location, NameHolder::Duty(record.duty.id));
+            for dir in enclosing_directories(location, Some(record.file())) {
+                self.subtree_items.insert((dir, SubtreeItem::Duty(record.duty.id)));
             }
         }
     }
 
     /// Removes a duty, but not the reservations of its names, as [`Self::unlink_intent`].
     pub fn unlink_duty(&mut self, record: &DutyRecord) {
-        for place in record.places() {
-            for dir in directories(place, Some(record.file())) {
-                self.beneath.remove(&(dir, Beneath::Duty(record.duty.id)));
+        for location in record.locations() {
+            for dir in enclosing_directories(location, Some(record.file())) {
+                self.subtree_items.remove(&(dir, SubtreeItem::Duty(record.duty.id)));
             }
         }
     }
 
-    fn reserve(&mut self, place: &Place, holder: NameHolder) {
-        let free = Reservation { holder, waiters: OrdSet::new() };
-        self.names.entry(NameKey::of(place)).or_insert(free);
+    fn reserve(&mut self, location: &FileLocation, holder: NameHolder) {
+        let reservation = NameReservation { holder, waiters: OrdSet::new() };
+        self.reservations.entry(NameKey::of(location)).or_insert(reservation);
     }
 
-    pub fn link_wait(&mut self, number: WaitNumber, wait: &Wait) {
+    pub fn link_wait(&mut self, number: WaitNumber, wait: &WaitingRequest) {
         self.waits.insert(wait.submit, number);
         if let Some((guid, client)) = wait.create_guid() {
             self.create_guids.insert((guid, client, GuidUse::Wait(number)));
         }
         if let Some(deadline) = wait.deadline {
-            self.deadlines.insert((deadline, DeadlineRow::Wait(number)));
+            self.deadlines.insert((deadline, DeadlineAction::Wait(number)));
         }
-        if let WaitOn::Name(key) = &wait.on
-            && let Some(reservation) = self.names.get_mut(key)
+        if let WaitTarget::Name(key) = &wait.target
+            && let Some(reservation) = self.reservations.get_mut(key)
         {
             reservation.waiters.insert(number);
         }
     }
 
-    pub fn unlink_wait(&mut self, number: WaitNumber, wait: &Wait) {
+    pub fn unlink_wait(&mut self, number: WaitNumber, wait: &WaitingRequest) {
         self.waits.remove(&wait.submit);
         if let Some((guid, client)) = wait.create_guid() {
             self.create_guids.remove(&(guid, client, GuidUse::Wait(number)));
         }
         if let Some(deadline) = wait.deadline {
-            self.deadlines.remove(&(deadline, DeadlineRow::Wait(number)));
+            self.deadlines.remove(&(deadline, DeadlineAction::Wait(number)));
         }
-        if let WaitOn::Name(key) = &wait.on
-            && let Some(reservation) = self.names.get_mut(key)
+        if let WaitTarget::Name(key) = &wait.target
+            && let Some(reservation) = self.reservations.get_mut(key)
         {
             reservation.waiters.remove(&number);
         }
     }
 
     pub fn link_address(&mut self, address: IpAddr, record: &FloatingAddress) {
-        if let Some(at) = record.free_from {
-            self.deadlines.insert((at, DeadlineRow::Address(address)));
+        if let Some(at) = record.assignable_at {
+            self.deadlines.insert((at, DeadlineAction::Address(address)));
         }
     }
 
     pub fn unlink_address(&mut self, address: IpAddr, record: &FloatingAddress) {
-        if let Some(at) = record.free_from {
-            self.deadlines.remove(&(at, DeadlineRow::Address(address)));
+        if let Some(at) = record.assignable_at {
+            self.deadlines.remove(&(at, DeadlineAction::Address(address)));
         }
     }
 
@@ -304,14 +308,14 @@ impl Indexes {
         for (id, lease) in file.leases() {
             self.unlink_lease(key, id, lease);
         }
-        for (_, place) in &file.doomed {
-            self.doomed.remove(&(NameKey::of(place), key));
+        for (_, location) in &file.queued_deletions {
+            self.queued_deletions.remove(&(NameKey::of(location), key));
         }
     }
 
     /// Derives all indexes from the tables.
-    pub fn rebuild(state: &State) -> Indexes {
-        let mut indexes = Indexes::default();
+    pub fn rebuild(state: &ClusterState) -> StateIndexes {
+        let mut indexes = StateIndexes::default();
         for (name, user) in &state.users {
             indexes.link_user(name, user);
         }
@@ -347,8 +351,8 @@ impl Indexes {
         for (id, lease) in file.leases() {
             self.link_lease(key, id, lease);
         }
-        for (_, place) in &file.doomed {
-            self.doomed.insert((NameKey::of(place), key));
+        for (_, location) in &file.queued_deletions {
+            self.queued_deletions.insert((NameKey::of(location), key));
         }
     }
 }

@@ -6,19 +6,19 @@
 use holdfast_proto::types::{FileKey, VolumeId};
 use imbl::OrdSet;
 
-use super::path_quota::surplus;
+use super::path_quota::excess_path_bytes;
 use super::wait::WaitNumber;
-use crate::command::{IntentId, NodeLife, OpenTerms, Place};
+use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms};
 use crate::outcome::{Duty, DutyKind};
 
 /// A CREATE between its decision and its grant.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Intent {
-    pub owner: NodeLife,
+    pub owner: NodeIncarnation,
     /// The first owner's life has ended. The new owner must look for the intent's mark on the storage.
     pub orphaned: bool,
     pub terms: OpenTerms,
-    pub place: Place,
+    pub location: FileLocation,
     /// The file to overwrite; none: a new file.
     pub target: Option<FileKey>,
     pub directory: bool,
@@ -28,20 +28,20 @@ pub struct Intent {
 
 impl Intent {
     /// Memory for its place beyond the usual, in bytes.
-    pub(crate) fn surplus(&self) -> u64 {
-        surplus(self.place.bytes())
+    pub(crate) fn excess_path_bytes(&self) -> u64 {
+        excess_path_bytes(self.location.approximate_size())
     }
 
     /// The volume of the storage step.
     pub fn volume(&self) -> VolumeId {
-        self.place.parent.volume
+        self.location.parent.volume
     }
 }
 
 /// A duty and the life that carries it out.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct DutyRecord {
-    pub owner: NodeLife,
+    pub owner: NodeIncarnation,
     pub duty: Duty,
 }
 
@@ -54,16 +54,16 @@ impl DutyRecord {
     }
 
     /// The open file that loses its name to a rename, if any. The duty concerns this file, too.
-    pub fn set_aside(&self) -> Option<FileKey> {
+    pub fn replaced_open_file(&self) -> Option<FileKey> {
         match &self.duty.kind {
-            DutyKind::Rename { replace, aside: Some(_), .. } => *replace,
+            DutyKind::Rename { replace, hidden_location: Some(_), .. } => *replace,
             DutyKind::Rename { .. } | DutyKind::Delete { .. } => None,
         }
     }
 
     /// The places whose names the duty reserves.
-    pub fn places(&self) -> Vec<&Place> {
-        self.duty.places()
+    pub fn locations(&self) -> Vec<&FileLocation> {
+        self.duty.locations()
     }
 }
 

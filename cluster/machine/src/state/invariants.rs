@@ -6,14 +6,14 @@ use holdfast_proto::types::LeaseState;
 use super::*;
 use crate::command::LockRange;
 
-impl State {
+impl ClusterState {
     /// Reports the first invariant that does not hold.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check_invariants(&self) -> Result<(), String> {
         self.check_tables()?;
         for (key, file) in self.files() {
             check_share_modes(file).map_err(|error| format!("{key}: {error}"))?;
         }
-        match self.overlooked() {
+        match self.find_missed_wakeup() {
             Some(wait) => Err(format!("it waits although it could be decided: {wait}")),
             None => Ok(()),
         }
@@ -21,7 +21,7 @@ impl State {
 
     /// Checks the invariants between the tables, which a snapshot must satisfy, too.
     pub(crate) fn check_tables(&self) -> Result<(), String> {
-        let rebuilt = Indexes::rebuild(self);
+        let rebuilt = StateIndexes::rebuild(self);
         if rebuilt != self.indexes {
             return Err(self.first_difference(&rebuilt));
         }
@@ -32,11 +32,11 @@ impl State {
         self.check_owners()?;
         self.check_waits()?;
         self.check_addresses()?;
-        self.check_doomed()?;
+        self.check_partial_fences()?;
         self.check_delegations()?;
-        for (life, _) in &self.windows {
-            if !self.counts(*life) {
-                return Err(format!("{life:?} has ended or is doomed, and has a window"));
+        for (incarnation, _) in &self.submit_histories {
+            if !self.is_active(*incarnation) {
+                return Err(format!("{incarnation:?} has ended or is doomed, and has a window"));
             }
         }
         for node in self.removed_nodes() {
@@ -45,14 +45,14 @@ impl State {
             }
         }
         for (id, session) in self.sessions() {
-            if !self.is_current(session.life) {
+            if !self.is_current(session.incarnation) {
                 return Err(format!("{id} is served by a life that ended"));
             }
         }
         Ok(())
     }
 
-    fn first_difference(&self, rebuilt: &Indexes) -> String {
+    fn first_difference(&self, rebuilt: &StateIndexes) -> String {
         macro_rules! compare {
             ($($index:ident),*) => {
                 $(if self.indexes.$index != rebuilt.$index {
@@ -70,17 +70,17 @@ impl State {
             session_opens,
             node_opens,
             create_guids,
-            beneath,
+            subtree_items,
             leases,
-            notifications,
+            pending_notifications,
             client_sessions,
             node_sessions,
-            names,
+            reservations,
             waits,
             deadlines,
             shares,
-            doomed,
-            surplus
+            queued_deletions,
+            path_quota
         );
         "an index differs from what the tables say".to_owned()
     }
@@ -92,7 +92,7 @@ impl State {
         for open in file.opens() {
             self.check_open(key, file, open).map_err(|error| format!("{}: {error}", open.id))?;
         }
-        if !file.opens.is_sorted() {
+        if !file.opens.indexes_are_consistent() {
             return Err("its opens are not sorted as they are now".to_owned());
         }
         for (id, lease) in file.leases() {
@@ -105,14 +105,14 @@ impl State {
             {
                 return Err(format!("{id:?} caches writes and is not alone"));
             }
-            if lease.breaking.is_some_and(|breaking| !lease.state.contains(breaking.to())) {
+            if lease.breaking.is_some_and(|breaking| !lease.state.contains(breaking.target())) {
                 return Err(format!("{id:?} is breaking to more than it is"));
             }
         }
         self.check_locks(file)?;
-        let is_about =
-            |record: &DutyRecord| record.file() == key || record.set_aside() == Some(key);
-        if file.duty.is_some_and(|id| !self.duty(id).is_some_and(is_about)) {
+        let concerns_file =
+            |record: &DutyRecord| record.file() == key || record.replaced_open_file() == Some(key);
+        if file.duty.is_some_and(|id| !self.duty(id).is_some_and(concerns_file)) {
             return Err("its duty is not there".to_owned());
         }
         let intent = file.overwriting.map(|id| self.intent(id).and_then(|intent| intent.target));
@@ -126,13 +126,16 @@ impl State {
         if open.id.0 >= limits::OPEN_ID_END || open.id.0 > self.counters.open {
             return Err("its id was never given out".to_owned());
         }
-        if let Some((life, session)) = open.bound_to() {
+        if let Some((incarnation, session)) = open.bound_to() {
             let serves = self.session(session).is_some_and(|session| {
-                session.life == life && session.client_guid == open.client_guid
+                session.incarnation == incarnation && session.client_guid == open.client_guid
             });
-            if !serves || !self.is_current(life) || self.is_cut_off(life, key.volume) {
+            if !serves
+                || !self.is_current(incarnation)
+                || self.is_fenced_on(incarnation, key.volume)
+            {
                 return Err(format!(
-                    "it is bound to {session} on {life:?}, which does not serve it"
+                    "it is bound to {session} on {incarnation:?}, which does not serve it"
                 ));
             }
         } else if open.timeout_millis().is_none() {
@@ -148,15 +151,15 @@ impl State {
         // If two locks exclude each other, one of them is exclusive. Each lock is therefore tested against exclusive
         // locks only.
         let sorted = SortedLocks::new(file.locks());
-        let meets_exclusive = |lock: &ByteLock| {
+        let overlaps_exclusive = |lock: &ByteLock| {
             sorted.is_locked_against(lock.open, &LockRange { exclusive: false, ..lock.range })
         };
         for lock in file.locks() {
             if file.open(lock.open).is_none() {
                 return Err(format!("{lock:?} belongs to no open"));
             }
-            if meets_exclusive(lock)
-                && let Some(other) = file.locks().iter().find(|other| other.excludes(lock))
+            if overlaps_exclusive(lock)
+                && let Some(other) = file.locks().iter().find(|other| other.conflicts_with(lock))
             {
                 return Err(format!("{lock:?} and {other:?} exclude each other"));
             }
@@ -165,17 +168,17 @@ impl State {
     }
 
     fn check_names(&self) -> Result<(), String> {
-        let mut held = std::collections::BTreeMap::new();
+        let mut holders = std::collections::BTreeMap::new();
         let intents = self
             .intents()
-            .map(|(id, intent)| (NameHolder::Intent(id), vec![NameKey::of(&intent.place)]));
+            .map(|(id, intent)| (NameHolder::Intent(id), vec![NameKey::of(&intent.location)]));
         let duties = self.duties().map(|record| {
-            let names = record.places().into_iter().map(NameKey::of).collect();
+            let names = record.locations().into_iter().map(NameKey::of).collect();
             (NameHolder::Duty(record.duty.id), names)
         });
         for (holder, names) in intents.chain(duties) {
             for name in names {
-                if let Some(other) = held.insert(name.clone(), holder)
+                if let Some(other) = holders.insert(name.clone(), holder)
                     && other != holder
                 {
                     return Err(format!("{name:?} is held by {holder:?} and {other:?}"));
@@ -186,11 +189,12 @@ impl State {
     }
 
     fn check_owners(&self) -> Result<(), String> {
-        let alone = self.nodes().all(|(_, record)| record.has_ended() || record.is_doomed());
+        let no_active_node =
+            self.nodes().all(|(_, record)| record.has_ended() || record.is_partially_fenced());
         let intents = self.intents().map(|(_, intent)| (intent.owner, intent.volume()));
         let duties = self.duties().map(|record| (record.owner, record.file().volume));
-        let cut_off = |(owner, volume): &(NodeLife, _)| self.is_cut_off(*owner, *volume);
-        match intents.chain(duties).find(|one| !alone && cut_off(one)) {
+        let is_fenced = |(owner, volume): &(NodeIncarnation, _)| self.is_fenced_on(*owner, *volume);
+        match intents.chain(duties).find(|step| !no_active_node && is_fenced(step)) {
             Some((owner, _)) => Err(format!("{owner:?} is cut off and has to carry something out")),
             None => Ok(()),
         }
@@ -198,22 +202,26 @@ impl State {
 
     fn check_waits(&self) -> Result<(), String> {
         for (number, wait) in self.waits() {
-            let linked = match &wait.on {
-                WaitOn::File(file) => {
+            let linked = match &wait.target {
+                WaitTarget::File(file) => {
                     self.file(*file).is_some_and(|file| file.waiters.contains(&number))
                 }
-                WaitOn::Name(name) => {
+                WaitTarget::Name(name) => {
                     self.reservation(name).is_some_and(|name| name.waiters.contains(&number))
                 }
-                WaitOn::Intent(intent) => {
+                WaitTarget::Intent(intent) => {
                     self.intent(*intent).is_some_and(|intent| intent.waiters.contains(&number))
                 }
             };
             if !linked {
-                return Err(format!("{number:?} waits for {:?}, which does not know it", wait.on));
+                return Err(format!(
+                    "{number:?} waits for {:?}, which does not know it",
+                    wait.target
+                ));
             }
-            let life = NodeLife { node: wait.submit.node, incarnation: wait.submit.incarnation };
-            if !self.counts(life) {
+            let incarnation =
+                NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
+            if !self.is_active(incarnation) {
                 return Err(format!("{number:?} waits for a life that ended or is doomed"));
             }
         }
@@ -226,7 +234,7 @@ fn check_share_modes(file: &FileState) -> Result<(), String> {
     let mode = Open::share_mode;
     for open in file.opens() {
         let mut before = file.opens().take_while(|other| other.id != open.id);
-        if let Some(other) = before.find(|other| mode(open).conflicts(mode(other))) {
+        if let Some(other) = before.find(|other| mode(open).conflicts_with(mode(other))) {
             return Err(format!("{} and {} do not share it", other.id, open.id));
         }
     }
@@ -241,10 +249,13 @@ mod tests {
 
     #[test]
     fn the_check_names_an_index_that_differs_from_its_tables() {
-        let mut state = State::default();
-        assert_eq!(state.check(), Ok(()));
+        let mut state = ClusterState::default();
+        assert_eq!(state.check_invariants(), Ok(()));
         state.indexes.opens.insert(OpenId(7), FileKey::default());
-        let why = state.check().unwrap_err();
-        assert!(why.starts_with("index opens: ") && why.contains("and by the tables {}"), "{why}");
+        let message = state.check_invariants().unwrap_err();
+        assert!(
+            message.starts_with("index opens: ") && message.contains("and by the tables {}"),
+            "{message}"
+        );
     }
 }

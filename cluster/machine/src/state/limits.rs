@@ -10,22 +10,22 @@ pub const REMOVED_NODES: usize = 65_536;
 /// Shares.
 pub const SHARES: usize = 4_096;
 /// Volumes that one proof names, or for which a node says that only the fence command is a proof.
-pub const PROVEN_VOLUMES: usize = 1_024;
+pub const FENCE_PROOF_VOLUMES: usize = 1_024;
 /// Volumes that one node reports as troubled.
 pub const VOLUME_TROUBLES: usize = 128;
 /// Bytes of the cause that a node gives for one of them.
-pub const TROUBLE_BYTES: usize = 512;
+pub const TROUBLE_REASON_BYTES: usize = 512;
 /// Volumes that failed an examination.
 pub const UNFIT_VOLUMES: usize = 64;
 /// Volumes that have a mark.
-pub const MARKED_VOLUMES: usize = 256;
+pub const VOLUME_GUIDS: usize = 256;
 /// Pairs of a volume and a node that has it.
 pub const COHERENCE_RECORDS: usize = 2_048;
 /// Floating addresses.
 pub const ADDRESSES: usize = 256;
 /// Clients of a lost holder whose connections the next holder of the address resets. Further clients must detect the
 /// loss themselves.
-pub const LEFT_CLIENTS: usize = 16_384;
+pub const STALE_CONNECTIONS: usize = 16_384;
 /// Directories that are delegated to nodes.
 pub const DELEGATIONS: usize = 4_096;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
@@ -33,13 +33,13 @@ pub const DELEGATED_IDS: u64 = 1 << 18;
 /// Ids that came with each delegation of a tree, before version 9.
 pub const TREE_DELEGATED_IDS: u64 = 1 << 24;
 /// Opens of a file about which a node decides alone. With the next two limits, its state always fits into one entry.
-pub const LOCAL_OPENS: usize = 32;
+pub const DELEGATED_FILE_OPENS: usize = 32;
 /// Byte-range locks of such a file.
-pub const LOCAL_LOCKS: usize = 1_024;
+pub const DELEGATED_FILE_LOCKS: usize = 1_024;
 /// Bytes of the place of such a file.
-pub const LOCAL_PLACE: usize = 2_048;
+pub const DELEGATED_LOCATION_BYTES: usize = 2_048;
 /// Opens and waiting requests that are looked at before a directory is delegated. A directory with more is not.
-pub const DELEGATED_ROWS: usize = 4_096;
+pub const DELEGATION_SCAN_ITEMS: usize = 4_096;
 /// Files whose state one entry records.
 pub const RECORDED_FILES: usize = 1_024;
 /// Users.
@@ -79,26 +79,26 @@ pub const LOCK_RANGES: usize = 256;
 /// Uses of one CreateGuid.
 pub const GUID_USES: usize = 64;
 /// Outcomes remembered for each incarnation, so that a repeated submit gets the first answer.
-pub const WINDOW: usize = 4_096;
-/// Bytes of an outcome that does not count towards [`LARGE_OUTCOMES`].
-pub const USUAL_OUTCOME: usize = 16_384;
+pub const RETAINED_OUTCOMES: usize = 4_096;
+/// Bytes of an outcome that does not count towards [`LARGE_OUTCOME_BYTES`].
+pub const SMALL_OUTCOME_BYTES: usize = 16_384;
 /// Total bytes of the larger outcomes that are remembered for each incarnation.
-pub const LARGE_OUTCOMES: usize = 1 << 25;
+pub const LARGE_OUTCOME_BYTES: usize = 1 << 25;
 /// Submits of each incarnation that are remembered as missing, although the outcomes of later ones are forgotten.
-pub const OUTSTANDING: usize = 8_192;
+pub const MISSING_SUBMITS: usize = 8_192;
 /// Directories above a file. Each open stores all of them, and has an index row for each.
 pub const ANCESTORS: usize = 255;
 /// Bytes of a path: 32,767 UTF-16 units take at most three bytes each.
 pub const PATH_BYTES: usize = 98_304;
 /// Bytes that the place of every open may use: enough for about ten directories. These bytes do not count towards
-/// [`SURPLUS`].
-pub const USUAL_PLACE: usize = 1_024;
+/// [`EXCESS_PATH_BYTES`].
+pub const FREE_LOCATION_BYTES: usize = 1_024;
 /// Memory that an open needs for each directory above its file, in bytes: the directory's key and an index row.
 pub const ANCESTOR_BYTES: usize = 96;
-/// Bytes beyond [`USUAL_PLACE`] in the places of all opens and intents together.
-pub const SURPLUS: u64 = 1 << 30;
-/// Bytes beyond [`USUAL_PLACE`] in the places of one session's opens and intents.
-pub const SESSION_SURPLUS: u64 = 1 << 26;
+/// Bytes beyond [`FREE_LOCATION_BYTES`] in the places of all opens and intents together.
+pub const EXCESS_PATH_BYTES: u64 = 1 << 30;
+/// Bytes beyond [`FREE_LOCATION_BYTES`] in the places of one session's opens and intents.
+pub const SESSION_EXCESS_PATH_BYTES: u64 = 1 << 26;
 /// Bytes of names, comments and addresses in settings.
 pub const TEXT_BYTES: usize = 4_096;
 /// Bytes of a search pattern, and of the last name that a listing gave out.
@@ -107,9 +107,9 @@ pub const SEARCH_BYTES: usize = 4_096;
 pub const OPEN_ID_END: u64 = 1 << 56;
 
 /// Shortens a node's report so that the state accepts it.
-pub fn fit_volume_troubles(troubles: &mut Vec<crate::command::VolumeTrouble>) {
+pub fn truncate_volume_troubles(troubles: &mut Vec<crate::command::VolumeTrouble>) {
     troubles.truncate(VOLUME_TROUBLES);
     for trouble in troubles {
-        trouble.why.truncate(trouble.why.floor_char_boundary(TROUBLE_BYTES));
+        trouble.reason.truncate(trouble.reason.floor_char_boundary(TROUBLE_REASON_BYTES));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
 
-use crate::command::{FenceProof, NodeIdentity, NodeLife, VolumeTrouble};
+use crate::command::{FenceProof, NodeIdentity, NodeIncarnation, VolumeTrouble};
 
 /// A node's latest life.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -19,7 +19,7 @@ pub struct NodeRecord {
     pub join_sequence: u64,
     pub status: NodeStatus,
     /// Volumes of a doomed life for which there is no proof yet.
-    pub left: BTreeSet<VolumeId>,
+    pub unfenced_volumes: BTreeSet<VolumeId>,
     /// Nodes that are cutting the life off from its storage. Until all of them have failed, the life stays suspected.
     pub fencers: BTreeSet<NodeId>,
     /// The volumes that the life cannot serve. After its end: those that the node waits for before it joins again.
@@ -34,12 +34,12 @@ pub enum NodeStatus {
     /// The node does not respond. `fencer` is to bring the proof of its end.
     Suspected { fencer: NodeId },
     /// The life is over: it cannot touch the storage any more.
-    Ended(NodeEnd),
+    Ended(IncarnationEnd),
 }
 
 /// How a life ended.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum NodeEnd {
+pub enum IncarnationEnd {
     /// A proof has shown that the life can do no more.
     Fenced(FenceProof),
     /// The node has left in order, after it had sealed its gate and drained its I/O.
@@ -48,8 +48,8 @@ pub enum NodeEnd {
 
 impl NodeRecord {
     /// The life that this record is about.
-    pub fn life(&self, node: NodeId) -> NodeLife {
-        NodeLife { node, incarnation: self.incarnation }
+    pub fn node_incarnation(&self, node: NodeId) -> NodeIncarnation {
+        NodeIncarnation { node, number: self.incarnation }
     }
 
     /// True once other nodes may take over what the life owned.

@@ -7,17 +7,17 @@ use imbl::OrdMap;
 
 use super::limits;
 
-/// Bytes of places beyond [`limits::USUAL_PLACE`].
+/// Bytes of places beyond [`timeouts::FREE_LOCATION_BYTES`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct PathQuota {
-    all: u64,
+    total: u64,
     /// Only sessions that have any.
     sessions: OrdMap<SessionId, u64>,
 }
 
-/// The part of `bytes` beyond [`limits::USUAL_PLACE`].
-pub(crate) fn surplus(bytes: usize) -> u64 {
-    bytes.saturating_sub(limits::USUAL_PLACE) as u64
+/// The part of `bytes` beyond [`timeouts::FREE_LOCATION_BYTES`].
+pub(crate) fn excess_path_bytes(bytes: usize) -> u64 {
+    bytes.saturating_sub(limits::FREE_LOCATION_BYTES) as u64
 }
 
 impl PathQuota {
@@ -26,19 +26,19 @@ impl PathQuota {
         if bytes == 0 {
             return;
         }
-        self.all += bytes;
+        self.total += bytes;
         if let Some(session) = session {
             *self.sessions.entry(session).or_default() += bytes;
         }
     }
 
     pub fn remove(&mut self, session: Option<SessionId>, bytes: u64) {
-        self.all = self.all.saturating_sub(bytes);
+        self.total = self.total.saturating_sub(bytes);
         if let Some(session) = session
-            && let Some(held) = self.sessions.get_mut(&session)
+            && let Some(used) = self.sessions.get_mut(&session)
         {
-            *held = held.saturating_sub(bytes);
-            if *held == 0 {
+            *used = used.saturating_sub(bytes);
+            if *used == 0 {
                 self.sessions.remove(&session);
             }
         }
@@ -46,8 +46,9 @@ impl PathQuota {
 
     /// True if the session may use that many bytes more.
     pub fn has_room(&self, session: SessionId, bytes: u64) -> bool {
-        let held = self.sessions.get(&session).copied().unwrap_or_default();
-        let fits = self.all + bytes <= limits::SURPLUS && held + bytes <= limits::SESSION_SURPLUS;
+        let used = self.sessions.get(&session).copied().unwrap_or_default();
+        let fits = self.total + bytes <= limits::EXCESS_PATH_BYTES
+            && used + bytes <= limits::SESSION_EXCESS_PATH_BYTES;
         bytes == 0 || fits
     }
 }
@@ -59,19 +60,19 @@ mod tests {
     #[test]
     fn long_paths_are_limited_per_session_and_per_cluster() {
         let [one, other] = [1, 2].map(SessionId);
-        let mut held = PathQuota::default();
-        held.add(Some(one), limits::SESSION_SURPLUS - 5);
-        assert!(held.has_room(one, 5) && !held.has_room(one, 6) && held.has_room(other, 6));
+        let mut quota = PathQuota::default();
+        quota.add(Some(one), limits::SESSION_EXCESS_PATH_BYTES - 5);
+        assert!(quota.has_room(one, 5) && !quota.has_room(one, 6) && quota.has_room(other, 6));
         // The opens of the session wait for their client.
-        held.remove(Some(one), limits::SESSION_SURPLUS - 5);
-        held.add(None, limits::SESSION_SURPLUS - 5);
-        assert!(held.has_room(one, 6));
-        held.add(None, limits::SURPLUS - limits::SESSION_SURPLUS);
-        assert!(held.has_room(one, 5) && !held.has_room(one, 6));
-        held.add(Some(other), 10);
-        assert!(held.has_room(one, 0) && !held.has_room(one, 1));
-        held.remove(Some(other), 10);
-        held.remove(None, limits::SURPLUS - 5);
-        assert_eq!(held, PathQuota::default());
+        quota.remove(Some(one), limits::SESSION_EXCESS_PATH_BYTES - 5);
+        quota.add(None, limits::SESSION_EXCESS_PATH_BYTES - 5);
+        assert!(quota.has_room(one, 6));
+        quota.add(None, limits::EXCESS_PATH_BYTES - limits::SESSION_EXCESS_PATH_BYTES);
+        assert!(quota.has_room(one, 5) && !quota.has_room(one, 6));
+        quota.add(Some(other), 10);
+        assert!(quota.has_room(one, 0) && !quota.has_room(one, 1));
+        quota.remove(Some(other), 10);
+        quota.remove(None, limits::EXCESS_PATH_BYTES - 5);
+        assert_eq!(quota, PathQuota::default());
     }
 }

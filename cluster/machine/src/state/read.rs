@@ -9,13 +9,15 @@ use holdfast_proto::types::{
 };
 
 use super::*;
-use crate::command::{DomainSettings, LeaseName, OpenRef, Place, ShareSettings, Timers};
+use crate::command::{
+    ClusterTimers, DomainSettings, FileLocation, LeaseName, OpenRef, ShareSettings,
+};
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::version;
 
-impl State {
+impl ClusterState {
     /// Replicated time.
     pub fn time(&self) -> LogTime {
         self.time
@@ -32,7 +34,7 @@ impl State {
     }
 
     /// The cluster's timers.
-    pub fn timers(&self) -> Timers {
+    pub fn timers(&self) -> ClusterTimers {
         self.cluster.as_ref().map(|cluster| cluster.timers).unwrap_or_default()
     }
 
@@ -53,36 +55,36 @@ impl State {
         self.nodes.get(&node)
     }
 
-    /// True if `life` joined and has not ended. A suspected or doomed life has not ended.
-    pub fn is_current(&self, life: NodeLife) -> bool {
+    /// True if `incarnation` joined and has not ended. A suspected or doomed life has not ended.
+    pub fn is_current(&self, incarnation: NodeIncarnation) -> bool {
         self.nodes
-            .get(&life.node)
-            .is_some_and(|record| record.incarnation == life.incarnation && !record.has_ended())
+            .get(&incarnation.node)
+            .is_some_and(|record| record.incarnation == incarnation.number && !record.has_ended())
     }
 
     /// True if the node was removed from the cluster. Its id is never used again.
     pub fn is_removed(&self, node: NodeId) -> bool {
-        self.removed.contains(&node)
+        self.removed_nodes.contains(&node)
     }
 
     /// Every node that was removed.
     pub fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.removed.iter().copied()
+        self.removed_nodes.iter().copied()
     }
 
-    /// True once the log shows that `life` cannot touch the storage any more.
-    pub fn has_ended(&self, life: NodeLife) -> bool {
-        if self.is_removed(life.node) {
+    /// True once the log shows that `incarnation` cannot touch the storage any more.
+    pub fn has_ended(&self, incarnation: NodeIncarnation) -> bool {
+        if self.is_removed(incarnation.node) {
             return true;
         }
-        self.nodes.get(&life.node).is_some_and(|record| {
-            record.incarnation > life.incarnation
-                || record.incarnation == life.incarnation && record.has_ended()
+        self.nodes.get(&incarnation.node).is_some_and(|record| {
+            record.incarnation > incarnation.number
+                || record.incarnation == incarnation.number && record.has_ended()
         })
     }
 
     /// Planted bug: the opens of a suspected node are taken over before there is a proof of its end.
-    pub fn is_taken_early(&self, owner: NodeLife) -> bool {
+    pub fn is_reclaimable_before_fence(&self, owner: NodeIncarnation) -> bool {
         planted::is(PlantedBug::ReclaimBeforeFence)
             && self
                 .node(owner.node)
@@ -107,9 +109,9 @@ impl State {
     }
 
     /// The id that the mark file at the root of a volume must carry; none if the volume was never marked.
-    pub fn volume_mark(&self, volume: VolumeId) -> Option<Guid> {
-        let marks = &self.cluster.as_ref()?.volume_marks;
-        marks.iter().find(|known| known.volume == volume).map(|known| known.mark)
+    pub fn volume_guid(&self, volume: VolumeId) -> Option<Guid> {
+        let records = &self.cluster.as_ref()?.volume_marks;
+        records.iter().find(|record| record.volume == volume).map(|record| record.guid)
     }
 
     /// Volumes that failed an examination, by id.
@@ -120,11 +122,11 @@ impl State {
     /// Why nothing on the volume can be continuously available; none if it can.
     pub fn unfit_volume(&self, volume: VolumeId) -> Option<&str> {
         let unfit = self.unfit_volumes().iter().find(|unfit| unfit.volume == volume);
-        unfit.map(|unfit| unfit.why.as_str())
+        unfit.map(|unfit| unfit.reason.as_str())
     }
 
     /// True if opens on the share may be persistent: the share is to be continuously available, and its volume can be.
-    pub fn is_available(&self, share: &ShareSettings) -> bool {
+    pub fn is_continuously_available(&self, share: &ShareSettings) -> bool {
         share.continuously_available && self.unfit_volume(share.volume).is_none()
     }
 
@@ -180,7 +182,7 @@ impl State {
     }
 
     /// Log index of the last change of who may use a share, and of what is audited there.
-    pub fn access_changed(&self) -> u64 {
+    pub fn access_changed_index(&self) -> u64 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.access_changed)
     }
 
@@ -200,139 +202,147 @@ impl State {
     pub fn client_sessions(
         &self,
         client: ClientGuid,
-    ) -> impl Iterator<Item = (SessionId, NodeLife)> {
+    ) -> impl Iterator<Item = (SessionId, NodeIncarnation)> {
         self.indexes
             .client_sessions
             .range((client, SessionId(0))..=(client, SessionId(u64::MAX)))
-            .filter_map(|(_, id)| Some((*id, self.sessions.get(id)?.life)))
+            .filter_map(|(_, id)| Some((*id, self.sessions.get(id)?.incarnation)))
     }
 
     /// The dialect that a client uses on all of its connections; none if it has no session.
     pub fn client_dialect(&self, client: ClientGuid) -> Option<u16> {
-        let (session, _) = self.client_sessions(client).find(|(_, life)| self.counts(*life))?;
+        let (session, _) =
+            self.client_sessions(client).find(|(_, incarnation)| self.is_active(*incarnation))?;
         Some(self.sessions.get(&session)?.dialect)
     }
 
     /// The sessions that a life serves.
-    pub fn node_sessions(&self, life: NodeLife) -> impl Iterator<Item = SessionId> {
+    pub fn node_sessions(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = SessionId> {
         self.indexes
             .node_sessions
-            .range((life, SessionId(0))..=(life, SessionId(u64::MAX)))
+            .range((incarnation, SessionId(0))..=(incarnation, SessionId(u64::MAX)))
             .map(|(_, session)| *session)
     }
 
     // Files and opens. Each file is either in the replicated state or in what this node decides by itself.
 
     /// The replicated state, and what this node decides by itself.
-    fn parts(&self) -> impl Iterator<Item = &State> {
-        std::iter::once(self).chain(self.counterpart.as_deref())
+    fn layers(&self) -> impl Iterator<Item = &ClusterState> {
+        std::iter::once(self).chain(self.overlay.as_deref())
     }
 
     /// Every file that is open, waited for or about to be changed.
     pub fn files(&self) -> impl Iterator<Item = (FileKey, &FileState)> {
-        self.parts().flat_map(|part| part.files.iter()).map(|(key, file)| (*key, file.as_ref()))
+        self.layers().flat_map(|layer| layer.files.iter()).map(|(key, file)| (*key, file.as_ref()))
     }
 
     /// The state of a file; none if the file is not in use.
     pub fn file(&self, key: FileKey) -> Option<&FileState> {
-        self.parts().find_map(|part| part.files.get(&key)).map(|file| file.as_ref())
+        self.layers().find_map(|layer| layer.files.get(&key)).map(|file| file.as_ref())
     }
 
     /// Every open and its file, by id.
     pub fn opens(&self) -> impl Iterator<Item = (FileKey, &Open)> {
-        self.parts()
-            .flat_map(|part| part.indexes.opens.iter())
+        self.layers()
+            .flat_map(|layer| layer.indexes.opens.iter())
             .filter_map(|(id, file)| Some((*file, self.file(*file)?.open(*id)?)))
     }
 
     /// How many opens there are.
     pub fn open_count(&self) -> usize {
-        self.parts().map(|part| part.indexes.opens.len()).sum()
+        self.layers().map(|layer| layer.indexes.opens.len()).sum()
     }
 
     /// The file of an open.
-    pub fn file_of(&self, open: OpenId) -> Option<FileKey> {
-        self.parts().find_map(|part| part.indexes.opens.get(&open)).copied()
+    pub fn file_of_open(&self, open: OpenId) -> Option<FileKey> {
+        self.layers().find_map(|layer| layer.indexes.opens.get(&open)).copied()
     }
 
     /// An open.
     pub fn open(&self, id: OpenId) -> Option<&Open> {
-        self.file(self.file_of(id)?)?.open(id)
+        self.file(self.file_of_open(id)?)?.open(id)
     }
 
     /// The open if it is still of that generation.
-    pub fn open_at(&self, open: OpenRef) -> Option<&Open> {
+    pub fn open_by_ref(&self, open: OpenRef) -> Option<&Open> {
         self.open(open.open).filter(|found| found.generation == open.generation)
     }
 
     /// The opens of a session, by id.
     pub fn session_opens(&self, session: SessionId) -> impl Iterator<Item = OpenId> {
         let range = (session, OpenId(0))..=(session, OpenId(u64::MAX));
-        self.parts()
-            .flat_map(move |part| part.indexes.session_opens.range(range.clone()))
+        self.layers()
+            .flat_map(move |layer| layer.indexes.session_opens.range(range.clone()))
             .map(|(_, open)| *open)
     }
 
     /// The opens that a life serves, by id.
-    pub fn node_opens(&self, life: NodeLife) -> impl Iterator<Item = OpenId> {
-        let range = (life, OpenId(0))..=(life, OpenId(u64::MAX));
-        self.parts()
-            .flat_map(move |part| part.indexes.node_opens.range(range.clone()))
+    pub fn node_opens(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = OpenId> {
+        let range = (incarnation, OpenId(0))..=(incarnation, OpenId(u64::MAX));
+        self.layers()
+            .flat_map(move |layer| layer.indexes.node_opens.range(range.clone()))
             .map(|(_, open)| *open)
     }
 
     /// The nodes that serve an open of the file.
-    pub fn nodes_with_opens(&self, file: FileKey) -> Vec<NodeLife> {
-        self.file(file).map(FileState::nodes).unwrap_or_default()
+    pub fn nodes_with_opens(&self, file: FileKey) -> Vec<NodeIncarnation> {
+        self.file(file).map(FileState::serving_incarnations).unwrap_or_default()
     }
 
     /// Opens, intents and duties somewhere beneath a directory.
-    pub fn beneath(&self, dir: FileKey) -> impl Iterator<Item = Beneath> {
-        let from = (Bound::Included((dir, Beneath::Open(OpenId(0)))), Bound::Unbounded);
-        self.parts()
-            .flat_map(move |part| {
-                part.indexes.beneath.range(from).take_while(move |(above, _)| *above == dir)
+    pub fn subtree_items(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {
+        let from = (Bound::Included((dir, SubtreeItem::Open(OpenId(0)))), Bound::Unbounded);
+        self.layers()
+            .flat_map(move |layer| {
+                layer.indexes.subtree_items.range(from).take_while(move |(above, _)| *above == dir)
             })
-            .map(|(_, what)| *what)
+            .map(|(_, item)| *item)
     }
 
     /// Opens somewhere beneath a directory, disconnected ones too.
     pub fn opens_beneath(&self, dir: FileKey) -> impl Iterator<Item = OpenId> {
-        self.beneath(dir).filter_map(|what| match what {
-            Beneath::Open(open) => Some(open),
-            Beneath::Intent(_) | Beneath::Duty(_) => None,
+        self.subtree_items(dir).filter_map(|item| match item {
+            SubtreeItem::Open(open) => Some(open),
+            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
         })
     }
 
     /// The named streams of a file that are open, or about to be made or changed.
-    pub fn streams_in_use(&self, file: FileKey) -> impl Iterator<Item = Beneath> {
-        let is_its = move |place: &Place| place.parent == file && place.is_stream();
-        self.beneath(file).filter(move |what| match what {
-            Beneath::Open(open) => self.open(*open).is_some_and(|open| is_its(&open.place)),
-            Beneath::Intent(id) => self.intent(*id).is_some_and(|intent| is_its(&intent.place)),
-            Beneath::Duty(id) => {
-                self.duty(*id).is_some_and(|record| record.places().into_iter().any(is_its))
+    pub fn streams_in_use(&self, file: FileKey) -> impl Iterator<Item = SubtreeItem> {
+        let is_own_stream =
+            move |location: &FileLocation| location.parent == file && location.is_stream();
+        self.subtree_items(file).filter(move |item| match item {
+            SubtreeItem::Open(open) => {
+                self.open(*open).is_some_and(|open| is_own_stream(&open.location))
             }
+            SubtreeItem::Intent(id) => {
+                self.intent(*id).is_some_and(|intent| is_own_stream(&intent.location))
+            }
+            SubtreeItem::Duty(id) => self
+                .duty(*id)
+                .is_some_and(|record| record.locations().into_iter().any(is_own_stream)),
         })
     }
 
     /// The named streams of a file that are open.
     pub fn open_streams(&self, file: FileKey) -> BTreeSet<FileKey> {
-        let opened = |what| match what {
-            Beneath::Open(open) => self.file_of(open),
-            Beneath::Intent(_) | Beneath::Duty(_) => None,
+        let opened = |item| match item {
+            SubtreeItem::Open(open) => self.file_of_open(open),
+            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
         };
         self.streams_in_use(file).filter_map(opened).collect()
     }
 
     /// True if a named stream is in use that was opened by that name of its file.
     pub(crate) fn has_streams_in_use_by(&self, file: FileKey, name: &NameKey) -> bool {
-        let is_by = |place: &Place| NameKey::of(&place.of_parent()) == *name;
-        self.streams_in_use(file).any(|what| match what {
-            Beneath::Open(open) => self.open(open).is_some_and(|open| is_by(&open.place)),
-            Beneath::Intent(id) => self.intent(id).is_some_and(|intent| is_by(&intent.place)),
-            Beneath::Duty(id) => {
-                self.duty(id).is_some_and(|record| record.places().into_iter().any(is_by))
+        let is_by = |location: &FileLocation| NameKey::of(&location.parent_location()) == *name;
+        self.streams_in_use(file).any(|item| match item {
+            SubtreeItem::Open(open) => self.open(open).is_some_and(|open| is_by(&open.location)),
+            SubtreeItem::Intent(id) => {
+                self.intent(id).is_some_and(|intent| is_by(&intent.location))
+            }
+            SubtreeItem::Duty(id) => {
+                self.duty(id).is_some_and(|record| record.locations().into_iter().any(is_by))
             }
         })
     }
@@ -342,16 +352,16 @@ impl State {
         self.file(file).is_some_and(FileState::delete_pending)
     }
 
-    /// True if the name at `place` is deleted with the last open by it.
-    pub fn is_deleted_at(&self, file: FileKey, place: &Place) -> bool {
-        self.file(file).is_some_and(|file| file.is_deleted_at(place))
+    /// True if the name at `location` is deleted with the last open by it.
+    pub fn is_delete_pending_at(&self, file: FileKey, location: &FileLocation) -> bool {
+        self.file(file).is_some_and(|file| file.is_delete_pending_at(location))
     }
 
-    /// What keeps a name at `place` from being used now: its reservation, or a rename of a directory above it.
-    pub(crate) fn name_in_use(&self, place: &Place) -> Option<WaitOn> {
-        let name = NameKey::of(place);
+    /// What keeps a name at `location` from being used now: its reservation, or a rename of a directory above it.
+    pub(crate) fn name_blocker(&self, location: &FileLocation) -> Option<WaitTarget> {
+        let name = NameKey::of(location);
         if self.reservation(&name).is_some() {
-            return Some(WaitOn::Name(name));
+            return Some(WaitTarget::Name(name));
         }
         let moving = |dir: &FileKey| {
             self.file(*dir)
@@ -359,15 +369,15 @@ impl State {
                 .and_then(|duty| self.duty(duty))
                 .is_some_and(|record| matches!(record.duty.kind, DutyKind::Rename { .. }))
         };
-        let above = place.ancestors.iter().chain([&place.parent]);
+        let above = location.ancestors.iter().chain([&location.parent]);
         let above = above.copied().find(moving);
         sometimes!("name_beneath_a_directory_that_moves", above.is_some());
-        above.map(WaitOn::File)
+        above.map(WaitTarget::File)
     }
 
-    /// The directory above `place` that a node is renaming on the storage. Until that ends, the path of `place` may be
+    /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location` may be
     /// out of date. Always none before version 9, in which nothing beneath such a directory was open.
-    pub fn moving_directory_above(&self, place: &Place) -> Option<FileKey> {
+    pub fn moving_directory_above(&self, location: &FileLocation) -> Option<FileKey> {
         if self.version() < version::RENAME_MOVES_OWN_OPENS {
             return None;
         }
@@ -377,34 +387,35 @@ impl State {
                 matches!(record.duty.kind, DutyKind::Rename { directory: true, .. })
             })
         };
-        place.ancestors.iter().copied().chain([place.parent]).find(is_moving)
+        location.ancestors.iter().copied().chain([location.parent]).find(is_moving)
     }
 
-    /// True while a node removes the name at `place` from the storage, or has to finish another step before that.
-    pub fn is_being_deleted(&self, file: FileKey, place: &Place) -> bool {
+    /// True while a node removes the name at `location` from the storage, or has to finish another step before that.
+    pub fn is_being_deleted(&self, file: FileKey, location: &FileLocation) -> bool {
         let Some(state) = self.file(file) else { return false };
-        let name = NameKey::of(place);
+        let name = NameKey::of(location);
         let duty = state.duty().and_then(|id| self.duty(id)).map(|record| &record.duty.kind);
-        if let Some(DutyKind::Delete { place, .. }) = duty
-            && NameKey::of(place) == name
+        if let Some(DutyKind::Delete { location, .. }) = duty
+            && NameKey::of(location) == name
         {
             return true;
         }
-        let is_doomed = state.doomed.iter().any(|(_, doomed)| NameKey::of(doomed) == name);
-        is_doomed
+        let is_queued =
+            state.queued_deletions.iter().any(|(_, queued)| NameKey::of(queued) == name);
+        is_queued
             && (duty.is_some()
                 || state.overwriting.is_some()
                 || self.reservation(&name).is_some()
-                || self.moving_directory_above(place).is_some())
+                || self.moving_directory_above(location).is_some())
     }
 
     /// The path of an open that clients and administrators are shown. A file that lost its name to another file by a
     /// rename is shown with its former path.
-    pub fn told_path<'a>(&self, open: &'a Open) -> &'a str {
-        let file = self.file_of(open.id).and_then(|file| self.file(file));
-        let is_nameless = file.is_some_and(|file| file.is_nameless_at(&open.place));
-        let former = open.former_path.as_deref().filter(|_| is_nameless);
-        former.unwrap_or(&open.place.path)
+    pub fn displayed_path<'a>(&self, open: &'a Open) -> &'a str {
+        let file = self.file_of_open(open.id).and_then(|file| self.file(file));
+        let is_replaced = file.is_some_and(|file| file.is_replaced_at(&open.location));
+        let former = open.former_path.as_deref().filter(|_| is_replaced);
+        former.unwrap_or(&open.location.path)
     }
 
     /// True if a byte-range lock forbids `open` to read (or write) that range.
@@ -420,34 +431,40 @@ impl State {
     }
 
     /// True if a lease must be broken before the content is changed through `open`.
-    pub fn foreign_read_leases(&self, file: FileKey, open: OpenId) -> bool {
-        self.file(file)
-            .is_some_and(|file| file.open(open).is_some_and(|open| file.foreign_read_leases(open)))
+    pub fn has_read_leases_to_break(&self, file: FileKey, open: OpenId) -> bool {
+        self.file(file).is_some_and(|file| {
+            file.open(open).is_some_and(|open| file.has_read_leases_to_break(open))
+        })
     }
 
     /// True if a lease loses READ, its client can be notified, and no node has reported that it was. A change of the
     /// content through `open` must wait for that.
-    pub fn foreign_untold_leases(&self, file: FileKey, open: OpenId) -> bool {
+    pub fn has_unsent_read_breaks(&self, file: FileKey, open: OpenId) -> bool {
         let Some(state) = self.file(file) else { return false };
         let own = state.open(open).and_then(Open::lease_id);
         state.leases().any(|(id, lease)| {
-            id.yields_to(lease, own) && lease.awaits_telling() && self.is_reachable(id)
+            id.is_broken_by_write(lease, own)
+                && lease.has_unsent_read_break()
+                && self.is_lease_reachable(id)
         })
     }
 
     /// A lease and the file that it is on.
     pub fn lease(&self, id: LeaseId) -> Option<(FileKey, &Lease)> {
-        let file = *self.parts().find_map(|part| part.indexes.leases.get(&id))?;
+        let file = *self.layers().find_map(|layer| layer.indexes.leases.get(&id))?;
         Some((file, self.file(file)?.lease(id)?))
     }
 
     /// Leases of a client with a break notification that may not have reached it yet.
-    pub fn client_notifications(&self, client: ClientGuid) -> impl Iterator<Item = LeaseId> {
+    pub fn leases_with_pending_notifications(
+        &self,
+        client: ClientGuid,
+    ) -> impl Iterator<Item = LeaseId> {
         let first = LeaseId { client_guid: client, key: LeaseName::Key(Default::default()) };
         let from = (Bound::Included(first), Bound::Unbounded);
-        self.parts()
-            .flat_map(move |part| {
-                let found = part.indexes.notifications.range(from);
+        self.layers()
+            .flat_map(move |layer| {
+                let found = layer.indexes.pending_notifications.range(from);
                 found.take_while(move |id| id.client_guid == client)
             })
             .copied()
@@ -459,9 +476,10 @@ impl State {
         guid: CreateGuid,
     ) -> impl Iterator<Item = (ClientGuid, GuidUse)> {
         let first = (guid, ClientGuid::ZERO, GuidUse::Intent(IntentId(0)));
-        self.parts().flat_map(move |part| {
-            let uses = part.indexes.create_guids.range((Bound::Included(first), Bound::Unbounded));
-            uses.take_while(move |(used, _, _)| *used == guid).map(|(_, client, by)| (*client, *by))
+        self.layers().flat_map(move |layer| {
+            let uses = layer.indexes.create_guids.range((Bound::Included(first), Bound::Unbounded));
+            uses.take_while(move |(used, _, _)| *used == guid)
+                .map(|(_, client, guid_use)| (*client, *guid_use))
         })
     }
 
@@ -469,47 +487,50 @@ impl State {
 
     /// Every intent that is under way.
     pub fn intents(&self) -> impl Iterator<Item = (IntentId, &Intent)> {
-        self.parts().flat_map(|part| part.intents.iter()).map(|(id, intent)| (*id, intent.as_ref()))
+        self.layers()
+            .flat_map(|layer| layer.intents.iter())
+            .map(|(id, intent)| (*id, intent.as_ref()))
     }
 
     /// An intent that is under way.
     pub fn intent(&self, id: IntentId) -> Option<&Intent> {
-        self.parts().find_map(|part| part.intents.get(&id)).map(|intent| intent.as_ref())
+        self.layers().find_map(|layer| layer.intents.get(&id)).map(|intent| intent.as_ref())
     }
 
     /// Every duty that is under way.
     pub fn duties(&self) -> impl Iterator<Item = &DutyRecord> {
-        self.parts().flat_map(|part| part.duties.values()).map(|record| record.as_ref())
+        self.layers().flat_map(|layer| layer.duties.values()).map(|record| record.as_ref())
     }
 
     /// A duty that is under way.
     pub fn duty(&self, id: DutyId) -> Option<&DutyRecord> {
-        self.parts().find_map(|part| part.duties.get(&id)).map(|record| record.as_ref())
+        self.layers().find_map(|layer| layer.duties.get(&id)).map(|record| record.as_ref())
     }
 
     /// The reservation of a name; none if the name is free.
-    pub fn reservation(&self, key: &NameKey) -> Option<&Reservation> {
-        self.parts().find_map(|part| part.indexes.names.get(key))
+    pub fn reservation(&self, key: &NameKey) -> Option<&NameReservation> {
+        self.layers().find_map(|layer| layer.indexes.reservations.get(key))
     }
 
     /// Every waiting request, in the order in which they began to wait.
-    pub fn waits(&self) -> impl Iterator<Item = (WaitNumber, &Wait)> {
-        self.parts()
-            .flat_map(|part| part.waits.iter())
+    pub fn waits(&self) -> impl Iterator<Item = (WaitNumber, &WaitingRequest)> {
+        self.layers()
+            .flat_map(|layer| layer.waits.iter())
             .map(|(number, wait)| (*number, wait.as_ref()))
     }
 
     /// The waiting request of a submit.
-    pub fn wait(&self, submit: SubmitId) -> Option<&Wait> {
+    pub fn wait(&self, submit: SubmitId) -> Option<&WaitingRequest> {
         let mut found =
-            self.parts().filter_map(|part| part.waits.get(part.indexes.waits.get(&submit)?));
+            self.layers().filter_map(|layer| layer.waits.get(layer.indexes.waits.get(&submit)?));
         found.next().map(|wait| wait.as_ref())
     }
 
     /// The outcome of a submit, as long as it is remembered. [`Outcome::Waiting`] while the request waits.
     pub fn outcome_of(&self, submit: SubmitId) -> Option<&Outcome> {
-        let life = NodeLife { node: submit.node, incarnation: submit.incarnation };
-        self.parts().find_map(|part| part.windows.get(&life)?.outcome(submit.sequence))
+        let incarnation = NodeIncarnation { node: submit.node, number: submit.incarnation };
+        self.layers()
+            .find_map(|layer| layer.submit_histories.get(&incarnation)?.outcome(submit.sequence))
     }
 
     // Time.
@@ -525,14 +546,14 @@ impl State {
     }
 
     /// Every deadline, in order.
-    pub fn deadlines(&self) -> impl Iterator<Item = (LogTime, DeadlineRow)> {
+    pub fn deadlines(&self) -> impl Iterator<Item = (LogTime, DeadlineAction)> {
         self.indexes.deadlines.iter().copied()
     }
 
     /// The name of the share through which `open` was opened, if that still exists, and the path below the share's root
     /// as spelt on the storage.
     pub fn share_path<'a>(&'a self, open: &'a Open) -> (Option<&'a str>, &'a str) {
-        let path = self.told_path(open);
+        let path = self.displayed_path(open);
         let Some(share) = self.share(open.share) else { return (None, path) };
         let root = share.settings.path.trim_matches('/');
         let below = path.strip_prefix(root).unwrap_or(path);

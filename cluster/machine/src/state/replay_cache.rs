@@ -7,7 +7,7 @@
 use imbl::OrdSet;
 
 use super::limits;
-use crate::outcome::Refusal;
+use crate::outcome::CommandRefusal;
 
 /// Age at which an authenticator may be forgotten: the 5 minutes for which Kerberos accepts it, and as much again for
 /// differences between the clocks of the nodes.
@@ -34,24 +34,24 @@ impl ReplayCache {
 
     /// Adds an authenticator. Refused with `Exists` if it is a replay, with `AccessDenied` if it is too old to tell, and
     /// with `InsufficientResources` if the table is full of authenticators that are still valid at `now`.
-    pub fn record(&mut self, time: u64, digest: [u8; 16], now: u64) -> Result<(), Refusal> {
+    pub fn record(&mut self, time: u64, digest: [u8; 16], now: u64) -> Result<(), CommandRefusal> {
         if self.contains(time, digest) {
-            return Err(Refusal::Exists);
+            return Err(CommandRefusal::Exists);
         }
         if time < self.forgotten_before {
-            return Err(Refusal::AccessDenied);
+            return Err(CommandRefusal::AccessDenied);
         }
         self.forget_before(now.saturating_sub(RETENTION_SECONDS));
         if self.authenticators.len() >= limits::AUTHENTICATORS {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
         self.authenticators.insert((time, digest));
         Ok(())
     }
 
     fn forget_before(&mut self, end: u64) {
-        let surplus = self.authenticators.len().saturating_sub(ROWS_ALWAYS_KEPT);
-        for _ in 0..surplus.min(REMOVALS_MAX) {
+        let excess = self.authenticators.len().saturating_sub(ROWS_ALWAYS_KEPT);
+        for _ in 0..excess.min(REMOVALS_MAX) {
             let oldest = self.authenticators.get_min().filter(|(time, _)| *time < end);
             let Some(&(time, _)) = oldest else { return };
             self.authenticators.remove_min();
@@ -80,8 +80,8 @@ mod tests {
     fn a_full_cache_refuses_new_authenticators_until_old_ones_have_expired() {
         let mut cache = filled(limits::AUTHENTICATORS);
         let now = NOW + RETENTION_SECONDS;
-        assert_eq!(cache.record(now, digest(0), now), Err(Refusal::InsufficientResources));
-        assert_eq!(cache.record(NOW, digest(0), now), Err(Refusal::Exists));
+        assert_eq!(cache.record(now, digest(0), now), Err(CommandRefusal::InsufficientResources));
+        assert_eq!(cache.record(NOW, digest(0), now), Err(CommandRefusal::Exists));
         assert_eq!(cache.record(now, digest(0), now + 1), Ok(()));
         assert_eq!(cache.authenticators.len(), limits::AUTHENTICATORS - REMOVALS_MAX + 1);
     }
@@ -92,7 +92,7 @@ mod tests {
         let next_year = NOW + 365 * 86_400;
         assert_eq!(cache.record(next_year, digest(0), next_year), Ok(()));
         assert!(!cache.contains(NOW, digest(0)));
-        assert_eq!(cache.record(NOW, digest(0), NOW), Err(Refusal::AccessDenied));
+        assert_eq!(cache.record(NOW, digest(0), NOW), Err(CommandRefusal::AccessDenied));
         assert_eq!(cache.record(NOW + 1, digest(0), NOW + 1), Ok(()));
     }
 }

@@ -3,13 +3,13 @@
 
 use holdfast_proto::types::{ClientGuid, Sid};
 
-use crate::command::{ClientPath, NodeLife};
+use crate::command::{ClientPath, NodeIncarnation};
 
 /// A session that logged on.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SessionRecord {
     /// The life that serves the session. A session never moves to another one.
-    pub life: NodeLife,
+    pub incarnation: NodeIncarnation,
     pub user: String,
     pub client_guid: ClientGuid,
     pub dialect: u16,

@@ -4,10 +4,10 @@
 
 use holdfast_proto::types::{Guid, ShareId, Sid, VolumeId};
 
-use crate::command::{DomainSettings, ShareEntry, ShareSettings, Timers, UserSettings};
-use crate::state::CoherenceRecord;
+use crate::command::{ClusterTimers, DomainSettings, ShareEntry, ShareSettings, UserSettings};
 #[cfg(doc)]
-use crate::state::State;
+use crate::state::ClusterState;
+use crate::state::CoherenceRecord;
 
 /// The identity of the cluster, and settings that concern all of it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -15,17 +15,17 @@ pub struct ClusterInfo {
     pub cluster_id: Guid,
     pub server_guid: Guid,
     pub name: String,
-    pub timers: Timers,
+    pub timers: ClusterTimers,
     /// Every new session must be encrypted.
     pub encrypt_data: bool,
     /// Clients that cannot encrypt are accepted although the cluster or a share requires encryption.
     pub accept_unencrypted: bool,
     /// Volumes that failed an examination and have not passed one since, by id.
     pub unfit_volumes: Vec<UnfitVolume>,
-    /// The version of the state machine that has begun; 0: the first ([`State::version`]).
+    /// The version of the state machine that has begun; 0: the first ([`ClusterState::version`]).
     pub(crate) version: u32,
     /// The marks of volumes, ordered by the volumes' ids.
-    pub(crate) volume_marks: Vec<VolumeMark>,
+    pub(crate) volume_marks: Vec<VolumeGuidRecord>,
     /// The domain in which the cluster is a member.
     pub domain: Option<DomainSettings>,
     /// Events of the whole cluster that the nodes write to their audit logs, as a bit mask.
@@ -40,9 +40,9 @@ pub struct ClusterInfo {
 
 /// The id that the mark file at the root of a volume carries.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct VolumeMark {
+pub struct VolumeGuidRecord {
     pub volume: VolumeId,
-    pub mark: Guid,
+    pub guid: Guid,
 }
 
 /// A volume on which nothing can be continuously available.
@@ -50,7 +50,7 @@ pub struct VolumeMark {
 pub struct UnfitVolume {
     pub volume: VolumeId,
     /// The reason, for administrators.
-    pub why: String,
+    pub reason: String,
 }
 
 /// A share. If it is removed and created again under the same name, it gets another id.

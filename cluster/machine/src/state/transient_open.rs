@@ -5,9 +5,9 @@
 
 use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, OpenId};
 
-use super::{Contender, Contention, FileState, ShareMode, State, limits};
-use crate::command::{Command, Durability, NodeLife, OpenRef, OpenTerms, Place};
-use crate::outcome::{Barrier, OpenGrant};
+use super::{ClusterState, ConflictResolution, Contender, FileState, ShareMode, limits};
+use crate::command::{Command, FileLocation, NodeIncarnation, OpenDurability, OpenRef, OpenTerms};
+use crate::outcome::{GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
 
 /// The most access that a transient open has.
@@ -23,22 +23,27 @@ const ACCESS_MAX: AccessMask = AccessMask(
 pub struct TransientOpen<'c> {
     pub terms: &'c OpenTerms,
     pub file: FileKey,
-    pub place: &'c Place,
+    pub location: &'c FileLocation,
     directory: bool,
 }
 
 impl<'c> TransientOpen<'c> {
     /// None if the command asks for something that has to be recorded, or opens a stream.
-    pub fn of(command: &'c Command) -> Option<TransientOpen<'c>> {
-        let Command::OpenFile { terms, file, place, directory } = command else { return None };
-        let is_enough = ACCESS_MAX.contains(terms.access)
+    pub fn from_command(command: &'c Command) -> Option<TransientOpen<'c>> {
+        let Command::OpenFile { terms, file, location, directory } = command else { return None };
+        let is_transient = ACCESS_MAX.contains(terms.access)
             && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-            && terms.durability == Durability::None
+            && terms.durability == OpenDurability::None
             && terms.lease.is_none()
             && terms.oplock == 0
             && terms.app_instance.is_none()
-            && !place.is_stream();
-        is_enough.then_some(TransientOpen { terms, file: *file, place, directory: *directory })
+            && !location.is_stream();
+        is_transient.then_some(TransientOpen {
+            terms,
+            file: *file,
+            location,
+            directory: *directory,
+        })
     }
 
     /// The open as its response describes it. `number` distinguishes the transient opens of one node.
@@ -47,20 +52,20 @@ impl<'c> TransientOpen<'c> {
         OpenGrant {
             open: OpenRef { open: OpenId(limits::OPEN_ID_END + number), generation: 1 },
             file: self.file,
-            place: self.place.clone(),
+            location: self.location.clone(),
             directory: self.directory,
             share: terms.share,
             action: CreateAction::Opened,
             access: terms.access,
             share_access: terms.share_access,
             create_options: terms.create_options,
-            durability: Durability::None,
+            durability: OpenDurability::None,
             create_guid: None,
             lease: None,
             oplock: 0,
             channel_sequence: terms.channel_sequence,
-            attached: false,
-            barrier: Barrier::default(),
+            reattached: false,
+            barrier: GrantBarrier::default(),
             search: None,
             position: 0,
             mode: 0,
@@ -75,29 +80,30 @@ impl OpenRef {
     }
 }
 
-impl State {
+impl ClusterState {
     /// True if the command of `open` would be granted at once, and would break no lease. False if it would be refused or
-    /// would wait, or if only another node than that of `life` knows.
-    pub fn allows_transient(&self, life: NodeLife, open: TransientOpen<'_>) -> bool {
-        let TransientOpen { terms, file, place, .. } = open;
+    /// would wait, or if only another node than that of `incarnation` knows.
+    pub fn allows_transient(&self, incarnation: NodeIncarnation, open: TransientOpen<'_>) -> bool {
+        let TransientOpen { terms, file, location, .. } = open;
         // Directories are always decided in the log.
         let is_in_log = open.directory && self.delegates_by_directory();
-        let is_own = |dir| self.delegation(dir).is_some_and(|it| it.holder == life);
-        let is_known_here = is_in_log
-            || self.delegated_at(place, Some(file)).all(is_own)
+        let is_own = |dir| self.delegation(dir).is_some_and(|it| it.holder == incarnation);
+        let is_state_visible = is_in_log
+            || self.delegations_covering(location, Some(file)).all(is_own)
             || planted::is(PlantedBug::TransientOpenIgnoresHolder);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };
-        let reachable = |lease| self.is_reachable(lease);
-        let doomed = |life| self.is_doomed(life);
-        let is_free = |state: &FileState| {
-            !state.is_deleted_at(place)
-                && !state.is_overwritten()
-                && state.contend(&contender, &reachable, &doomed) == Contention::default()
+        let reachable = |lease| self.is_lease_reachable(lease);
+        let is_partially_fenced = |incarnation| self.is_partially_fenced(incarnation);
+        let has_no_conflict = |state: &FileState| {
+            !state.is_delete_pending_at(location)
+                && !state.is_being_overwritten()
+                && state.resolve_open_conflicts(&contender, &reachable, &is_partially_fenced)
+                    == ConflictResolution::default()
         };
-        is_known_here
+        is_state_visible
             && self.share(terms.share).is_some()
-            && self.name_in_use(place).is_none()
-            && self.file(file).is_none_or(is_free)
+            && self.name_blocker(location).is_none()
+            && self.file(file).is_none_or(has_no_conflict)
     }
 }

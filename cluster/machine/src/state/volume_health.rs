@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::VolumeId;
 
-use super::{NodeRecord, NodeStatus, State};
+use super::{ClusterState, NodeRecord, NodeStatus};
 
 impl NodeRecord {
     /// True if the node has reported that it does not reach the storage of the volume.
@@ -11,9 +11,9 @@ impl NodeRecord {
     }
 }
 
-impl State {
+impl ClusterState {
     /// True if a node reports an outage of the volume, and no live node reaches it. Clients cannot reconnect then.
-    pub fn is_unreachable(&self, volume: VolumeId) -> bool {
+    pub fn is_volume_unreachable(&self, volume: VolumeId) -> bool {
         let reaches = |record: &NodeRecord| {
             record.status == NodeStatus::Live && !record.has_outage_of(volume)
         };

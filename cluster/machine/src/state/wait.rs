@@ -5,7 +5,7 @@ use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, FoldedName};
 use imbl::OrdSet;
 
 use super::intent::NameHolder;
-use crate::command::{Command, IntentId, OpenTerms, Place, SubmitId};
+use crate::command::{Command, FileLocation, IntentId, OpenTerms, SubmitId};
 use crate::log_time::LogTime;
 
 /// The order in which requests began to wait: a counter in the state, never reused.
@@ -20,15 +20,15 @@ pub struct NameKey {
 }
 
 impl NameKey {
-    /// The key of `place`'s last component.
-    pub fn of(place: &Place) -> NameKey {
-        NameKey { parent: place.parent, name: place.folded() }
+    /// The key of `location`'s last component.
+    pub fn of(location: &FileLocation) -> NameKey {
+        NameKey { parent: location.parent, name: location.folded_name() }
     }
 }
 
 /// What has to change before a waiting request can be decided.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
-pub enum WaitOn {
+pub enum WaitTarget {
     /// The file's handle state: a lease break, a lock, a step on the storage.
     File(FileKey),
     /// The name's reservation.
@@ -39,15 +39,15 @@ pub enum WaitOn {
 
 /// A waiting request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Wait {
+pub struct WaitingRequest {
     pub submit: SubmitId,
-    pub on: WaitOn,
+    pub target: WaitTarget,
     /// When the request is refused. None for a byte-range lock, which waits until its client cancels it.
     pub deadline: Option<LogTime>,
     pub command: Command,
 }
 
-impl Wait {
+impl WaitingRequest {
     /// The terms of a CREATE that waits.
     pub(crate) fn terms(&self) -> Option<&OpenTerms> {
         match &self.command {
@@ -64,7 +64,7 @@ impl Wait {
 
 /// The reservation of a name: what holds it, and which requests wait for it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Reservation {
+pub struct NameReservation {
     pub holder: NameHolder,
     pub(crate) waiters: OrdSet<WaitNumber>,
 }

@@ -1,15 +1,15 @@
 //! Inconsistent snapshots are refused, each because of the invariant that it breaks.
 
 use holdfast_machine::encoding::{EncodingError, decode_snapshot, encode_snapshot};
-use holdfast_proto::pb::log::{FileKey, LockRange, NodeLife};
+use holdfast_proto::pb::log::{FileKey, LockRange, NodeIncarnation};
 use holdfast_proto::pb::snapshot::binding::{Bound, Disconnected, Kind as Binding};
 use holdfast_proto::pb::snapshot::{self as pb, Snapshot};
 use prost::Message;
 
-use crate::world::World;
+use crate::world::TestCluster;
 
 /// One file that two clients read and lock, a lock that waits, and a file that is being made.
-const STORY: [&str; 12] = [
+const SETUP_COMMANDS: [&str; 12] = [
     "join n1",
     "join n2",
     "join n3",
@@ -25,7 +25,7 @@ const STORY: [&str; 12] = [
 ];
 
 /// A change of the snapshot, and a part of the expected error.
-type Case = (fn(&mut Snapshot), &'static str);
+type CorruptionCase = (fn(&mut Snapshot), &'static str);
 
 fn open(snapshot: &mut Snapshot, at: usize) -> &mut pb::Open {
     &mut snapshot.files[0].opens[at]
@@ -36,9 +36,9 @@ fn bind(snapshot: &mut Snapshot, at: usize, binding: Binding) {
 }
 
 /// An earlier life of the first node.
-const GONE: NodeLife = NodeLife { node: 1, incarnation: 1 };
+const ENDED_INCARNATION: NodeIncarnation = NodeIncarnation { node: 1, number: 1 };
 
-const CASES: [Case; 27] = [
+const CASES: [CorruptionCase; 27] = [
     (|s| s.files[0].opens.clear(), "has no open"),
     (
         |s| {
@@ -53,7 +53,7 @@ const CASES: [Case; 27] = [
     (
         |s| {
             let session = s.sessions[0].id;
-            bind(s, 0, Binding::Bound(Bound { life: Some(GONE), session }));
+            bind(s, 0, Binding::Bound(Bound { incarnation: Some(ENDED_INCARNATION), session }));
         },
         "does not serve it",
     ),
@@ -90,25 +90,28 @@ const CASES: [Case; 27] = [
     ),
     (|s| s.files[0].duty = Some(7), "its duty is not there"),
     (|s| s.files[0].overwriting = Some(7), "the intent that overwrites it is not there"),
-    (|s| s.intents[1].place = s.intents[0].place.clone(), "is held by"),
-    (|s| s.intents[0].owner = Some(GONE), "is cut off and has to carry something out"),
+    (|s| s.intents[1].location = s.intents[0].location.clone(), "is held by"),
+    (|s| s.intents[0].owner = Some(ENDED_INCARNATION), "is cut off and has to carry something out"),
     (
         |s| s.files.iter_mut().for_each(|file| file.key.as_mut().unwrap().volume = 9),
         "does not know it",
     ),
     (|s| s.waits[0].submit.as_mut().unwrap().incarnation = 99, "waits for a life that ended"),
-    (|s| s.windows[0].life = Some(GONE), "and has a window"),
+    (|s| s.windows[0].incarnation = Some(ENDED_INCARNATION), "and has a window"),
     (|s| s.removed_nodes = vec![3], "was removed and has a life"),
-    (|s| s.nodes[2].left_volumes = vec![1], "is doomed and Live"),
-    (|s| s.carriers = vec![GONE], "has ended and takes addresses"),
+    (|s| s.nodes[2].unfenced_volumes = vec![1], "is doomed and Live"),
+    (|s| s.carriers = vec![ENDED_INCARNATION], "has ended and takes addresses"),
     (
-        |s| s.addresses = vec![address(|address| address.holder = Some(GONE))],
+        |s| s.addresses = vec![address(|address| address.holder = Some(ENDED_INCARNATION))],
         "its holder has ended",
     ),
-    (|s| s.addresses = vec![address(|address| address.doubted = Some(1))], "and is doubted"),
+    (
+        |s| s.addresses = vec![address(|address| address.holder_suspected_at = Some(1))],
+        "and is doubted",
+    ),
     (
         |s| {
-            let holder = s.windows[0].life;
+            let holder = s.windows[0].incarnation;
             s.addresses = vec![address(|address| address.holder = holder)];
         },
         "it has a holder and waits",
@@ -116,41 +119,44 @@ const CASES: [Case; 27] = [
 ];
 
 /// Changes that do not make the decoder refuse a snapshot, but that tests and the simulator find.
-const ODD: [Case; 2] = [
+const DECODABLE_CASES: [CorruptionCase; 2] = [
     (|s| open(s, 0).share_access = 0, "do not share it"),
     (|s| s.files[0].locks.clear(), "it waits although it could be decided"),
 ];
 
 fn address(change: impl Fn(&mut pb::Address)) -> pb::Address {
-    let mut address =
-        pb::Address { address: vec![192, 0, 2, 1], free_from: Some(1), ..pb::Address::default() };
+    let mut address = pb::Address {
+        address: vec![192, 0, 2, 1],
+        assignable_at: Some(1),
+        ..pb::Address::default()
+    };
     change(&mut address);
     address
 }
 
 #[test]
 fn an_inconsistent_snapshot_is_refused() {
-    let mut world = World::new();
-    let told: String = STORY.iter().map(|line| world.answer(line)).collect();
-    assert!(!told.contains("refused"), "{told}");
-    let whole = Snapshot::decode(encode_snapshot(&world.state)).unwrap();
-    assert!(decode_snapshot(&whole.encode_to_vec()).is_ok());
-    let mut wrong = Vec::new();
+    let mut cluster = TestCluster::new();
+    let output: String = SETUP_COMMANDS.iter().map(|line| cluster.run_line(line)).collect();
+    assert!(!output.contains("refused"), "{output}");
+    let intact = Snapshot::decode(encode_snapshot(&cluster.state)).unwrap();
+    assert!(decode_snapshot(&intact.encode_to_vec()).is_ok());
+    let mut failures = Vec::new();
     for (number, (change, expected)) in CASES.iter().enumerate() {
-        let mut broken = whole.clone();
+        let mut broken = intact.clone();
         change(&mut broken);
         match decode_snapshot(&broken.encode_to_vec()) {
-            Err(EncodingError::Inconsistent(why)) if why.contains(expected) => {}
-            other => wrong.push(format!("{number}, «{expected}»: {:?}", other.err())),
+            Err(EncodingError::Inconsistent(message)) if message.contains(expected) => {}
+            other => failures.push(format!("{number}, «{expected}»: {:?}", other.err())),
         }
     }
-    for (change, expected) in ODD {
-        let mut odd = whole.clone();
+    for (change, expected) in DECODABLE_CASES {
+        let mut odd = intact.clone();
         change(&mut odd);
-        let checked = decode_snapshot(&odd.encode_to_vec()).unwrap().check();
-        if !checked.as_ref().is_err_and(|why| why.contains(expected)) {
-            wrong.push(format!("«{expected}»: {checked:?}"));
+        let checked = decode_snapshot(&odd.encode_to_vec()).unwrap().check_invariants();
+        if !checked.as_ref().is_err_and(|message| message.contains(expected)) {
+            failures.push(format!("«{expected}»: {checked:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

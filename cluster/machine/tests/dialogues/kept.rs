@@ -2,13 +2,13 @@
 
 use holdfast_machine::command::{AppInstance, AppInstanceVersion, Command, OpenRef};
 
-use crate::words::{self, Words};
+use crate::words::{self, CommandLine};
 
-pub fn command(open: OpenRef, words: &Words) -> Command {
+pub fn command(open: OpenRef, words: &CommandLine) -> Command {
     match words.name {
-        "effective" => Command::GrantEffective { open },
+        "effective" => Command::GrantBarrierPassed { open },
         "give-up" => Command::CloseDisconnected { open },
-        "use" => Command::NoteUse { open },
+        "use" => Command::RecordOpenUsed { open },
         "resilient" => {
             Command::MakeResilient { open, timeout_millis: words.number("timeout").unwrap() }
         }
@@ -17,7 +17,7 @@ pub fn command(open: OpenRef, words: &Words) -> Command {
             position: words.number("at").unwrap(),
             mode: words.number("mode").unwrap_or(0) as u32,
         },
-        "search" => Command::NoteSearch {
+        "search" => Command::RecordSearchPosition {
             open,
             pattern: words.bare[1].to_owned(),
             last_name: words.bare[2].to_owned(),
@@ -27,7 +27,7 @@ pub fn command(open: OpenRef, words: &Words) -> Command {
 }
 
 /// Parses `app=vm`, or `app=vm:1.2` with a version.
-pub fn app_instance(words: &Words) -> Option<AppInstance> {
+pub fn app_instance(words: &CommandLine) -> Option<AppInstance> {
     let (id, version) = match words.text("app")?.split_once(':') {
         Some((id, version)) => (id, version.split_once('.')),
         None => (words.text("app")?, None),

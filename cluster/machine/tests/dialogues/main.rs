@@ -14,15 +14,15 @@ mod world;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use world::World;
+use world::TestCluster;
 
-fn stories(dir: &Path, found: &mut Vec<PathBuf>) {
+fn collect_dialogue_files(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut entries: Vec<PathBuf> =
         fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     entries.sort();
     for path in entries {
         if path.is_dir() {
-            stories(&path, found);
+            collect_dialogue_files(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "txt") {
             found.push(path);
         }
@@ -30,65 +30,67 @@ fn stories(dir: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Number of differences after which the test stops: they are enough to show what is wrong.
-const ENOUGH: usize = 10;
+const DIFFERENCES_MAX: usize = 10;
 
 /// Runs a story, and returns it with the present results. Comments and blank lines stay.
-fn play(text: &str) -> String {
-    let mut world = World::new();
-    let mut told = String::new();
-    let mut in_answer = false;
-    let mut asked = Vec::new();
+fn run_dialogue(text: &str) -> String {
+    let mut cluster = TestCluster::new();
+    let mut output = String::new();
+    let mut in_results = false;
+    let mut commands = Vec::new();
     for line in text.lines().chain([""]) {
-        if in_answer {
-            in_answer = !line.is_empty();
+        if in_results {
+            in_results = !line.is_empty();
             continue;
         }
         if line == "----" {
-            told.push_str("----\n");
-            for line in asked.drain(..) {
-                told.push_str(&world.answer(line));
+            output.push_str("----\n");
+            for line in commands.drain(..) {
+                output.push_str(&cluster.run_line(line));
             }
-            told.push('\n');
-            in_answer = true;
+            output.push('\n');
+            in_results = true;
         } else if line.starts_with('#') {
-            told.push_str(line);
-            told.push('\n');
+            output.push_str(line);
+            output.push('\n');
         } else if !line.is_empty() {
-            asked.push(line);
-            told.push_str(line);
-            told.push('\n');
-        } else if told.ends_with('\n') && told.lines().last().is_some_and(|l| l.starts_with('#')) {
-            told.push('\n');
+            commands.push(line);
+            output.push_str(line);
+            output.push('\n');
+        } else if output.ends_with('\n')
+            && output.lines().last().is_some_and(|l| l.starts_with('#'))
+        {
+            output.push('\n');
         }
     }
-    assert!(asked.is_empty(), "commands without an answer: {asked:?}");
-    told
+    assert!(commands.is_empty(), "commands without an answer: {commands:?}");
+    output
 }
 
 #[test]
 fn dialogues() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let mut found = Vec::new();
-    stories(&root, &mut found);
+    collect_dialogue_files(&root, &mut found);
     assert!(!found.is_empty());
     let mut differing = Vec::new();
     for path in found {
-        let written = fs::read_to_string(&path).unwrap();
-        let told = play(&written);
-        if told == written {
+        let expected = fs::read_to_string(&path).unwrap();
+        let output = run_dialogue(&expected);
+        if output == expected {
             continue;
         }
         if std::env::var_os("REWRITE").is_some() {
-            fs::write(&path, told).unwrap();
+            fs::write(&path, output).unwrap();
         } else {
-            for (line, (a, b)) in written.lines().zip(told.lines()).enumerate() {
+            for (line, (a, b)) in expected.lines().zip(output.lines()).enumerate() {
                 if a != b {
                     differing.push(format!("{}:{}: {a:?}, now {b:?}", path.display(), line + 1));
                     break;
                 }
             }
             differing.push(format!("{} differs", path.display()));
-            if differing.len() >= ENOUGH {
+            if differing.len() >= DIFFERENCES_MAX {
                 break;
             }
         }

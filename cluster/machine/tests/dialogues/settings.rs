@@ -2,28 +2,28 @@
 
 use std::fmt::Write;
 
-use holdfast_machine::command::{Command, Timers, UserSettings};
-use holdfast_machine::state::State;
+use holdfast_machine::command::{ClusterTimers, Command, UserSettings};
+use holdfast_machine::state::ClusterState;
 use holdfast_proto::types::{Sid, VolumeId};
 
-use crate::words::{self, Words};
+use crate::words::{self, CommandLine};
 
 /// The cluster's first entry.
-pub fn found(name: &str) -> Command {
-    Command::FoundCluster {
+pub fn bootstrap(name: &str) -> Command {
+    Command::BootstrapCluster {
         cluster_id: words::guid("cluster"),
         server_guid: words::guid("server"),
         name: name.to_owned(),
-        timers: Timers::default(),
+        timers: ClusterTimers::default(),
     }
 }
 
 /// None: the line is no command about settings.
-pub fn command(words: &Words) -> Option<Command> {
+pub fn command(words: &CommandLine) -> Option<Command> {
     let name = || words.bare[0].to_owned();
     Some(match words.name {
-        "found" => found(words.bare.first().copied().unwrap_or("holdfast")),
-        "version" => Command::BeginVersion { version: words.bare[0].parse().unwrap() },
+        "found" => bootstrap(words.bare.first().copied().unwrap_or("holdfast")),
+        "version" => Command::ActivateVersion { version: words.bare[0].parse().unwrap() },
         "user" => {
             let settings = UserSettings {
                 name: name(),
@@ -54,7 +54,7 @@ fn sid(last: u64) -> Sid {
 }
 
 /// The present settings.
-pub fn show(state: &State) -> String {
+pub fn show(state: &ClusterState) -> String {
     let mut text = format!("version {}", state.version());
     let cluster = state.cluster().unwrap();
     text += if cluster.encrypt_data { ", encryption required" } else { "" };
@@ -77,7 +77,7 @@ pub fn show(state: &State) -> String {
         }
     }
     for unfit in state.unfit_volumes() {
-        writeln!(text, "v{} is unfit: {}", unfit.volume.0, unfit.why).unwrap();
+        writeln!(text, "v{} is unfit: {}", unfit.volume.0, unfit.reason).unwrap();
     }
     text
 }

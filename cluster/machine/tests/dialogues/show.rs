@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use holdfast_machine::change::Change;
-use holdfast_machine::command::{Durability, LeaseName, NodeLife, SubmitId};
+use holdfast_machine::change::DirectoryChange;
+use holdfast_machine::command::{LeaseName, NodeIncarnation, OpenDurability, SubmitId};
 use holdfast_machine::effect::Effect;
-use holdfast_machine::outcome::{Barrier, BrokenLease, Duty, DutyKind, OpenGrant, Outcome};
-use holdfast_machine::state::{Binding, Breaking, FileState, level_of_state};
+use holdfast_machine::outcome::{BrokenLease, Duty, DutyKind, GrantBarrier, OpenGrant, Outcome};
+use holdfast_machine::state::{FileState, OpenBinding, PendingBreak, level_of_state};
 use holdfast_proto::types::{CompletionFilter, FileKey, Guid, LeaseState, OplockLevel};
 
 pub fn name(guid: Guid) -> String {
@@ -15,7 +15,7 @@ pub fn name(guid: Guid) -> String {
 }
 
 /// The name of a lease is its key, that of an oplock its open.
-pub fn named(name_of: LeaseName) -> String {
+pub fn lease_name(name_of: LeaseName) -> String {
     match name_of {
         LeaseName::Key(key) => name(key),
         LeaseName::Oplock(open) => format!("o{}", open.0),
@@ -33,55 +33,56 @@ fn file(key: FileKey) -> String {
     format!("f{}", key.file)
 }
 
-pub fn life(life: NodeLife) -> String {
-    format!("n{}.{}", life.node.0, life.incarnation.0)
+pub fn incarnation(incarnation: NodeIncarnation) -> String {
+    format!("n{}.{}", incarnation.node.0, incarnation.number.0)
 }
 
 fn wait(wait: SubmitId) -> String {
     format!("w{}.{}", wait.node.0, wait.sequence)
 }
 
-fn barrier(barrier: &Barrier) -> String {
+fn barrier(barrier: &GrantBarrier) -> String {
     if barrier.nodes.is_empty() {
         return String::new();
     }
-    let nodes: Vec<String> = barrier.nodes.iter().map(|node| life(*node)).collect();
+    let nodes: Vec<String> = barrier.nodes.iter().map(|node| incarnation(*node)).collect();
     format!(" barrier={}@{}", nodes.join(","), barrier.index)
 }
 
 pub fn broken(leases: &[BrokenLease]) -> String {
-    let mut told = String::new();
+    let mut text = String::new();
     for broken in leases {
-        let teller = broken.teller.map_or("nobody".to_owned(), life);
+        let notifier = broken.notifier.map_or("nobody".to_owned(), incarnation);
         let client = name(broken.client_guid);
-        let key = named(broken.key);
-        write!(told, " broken={client}/{key}/{}:{teller}", broken.epoch).unwrap();
+        let key = lease_name(broken.key);
+        write!(text, " broken={client}/{key}/{}:{notifier}", broken.epoch).unwrap();
     }
-    told
+    text
 }
 
 fn duty(duty: &Duty) -> String {
     let what = match &duty.kind {
-        DutyKind::Delete { file: key, place, .. } => {
-            format!("delete {} {}", file(*key), place.path)
+        DutyKind::Delete { file: key, location, .. } => {
+            format!("delete {} {}", file(*key), location.path)
         }
-        DutyKind::Rename { file: key, from, to, replace, aside, link, .. } => {
+        DutyKind::Rename { file: key, from, to, replace, hidden_location, link, .. } => {
             let what = if *link { "link" } else { "rename" };
             let over = replace.map_or(String::new(), |key| format!(" over {}", file(key)));
-            let aside =
-                aside.as_ref().map_or(String::new(), |to| format!(", which goes to {}", to.path));
-            format!("{what} {} {} to {}{over}{aside}", file(*key), from.path, to.path)
+            let hidden_location = hidden_location
+                .as_ref()
+                .map_or(String::new(), |to| format!(", which goes to {}", to.path));
+            format!("{what} {} {} to {}{over}{hidden_location}", file(*key), from.path, to.path)
         }
     };
     format!("d{} {what}", duty.id.0)
 }
 
-fn durability(durability: Durability) -> String {
+fn durability(durability: OpenDurability) -> String {
     match durability {
-        Durability::None => String::new(),
-        Durability::Durable { timeout_millis } => format!(" durable={timeout_millis}"),
-        Durability::Persistent { timeout_millis } => format!(" persistent={timeout_millis}"),
-        Durability::Resilient { timeout_millis } => format!(" resilient={timeout_millis}"),
+        OpenDurability::None => String::new(),
+        OpenDurability::Durable { timeout_millis } => format!(" durable={timeout_millis}"),
+        OpenDurability::Persistent { timeout_millis } => format!(" persistent={timeout_millis}"),
+        OpenDurability::Resilient { timeout_millis } => format!(" resilient={timeout_millis}"),
     }
 }
 
@@ -95,28 +96,28 @@ fn level(level: OplockLevel) -> &'static str {
 }
 
 fn grant(grant: &OpenGrant) -> String {
-    let mut told = format!("granted o{} g{}", grant.open.open.0, grant.open.generation);
-    write!(told, " {} {} {:?}", file(grant.file), grant.place.path, grant.action).unwrap();
+    let mut text = format!("granted o{} g{}", grant.open.open.0, grant.open.generation);
+    write!(text, " {} {} {:?}", file(grant.file), grant.location.path, grant.action).unwrap();
     if let Some(held) = &grant.lease {
         let breaking = if held.breaking { " breaking" } else { "" };
         let key = name(held.key);
         let state = lease(held.state);
-        write!(told, " lease={key}:{state}/{}{breaking}", held.epoch).unwrap();
+        write!(text, " lease={key}:{state}/{}{breaking}", held.epoch).unwrap();
     }
     if grant.oplock != 0 {
-        write!(told, " oplock={}", level(OplockLevel(grant.oplock))).unwrap();
+        write!(text, " oplock={}", level(OplockLevel(grant.oplock))).unwrap();
     }
-    told.push_str(&durability(grant.durability));
+    text.push_str(&durability(grant.durability));
     if let Some((pattern, last)) = &grant.search {
-        write!(told, " listing={pattern} after={last}").unwrap();
+        write!(text, " listing={pattern} after={last}").unwrap();
     }
-    if grant.attached {
-        write!(told, " attached channel={}", grant.channel_sequence).unwrap();
+    if grant.reattached {
+        write!(text, " attached channel={}", grant.channel_sequence).unwrap();
     }
     if (grant.position, grant.mode) != (0, 0) {
-        write!(told, " at={} mode={}", grant.position, grant.mode).unwrap();
+        write!(text, " at={} mode={}", grant.position, grant.mode).unwrap();
     }
-    told + &barrier(&grant.barrier)
+    text + &barrier(&grant.barrier)
 }
 
 pub fn outcome(outcome: &Outcome) -> String {
@@ -135,29 +136,32 @@ pub fn outcome(outcome: &Outcome) -> String {
             "owned o{} g{} by {} session {session}",
             open.open.0,
             open.generation,
-            life(*owner)
+            incarnation(*owner)
         ),
-        Outcome::LeftBehind { open, owner, .. } => {
-            format!("left behind o{} g{} at {}", open.open.0, open.generation, life(*owner))
+        Outcome::AppInstanceConflict { open, owner, .. } => {
+            format!("left behind o{} g{} at {}", open.open.0, open.generation, incarnation(*owner))
         }
         Outcome::Locked { barrier: held, replayed, broken: leases } => {
             let again = if *replayed { " replayed" } else { "" };
             format!("locked{again}{}{}", barrier(held), broken(leases))
         }
-        Outcome::Broken { leases, .. } => format!("clear{}", broken(leases)),
-        Outcome::Closed { duty: begun } => {
-            format!("closed{}", begun.as_ref().map_or(String::new(), |d| format!(", {}", duty(d))))
+        Outcome::LeasesBroken { leases, .. } => format!("clear{}", broken(leases)),
+        Outcome::Closed { duty: started } => {
+            format!(
+                "closed{}",
+                started.as_ref().map_or(String::new(), |d| format!(", {}", duty(d)))
+            )
         }
-        Outcome::Ended { detached, duties } => {
+        Outcome::OpensEnded { detached, duties } => {
             let kept: Vec<String> = detached.iter().map(|open| format!(" o{}", open.0)).collect();
-            let begun: Vec<String> = duties.iter().map(|d| format!(", {}", duty(d))).collect();
-            format!("ended, kept:{}{}", kept.concat(), begun.concat())
+            let started: Vec<String> = duties.iter().map(|d| format!(", {}", duty(d))).collect();
+            format!("ended, kept:{}{}", kept.concat(), started.concat())
         }
         Outcome::DeletePendingSet { barrier: held, changed } => {
             let before = if *changed { "" } else { " as before" };
             format!("set{before}{}", barrier(held))
         }
-        Outcome::Begun { duty: begun } => format!("begun {}", duty(begun)),
+        Outcome::DutyStarted { duty: started } => format!("begun {}", duty(started)),
     }
 }
 
@@ -166,67 +170,79 @@ pub fn effect(effect: &Effect) -> String {
         Effect::SendBreak { to, notification: n } => {
             let ack = if n.ack_required { " ack" } else { "" };
             let client = name(n.client_guid);
-            let key = named(n.key);
+            let key = lease_name(n.key);
             let from = lease(n.current);
             let new = lease(n.new);
-            format!("{}: break {client}/{key} {from} to {new} epoch={}{ack}", life(*to), n.epoch)
+            format!(
+                "{}: break {client}/{key} {from} to {new} epoch={}{ack}",
+                incarnation(*to),
+                n.epoch
+            )
         }
-        Effect::Settled { wait: settled, outcome: came } => {
-            format!("{}: {}", wait(*settled), outcome(came))
+        Effect::WaitResolved { wait: settled, outcome: resolved } => {
+            format!("{}: {}", wait(*settled), outcome(resolved))
         }
-        Effect::RunDuty { to, duty: begun } => format!("n{}: run {}", to.0, duty(begun)),
+        Effect::RunDuty { to, duty: started } => format!("n{}: run {}", to.0, duty(started)),
         Effect::ResolveIntent { to, intent } => format!("n{}: resolve i{}", to.0, intent.0),
-        Effect::Fence { fencer, life: suspect } => {
-            format!("n{}: fence {}", fencer.0, life(*suspect))
+        Effect::Fence { fencer, incarnation: suspect } => {
+            format!("n{}: fence {}", fencer.0, incarnation(*suspect))
         }
-        Effect::NodeEnded { life: ended } => format!("all: {} ended", life(*ended)),
+        Effect::IncarnationEnded { incarnation: ended } => {
+            format!("all: {} ended", incarnation(*ended))
+        }
     }
 }
 
-pub fn change(change: &Change) -> String {
+pub fn change(change: &DirectoryChange) -> String {
     let kind = |directory: bool| if directory { "directory " } else { "" };
     match change {
-        Change::Added { place, directory } => format!("{}{} is new", kind(*directory), place.path),
-        Change::Removed { place, directory } => {
-            format!("{}{} is gone", kind(*directory), place.path)
+        DirectoryChange::Added { location, directory } => {
+            format!("{}{} is new", kind(*directory), location.path)
         }
-        Change::Renamed { from, to, directory, replaced } => {
+        DirectoryChange::Removed { location, directory } => {
+            format!("{}{} is gone", kind(*directory), location.path)
+        }
+        DirectoryChange::Renamed { from, to, directory, replaced } => {
             let over = if *replaced { ", which was there" } else { "" };
             format!("{}{} is {}{over}", kind(*directory), from.path, to.path)
         }
-        Change::Modified { place, filter } => format!("{} changed: {filter:?}", place.path),
-        Change::Returned { dir } => format!("f{} is returned", dir.file),
-        Change::Doomed { dir } => format!("f{} is to go", dir.file),
-        Change::Unknown { parents, above, filter } => {
+        DirectoryChange::Modified { location, filter } => {
+            format!("{} changed: {filter:?}", location.path)
+        }
+        DirectoryChange::DelegationReturned { dir } => format!("f{} is returned", dir.file),
+        DirectoryChange::DeletePending { dir } => format!("f{} is to go", dir.file),
+        DirectoryChange::Unknown { parents, ancestors, filter } => {
             let files = |files: &BTreeSet<FileKey>| {
                 files.iter().map(|dir| format!(" f{}", dir.file)).collect::<String>()
             };
             let names = if filter.intersects(CompletionFilter::NAMES) { " or a name" } else { "" };
-            format!("something{names} in{}, beneath{}", files(parents), files(above))
+            format!("something{names} in{}, beneath{}", files(parents), files(ancestors))
         }
     }
 }
 
-fn breaking(breaking: &Option<Breaking>) -> String {
+fn breaking(breaking: &Option<PendingBreak>) -> String {
     let Some(breaking) = breaking else { return String::new() };
     let timer = match breaking.timer {
         Some(timer) => format!(" until {:?}", timer.deadline),
         None => " not delivered".to_owned(),
     };
-    let further = breaking.further.map_or(String::new(), |to| format!(", then {}", lease(to)));
-    format!(" breaking to {}{further}{timer}", lease(breaking.to()))
+    let further = breaking.next_target.map_or(String::new(), |to| format!(", then {}", lease(to)));
+    format!(" breaking to {}{further}{timer}", lease(breaking.target()))
 }
 
 pub fn file_state(state: &FileState) -> String {
-    let mut told = String::new();
+    let mut text = String::new();
     for open in state.opens() {
         let binding = match open.binding {
-            Binding::Bound { life: served, session } => format!("{} {session}", life(served)),
-            Binding::Disconnected { deadline } => format!("away until {deadline:?}"),
+            OpenBinding::Bound { incarnation: served, session } => {
+                format!("{} {session}", incarnation(served))
+            }
+            OpenBinding::Disconnected { deadline } => format!("away until {deadline:?}"),
         };
-        let path = &open.place.path;
+        let path = &open.location.path;
         writeln!(
-            told,
+            text,
             "o{} g{} {path}: {binding}{}",
             open.id.0,
             open.generation,
@@ -236,25 +252,29 @@ pub fn file_state(state: &FileState) -> String {
     }
     for (id, held) in state.leases() {
         let client = name(id.client_guid);
-        let key = named(id.key);
-        let untold = if held.untold.is_some() { " untold" } else { "" };
+        let key = lease_name(id.key);
+        let unsent_notification = if held.unsent_notification.is_some() { " untold" } else { "" };
         let breaking = breaking(&held.breaking);
         if id.key.is_oplock() {
             let level = level(level_of_state(held.state));
-            writeln!(told, "oplock {client}/{key} {level}{breaking}{untold}").unwrap();
+            writeln!(text, "oplock {client}/{key} {level}{breaking}{unsent_notification}").unwrap();
         } else {
             let state = lease(held.state);
             let epoch = held.epoch;
-            writeln!(told, "lease {client}/{key} {state} epoch={epoch}{breaking}{untold}").unwrap();
+            writeln!(
+                text,
+                "lease {client}/{key} {state} epoch={epoch}{breaking}{unsent_notification}"
+            )
+            .unwrap();
         }
     }
     for lock in state.locks() {
         let kind = if lock.range.exclusive { "x" } else { "" };
-        writeln!(told, "lock o{} {}+{}{kind}", lock.open.0, lock.range.offset, lock.range.length)
+        writeln!(text, "lock o{} {}+{}{kind}", lock.open.0, lock.range.offset, lock.range.length)
             .unwrap();
     }
     if state.delete_pending() {
-        told.push_str("delete pending\n");
+        text.push_str("delete pending\n");
     }
-    told
+    text
 }

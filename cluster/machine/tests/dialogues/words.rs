@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_machine::command::{Command, LeaseRequest, LockRange, Place, ShareSettings};
+use holdfast_machine::command::{Command, FileLocation, LeaseRequest, LockRange, ShareSettings};
 use holdfast_proto::types::{AccessMask, FileKey, Guid, LeaseState, ShareAccess, Sid, VolumeId};
 
-pub struct Words<'a> {
+pub struct CommandLine<'a> {
     pub name: &'a str,
     pub bare: Vec<&'a str>,
     pairs: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Words<'a> {
-    pub fn of(line: &'a str) -> Words<'a> {
+impl<'a> CommandLine<'a> {
+    pub fn parse(line: &'a str) -> CommandLine<'a> {
         let mut parts = line.split_whitespace();
         let name = parts.next().unwrap();
-        let mut words = Words { name, bare: Vec::new(), pairs: BTreeMap::new() };
+        let mut words = CommandLine { name, bare: Vec::new(), pairs: BTreeMap::new() };
         for part in parts {
             match part.split_once('=') {
                 Some((key, value)) => {
@@ -68,14 +68,14 @@ pub fn file(number: u64) -> FileKey {
 }
 
 /// Parses `dir/name`. A directory's name is its number as a file.
-pub fn place(path: &str) -> Place {
-    let mut above = vec![file(0)];
+pub fn location(path: &str) -> FileLocation {
+    let mut ancestors = vec![file(0)];
     let parts: Vec<&str> = path.split('/').collect();
     for part in &parts[..parts.len() - 1] {
-        above.push(file(part.parse().expect("directories are named by their number")));
+        ancestors.push(file(part.parse().expect("directories are named by their number")));
     }
-    let parent = above.pop().unwrap();
-    Place { parent, ancestors: above, path: path.to_owned() }
+    let parent = ancestors.pop().unwrap();
+    FileLocation { parent, ancestors, path: path.to_owned() }
 }
 
 pub fn access(text: &str) -> AccessMask {
@@ -147,8 +147,8 @@ pub fn range(text: &str) -> Option<LockRange> {
     })
 }
 
-/// Parses `share <name>`, `of` a volume, `timed` or not.
-pub fn put_share(words: &Words) -> Command {
+/// Parses `share <name>`, `parse` a volume, `timed` or not.
+pub fn put_share(words: &CommandLine) -> Command {
     let settings = ShareSettings {
         name: words.bare[0].to_owned(),
         volume: VolumeId(words.number("of").unwrap_or(1)),
@@ -160,7 +160,7 @@ pub fn put_share(words: &Words) -> Command {
 }
 
 /// The lease that `lease=<key>:<state>` asks for.
-pub fn lease(words: &Words) -> Option<LeaseRequest> {
+pub fn lease(words: &CommandLine) -> Option<LeaseRequest> {
     let (key, state) = words.text("lease")?.split_once(':')?;
     Some(LeaseRequest {
         key: guid(key),
@@ -172,12 +172,12 @@ pub fn lease(words: &Words) -> Option<LeaseRequest> {
 }
 
 /// The user that opens the file.
-pub fn owner(words: &Words) -> Sid {
+pub fn owner(words: &CommandLine) -> Sid {
     let rid = words.number("owner").unwrap_or(1_000) as u32;
     Sid { authority: 5, sub_authorities: vec![21, 1, 2, 3, rid] }
 }
 
 /// The place for replaced files that are still open.
-pub fn aside() -> Place {
-    Place { parent: file(9_000), ancestors: Vec::new(), path: "hidden/".to_owned() }
+pub fn hidden_location() -> FileLocation {
+    FileLocation { parent: file(9_000), ancestors: Vec::new(), path: "hidden/".to_owned() }
 }

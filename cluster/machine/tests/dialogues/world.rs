@@ -5,15 +5,15 @@ use std::fmt::Write;
 
 use holdfast_machine::command::*;
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::state::{Entry, State};
+use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_proto::types::*;
 
 use crate::settings;
-use crate::words::{self, Words};
+use crate::words::{self, CommandLine};
 use crate::{kept, reads, show};
 
-pub struct World {
-    pub state: State,
+pub struct TestCluster {
+    pub state: ClusterState,
     index: u64,
     sequence: u64,
     /// Sessions by their names in a story, such as `A@1`.
@@ -23,43 +23,43 @@ pub struct World {
     watches: bool,
 }
 
-impl World {
+impl TestCluster {
     /// A founded cluster with a share and a user; no node has joined.
-    pub fn new() -> World {
-        let mut world = World {
-            state: State::default(),
+    pub fn new() -> TestCluster {
+        let mut cluster = TestCluster {
+            state: ClusterState::default(),
             index: 0,
             sequence: 0,
             sessions: BTreeMap::new(),
             counter: 0,
             watches: false,
         };
-        let nobody = SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: 0 };
-        world.apply(nobody, 0, settings::found("holdfast"));
-        world.apply(nobody, 0, words::put_share(&Words::of("share data")));
+        let unjoined = SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: 0 };
+        cluster.apply(unjoined, 0, settings::bootstrap("holdfast"));
+        cluster.apply(unjoined, 0, words::put_share(&CommandLine::parse("share data")));
         let settings = UserSettings {
             name: "user".to_owned(),
             nt_hash: [7; 16],
             disabled: false,
             ..UserSettings::default()
         };
-        world.apply(nobody, 0, Command::PutUser { settings, replace: false });
-        world
+        cluster.apply(unjoined, 0, Command::PutUser { settings, replace: false });
+        cluster
     }
 
     /// Carries a line out, and returns its result.
-    pub fn answer(&mut self, line: &str) -> String {
-        let words = Words::of(line);
-        if let Some(told) = reads::answer(&self.state, &words) {
-            return told;
+    pub fn run_line(&mut self, line: &str) -> String {
+        let words = CommandLine::parse(line);
+        if let Some(output) = reads::query(&self.state, &words) {
+            return output;
         }
         match words.name {
             "due" => {
-                let due = self.state.due_to(self.life(words.numbered('n')));
+                let due = self.state.pending_effects(self.incarnation_of(words.numbered('n')));
                 let lines: Vec<String> = due.iter().map(|e| show::effect(e) + "\n").collect();
                 return if lines.is_empty() { "nothing\n".to_owned() } else { lines.concat() };
             }
-            "pass" => return self.pass(words.number("ms").unwrap()),
+            "pass" => return self.advance_time(words.number("ms").unwrap()),
             "watch" => {
                 self.watches = true;
                 return "from now on\n".to_owned();
@@ -72,88 +72,88 @@ impl World {
     }
 
     /// Lets time pass by ticks, as the leader does.
-    fn pass(&mut self, mut millis: u64) -> String {
-        let mut told = String::new();
+    fn advance_time(&mut self, mut millis: u64) -> String {
+        let mut output = String::new();
         let node = NodeId(1);
         while millis > 0 {
             let step = millis.min(500);
             millis -= step;
             let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 0 };
-            let answer = self.apply(submit, step, Command::Tick);
-            told.extend(answer.lines().skip(1).map(|line| format!("{line}\n")));
+            let result = self.apply(submit, step, Command::Tick);
+            output.extend(result.lines().skip(1).map(|line| format!("{line}\n")));
         }
-        writeln!(told, "now {:?}", self.state.time()).unwrap();
-        told
+        writeln!(output, "now {:?}", self.state.time()).unwrap();
+        output
     }
 
     fn apply(&mut self, submit: SubmitId, millis: u64, command: Command) -> String {
         self.index += 1;
-        let entry = Entry { elapsed_nanos: millis * 1_000_000, submit, command };
+        let entry = CommandEntry { elapsed_nanos: millis * 1_000_000, submit, command };
         let decoded = decode_entry(&encode_entry(&entry)).unwrap();
         assert_eq!(decoded, entry);
         let applied = self.state.apply(self.index, &decoded);
-        self.state.check().unwrap_or_else(|error| panic!("after {entry:?}: {error}"));
+        self.state.check_invariants().unwrap_or_else(|error| panic!("after {entry:?}: {error}"));
         let restored = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
         assert_eq!(restored, self.state, "after {entry:?}");
-        let mut told = show::outcome(&applied.outcome) + "\n";
+        let mut output = show::outcome(&applied.outcome) + "\n";
         for effect in &applied.effects {
-            writeln!(told, "  {}", show::effect(effect)).unwrap();
+            writeln!(output, "  {}", show::effect(effect)).unwrap();
         }
         for change in applied.changes.iter().filter(|_| self.watches) {
-            writeln!(told, "  seen: {}", show::change(change)).unwrap();
+            writeln!(output, "  seen: {}", show::change(change)).unwrap();
         }
-        told
+        output
     }
 
-    fn life(&self, node: u64) -> NodeLife {
+    fn incarnation_of(&self, node: u64) -> NodeIncarnation {
         let node = NodeId(node);
-        let incarnation = self.state.node(node).map_or(Incarnation(0), |record| record.incarnation);
-        NodeLife { node, incarnation }
+        let number = self.state.node(node).map_or(Incarnation(0), |record| record.incarnation);
+        NodeIncarnation { node, number }
     }
 
-    fn submit(&mut self, life: NodeLife, words: &Words) -> SubmitId {
+    fn submit(&mut self, incarnation: NodeIncarnation, words: &CommandLine) -> SubmitId {
         self.sequence += 1;
         let sequence = words.number("seq").unwrap_or(self.sequence);
-        SubmitId { node: life.node, incarnation: life.incarnation, sequence }
+        SubmitId { node: incarnation.node, incarnation: incarnation.number, sequence }
     }
 
     /// The session that a word such as `A@1` names.
-    fn session(&self, words: &Words) -> (SessionId, ClientGuid) {
+    fn session(&self, words: &CommandLine) -> (SessionId, ClientGuid) {
         let name = words.bare.iter().find(|word| word.contains('@')).expect("a session");
         *self.sessions.get(*name).unwrap_or_else(|| panic!("no session {name}"))
     }
 
-    fn session_life(&self, words: &Words) -> NodeLife {
+    fn session_server(&self, words: &CommandLine) -> NodeIncarnation {
         let name = words.bare.iter().find(|word| word.contains('@')).expect("a session");
         match words.number("by") {
-            Some(node) => self.life(node),
-            None => self.life(name.split_once('@').unwrap().1.parse().unwrap()),
+            Some(node) => self.incarnation_of(node),
+            None => self.incarnation_of(name.split_once('@').unwrap().1.parse().unwrap()),
         }
     }
 
-    fn open_ref(&self, words: &Words) -> OpenRef {
+    fn open_ref(&self, words: &CommandLine) -> OpenRef {
         let open = OpenId(words.numbered('o'));
         let current = self.state.open(open).map_or(0, |open| open.generation);
         OpenRef { open, generation: words.number("gen").unwrap_or(current) }
     }
 
     /// The life that serves the named open, or the node that `by` names.
-    fn server(&self, words: &Words) -> NodeLife {
+    fn server(&self, words: &CommandLine) -> NodeIncarnation {
         if let Some(node) = words.number("by") {
-            return self.life(node);
+            return self.incarnation_of(node);
         }
         let open = self.state.open(OpenId(words.numbered('o'))).expect("an open");
         open.bound_to().expect("an open that is served").0
     }
 
-    fn terms(&self, words: &Words) -> OpenTerms {
+    fn terms(&self, words: &CommandLine) -> OpenTerms {
         let (session, client_guid) = self.session(words);
         let (access, share) = words.text("mode").unwrap_or("r:rwd").split_once(':').unwrap();
         let millis = words.number("timeout").unwrap_or(0);
         let durability = match (words.has("persistent"), words.has("durable")) {
-            (true, _) => Durability::Persistent { timeout_millis: millis },
-            (_, true) => Durability::Durable { timeout_millis: millis },
-            _ => Durability::None,
+            (true, _) => OpenDurability::Persistent { timeout_millis: millis },
+            (_, true) => OpenDurability::Durable { timeout_millis: millis },
+            _ => OpenDurability::None,
         };
         let options = match (words.has("delete-on-close"), words.has("write-through")) {
             (true, _) => CreateOptions::DELETE_ON_CLOSE,
@@ -181,24 +181,26 @@ impl World {
             continuously_available: !words.has("ordinary"),
             app_instance: kept::app_instance(words),
             may_read: !words.has("unreadable"),
-            linked: false,
+            has_hard_links: false,
         }
     }
 
-    fn file_word(words: &Words) -> FileKey {
+    fn file_word(words: &CommandLine) -> FileKey {
         words::file(words.number("f").expect("f=<file>"))
     }
 
-    fn command(&mut self, words: &Words) -> (SubmitId, Command) {
+    fn command(&mut self, words: &CommandLine) -> (SubmitId, Command) {
         if let Some(command) = settings::command(words) {
-            let life = self.life(words.number("by").unwrap_or(1));
-            return (self.submit(life, words), command);
+            let incarnation = self.incarnation_of(words.number("by").unwrap_or(1));
+            return (self.submit(incarnation, words), command);
         }
-        let (life, command) = match words.name {
+        let (incarnation, command) = match words.name {
             "join" | "leave" | "remove" | "suspect" | "fencing" | "clear" | "fence" | "logon"
             | "endsession" => self.cluster_command(words),
             "storage" => self.storage_command(words),
-            "share" => (self.life(words.number("by").unwrap_or(1)), words::put_share(words)),
+            "share" => {
+                (self.incarnation_of(words.number("by").unwrap_or(1)), words::put_share(words))
+            }
             "open" | "create" | "reconnect" | "closeall" => self.session_command(words),
             "sent" | "ack" | "withdraw-lease" => self.lease_command(words),
             "grant" | "fail" | "made" | "duty" | "cancel" | "host-change" => {
@@ -206,24 +208,25 @@ impl World {
             }
             _ => self.open_command(words),
         };
-        (self.submit(life, words), command)
+        (self.submit(incarnation, words), command)
     }
 
-    fn cluster_command(&mut self, words: &Words) -> (NodeLife, Command) {
+    fn cluster_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
         if words.name == "endsession" {
             let (session, _) = self.session(words);
-            let how = match (words.has("logoff"), words.has("closed")) {
-                (true, _) => EndHow::LogOff,
-                (_, true) => EndHow::Closed,
-                _ => EndHow::ConnectionLost,
+            let reason = match (words.has("logoff"), words.has("closed")) {
+                (true, _) => SessionEndReason::LogOff,
+                (_, true) => SessionEndReason::Closed,
+                _ => SessionEndReason::ConnectionLost,
             };
-            return (self.session_life(words), Command::EndSession { session, how });
+            return (self.session_server(words), Command::EndSession { session, reason });
         }
         if words.name == "logon" {
             let name = words.bare[0];
             let (client, node) = name.split_once('@').unwrap();
-            let life = self.life(node.parse().unwrap());
-            let prefix = self.state.node(life.node).map_or(0, |record| record.session_prefix);
+            let incarnation = self.incarnation_of(node.parse().unwrap());
+            let prefix =
+                self.state.node(incarnation.node).map_or(0, |record| record.session_prefix);
             self.counter += 1;
             let session = SessionId::new(prefix, self.counter);
             let client_guid = words::guid(client.trim_end_matches('\''));
@@ -232,18 +235,25 @@ impl World {
             let user = words.text("user").unwrap_or("USER").to_owned();
             let path = None;
             let domain_sid = None;
-            let log_on =
-                Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid };
-            return (life, log_on);
+            let log_on = Command::LogOn {
+                incarnation,
+                session,
+                user,
+                client_guid,
+                dialect,
+                path,
+                domain_sid,
+            };
+            return (incarnation, log_on);
         }
         let node = words.numbered('n');
-        let life = self.life(node);
-        let by = self.life(words.number("by").unwrap_or(node));
+        let incarnation = self.incarnation_of(node);
+        let by = self.incarnation_of(words.number("by").unwrap_or(node));
         let proof = match words.text("proof") {
             None => FenceProof::Rejoined,
             Some("killed") => FenceProof::ProcessEnded { pid: 7, lock_dropped: true },
             Some("locked") => FenceProof::ProcessEnded { pid: 7, lock_dropped: false },
-            Some("lease") => FenceProof::LeaseOver,
+            Some("lease") => FenceProof::LeaseExpired,
             Some(status) => FenceProof::Command { exit_status: status.parse().unwrap() },
         };
         match words.name {
@@ -251,60 +261,70 @@ impl World {
                 let identity = NodeIdentity {
                     name: format!("n{node}"),
                     boot_id: words.text("boot").unwrap_or("boot").to_owned(),
-                    fenced_by_command: words.has("by-command"),
-                    volumes_by_command: words.volumes("by-command"),
-                    folder: words.text("folder").map(words::guid),
+                    requires_fence_command: words.has("by-command"),
+                    fence_command_volumes: words.volumes("by-command"),
+                    data_directory_id: words.text("folder").map(words::guid),
                     machine_version: words.number("knows").unwrap_or(0) as u32,
                     ..NodeIdentity::default()
                 };
-                let said_by = NodeId(words.number("by").unwrap_or(node));
-                let nobody = NodeLife { node: said_by, incarnation: Incarnation(0) };
-                (nobody, Command::JoinNode { node: NodeId(node), identity, proof })
+                let submitter = NodeId(words.number("by").unwrap_or(node));
+                let unjoined = NodeIncarnation { node: submitter, number: Incarnation(0) };
+                (unjoined, Command::JoinNode { node: NodeId(node), identity, proof })
             }
-            "leave" => (life, Command::LeaveNode { life }),
+            "leave" => (incarnation, Command::LeaveNode { incarnation }),
             "remove" => (by, Command::RemoveNode { node: NodeId(node) }),
             "suspect" => {
                 let fencer = NodeId(words.number("by").unwrap());
-                (by, Command::SuspectNode { life, fencer })
+                (by, Command::SuspectNode { incarnation, fencer })
             }
             "fencing" => {
                 let fencer = NodeId(words.number("by").unwrap());
-                (by, Command::NoteFencing { life, fencer, under_way: !words.has("failed") })
+                (
+                    by,
+                    Command::RecordFencing {
+                        incarnation,
+                        fencer,
+                        in_progress: !words.has("failed"),
+                    },
+                )
             }
-            "clear" => (by, Command::ClearSuspicion { life }),
-            _ => (by, Command::FenceNode { life, proof, volumes: words.volumes("of") }),
+            "clear" => (by, Command::ClearSuspicion { incarnation }),
+            _ => (by, Command::FenceNode { incarnation, proof, volumes: words.volumes("of") }),
         }
     }
 
-    fn storage_command(&self, words: &Words) -> (NodeLife, Command) {
-        let life = self.life(words.numbered('n'));
+    fn storage_command(&self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let incarnation = self.incarnation_of(words.numbered('n'));
         let kinds = [
             ("stalled", VolumeTroubleKind::Stalled),
             ("missing", VolumeTroubleKind::Missing),
             ("withheld", VolumeTroubleKind::Withheld),
         ];
-        let troubles = kinds.into_iter().flat_map(|(why, kind)| {
-            let trouble = move |volume| VolumeTrouble { volume, kind, why: why.to_owned() };
-            words.volumes(why).into_iter().map(trouble)
+        let troubles = kinds.into_iter().flat_map(|(reason, kind)| {
+            let trouble = move |volume| VolumeTrouble { volume, kind, reason: reason.to_owned() };
+            words.volumes(reason).into_iter().map(trouble)
         });
-        let incarnation = if words.has("starting") { Incarnation(0) } else { life.incarnation };
-        (NodeLife { incarnation, ..life }, Command::ReportVolumes { troubles: troubles.collect() })
+        let number = if words.has("starting") { Incarnation(0) } else { incarnation.number };
+        (
+            NodeIncarnation { number, ..incarnation },
+            Command::ReportVolumes { troubles: troubles.collect() },
+        )
     }
 
-    fn session_command(&mut self, words: &Words) -> (NodeLife, Command) {
-        let life = self.session_life(words);
+    fn session_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let incarnation = self.session_server(words);
         let path = words.text("path").unwrap_or("x");
         let directory = words.has("directory");
         let command = match words.name {
             "open" => Command::OpenFile {
                 terms: self.terms(words),
                 file: Self::file_word(words),
-                place: words::place(path),
+                location: words::location(path),
                 directory,
             },
             "create" => Command::BeginCreate {
                 terms: self.terms(words),
-                place: words::place(path),
+                location: words::location(path),
                 target: words.number("f").map(words::file),
                 directory,
             },
@@ -330,12 +350,12 @@ impl World {
                 }
             }
         };
-        (life, command)
+        (incarnation, command)
     }
 
-    fn lease_command(&mut self, words: &Words) -> (NodeLife, Command) {
+    fn lease_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
         let (_, client_guid) = self.session(words);
-        let life = self.session_life(words);
+        let incarnation = self.session_server(words);
         let (key, state) = words.bare[1].split_once(':').unwrap_or((words.bare[1], "-"));
         let oplock = key.strip_prefix('o').and_then(|number| number.parse().ok());
         let state = words::lease_state(state);
@@ -348,15 +368,15 @@ impl World {
             "withdraw-lease" => Command::WithdrawLease { client_guid, key: name, state },
             _ => {
                 let epoch = words.number("epoch").unwrap() as u16;
-                Command::BreakSent { life, client_guid, key: name, epoch }
+                Command::BreakSent { incarnation, client_guid, key: name, epoch }
             }
         };
-        (life, command)
+        (incarnation, command)
     }
 
     /// Commands of the node that `by` names.
-    fn node_command(&mut self, words: &Words) -> (NodeLife, Command) {
-        let life = self.life(words.number("by").expect("by=<node>"));
+    fn node_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let incarnation = self.incarnation_of(words.number("by").expect("by=<node>"));
         let command = match words.name {
             "grant" => Command::GrantCreate {
                 intent: IntentId(words.numbered('i')),
@@ -365,7 +385,7 @@ impl World {
                     true => CreateAction::Overwritten,
                     false => CreateAction::Created,
                 },
-                place: words::place(words.text("path").unwrap_or("x")),
+                location: words::location(words.text("path").unwrap_or("x")),
             },
             "host-change" => Command::BreakDirectoryLeases { dir: Self::file_word(words) },
             "fail" => Command::FailCreate {
@@ -381,16 +401,16 @@ impl World {
             }
             _ => Command::CancelWait {
                 wait: SubmitId {
-                    node: life.node,
-                    incarnation: life.incarnation,
+                    node: incarnation.node,
+                    incarnation: incarnation.number,
                     sequence: words.number("wait").unwrap(),
                 },
             },
         };
-        (life, command)
+        (incarnation, command)
     }
 
-    fn open_command(&mut self, words: &Words) -> (NodeLife, Command) {
+    fn open_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
         let open = self.open_ref(words);
         let ranges: Vec<LockRange> =
             words.bare.iter().filter_map(|word| words::range(word)).collect();
@@ -405,7 +425,7 @@ impl World {
                 let unchanged = !words.has("written");
                 Command::CloseOpen { open, abandoned, unchanged, changed }
             }
-            "changed" => Command::NoteChanges { opens: vec![ChangedOpen { open, changed }] },
+            "changed" => Command::ReportChanges { opens: vec![ChangedOpen { open, changed }] },
             "release" => Command::ReleaseOpen { open },
             "io" => Command::BreakForIo { open },
             "listed" => Command::BreakListing { open },
@@ -421,10 +441,10 @@ impl World {
             "delete" => Command::SetDeletePending { open, pending: !words.has("no") },
             "rename" => Command::BeginRename {
                 open,
-                to: words::place(words.text("to").unwrap()),
+                to: words::location(words.text("to").unwrap()),
                 replace: words.number("over").map(words::file),
                 replace_if_exists: words.has("replace"),
-                aside: words.has("aside").then(words::aside),
+                hidden_location: words.has("aside").then(words::hidden_location),
                 link: words.has("link"),
                 moves_own_opens: words.has("with-opens"),
             },

@@ -9,73 +9,75 @@ pub(super) fn file(number: u64) -> FileKey {
     FileKey { volume: VolumeId(volume), file: u128::from(number) }
 }
 
-impl World {
-    /// One of few files on the volume of `place`, or of many that may be new.
-    pub(super) fn file_at(&mut self, place: &Place, new: bool) -> FileKey {
-        let number = if new { 5 + self.dice.roll(25) } else { 1 + self.dice.roll(2) } * 2;
-        file(number + place.parent.volume.0 % 2)
+impl RandomWorkload {
+    /// One of few files on the volume of `location`, or of many that may be new.
+    pub(super) fn file_at(&mut self, location: &FileLocation, new: bool) -> FileKey {
+        let number = if new { 5 + self.rng.below(25) } else { 1 + self.rng.below(2) } * 2;
+        file(number + location.parent.volume.0 % 2)
     }
 
     /// Lives whose submits count. Sometimes also doomed ones.
-    pub(super) fn heard(&mut self) -> Vec<NodeLife> {
-        let all = self.dice.chance(5);
-        self.lives().into_iter().filter(|life| all || self.state.counts(*life)).collect()
+    pub(super) fn submitters(&mut self) -> Vec<NodeIncarnation> {
+        let all = self.rng.chance(5);
+        self.incarnations()
+            .into_iter()
+            .filter(|incarnation| all || self.state.is_active(*incarnation))
+            .collect()
     }
 
-    pub(super) fn join(&mut self) -> (NodeLife, Command) {
+    pub(super) fn join(&mut self) -> (NodeIncarnation, Command) {
         // Nodes beyond the third may be removed meanwhile.
-        let node = NodeId(
-            1 + if self.dice.chance(10) { 3 + self.dice.roll(4) } else { self.dice.roll(3) },
-        );
+        let node =
+            NodeId(1 + if self.rng.chance(10) { 3 + self.rng.below(4) } else { self.rng.below(3) });
         // If only a command can prove the end of a life, the node has run it for its own earlier one.
-        let proof = match self.dice.chance(70) {
+        let proof = match self.rng.chance(70) {
             true => FenceProof::Rejoined,
             false => FenceProof::Command { exit_status: 0 },
         };
         let identity = self.identity();
-        let life = NodeLife { node, incarnation: Incarnation(0) };
-        (life, Command::JoinNode { node, identity, proof })
+        let incarnation = NodeIncarnation { node, number: Incarnation(0) };
+        (incarnation, Command::JoinNode { node, identity, proof })
     }
 
-    pub(super) fn about_node(&mut self, lives: &[NodeLife]) -> Command {
-        let life = self.dice.pick(lives).unwrap();
-        match self.dice.roll(6) {
-            5 => Command::NoteFencing {
-                life,
-                fencer: NodeId(1 + self.dice.roll(3)),
-                under_way: self.dice.chance(60),
+    pub(super) fn node_command(&mut self, incarnations: &[NodeIncarnation]) -> Command {
+        let incarnation = self.rng.pick(incarnations).unwrap();
+        match self.rng.below(6) {
+            5 => Command::RecordFencing {
+                incarnation,
+                fencer: NodeId(1 + self.rng.below(3)),
+                in_progress: self.rng.chance(60),
             },
-            4 => Command::RemoveNode { node: NodeId(4 + self.dice.roll(4)) },
-            0 => Command::SuspectNode { life, fencer: NodeId(1 + self.dice.roll(3)) },
-            1 => Command::ClearSuspicion { life },
-            2 => Command::LeaveNode { life },
+            4 => Command::RemoveNode { node: NodeId(4 + self.rng.below(4)) },
+            0 => Command::SuspectNode { incarnation, fencer: NodeId(1 + self.rng.below(3)) },
+            1 => Command::ClearSuspicion { incarnation },
+            2 => Command::LeaveNode { incarnation },
             _ => {
                 let (proof, volumes) = self.proof();
-                Command::FenceNode { life, proof, volumes }
+                Command::FenceNode { incarnation, proof, volumes }
             }
         }
     }
 
     pub(super) fn identity(&mut self) -> NodeIdentity {
-        let volumes_by_command = match self.dice.chance(40) {
-            true => vec![VolumeId(1 + self.dice.roll(2))],
+        let fence_command_volumes = match self.rng.chance(40) {
+            true => vec![VolumeId(1 + self.rng.below(2))],
             false => Vec::new(),
         };
         NodeIdentity {
-            fenced_by_command: self.dice.chance(10),
-            volumes_by_command,
+            requires_fence_command: self.rng.chance(10),
+            fence_command_volumes,
             machine_version: holdfast_machine::version::NEWEST,
             ..NodeIdentity::default()
         }
     }
 
     pub(super) fn proof(&mut self) -> (FenceProof, Vec<VolumeId>) {
-        let proof = match self.dice.roll(5) {
-            0 => FenceProof::LeaseOver,
-            1..=2 => FenceProof::ProcessEnded { pid: 1, lock_dropped: self.dice.chance(90) },
-            _ => FenceProof::Command { exit_status: self.dice.roll(5) as i32 / 4 },
+        let proof = match self.rng.below(5) {
+            0 => FenceProof::LeaseExpired,
+            1..=2 => FenceProof::ProcessEnded { pid: 1, lock_dropped: self.rng.chance(90) },
+            _ => FenceProof::Command { exit_status: self.rng.below(5) as i32 / 4 },
         };
-        let volumes = match self.dice.roll(3) {
+        let volumes = match self.rng.below(3) {
             0 => Vec::new(),
             volume => vec![VolumeId(volume)],
         };
@@ -83,30 +85,32 @@ impl World {
     }
 
     /// Checks that what a life held moves only by a proof about its volume.
-    pub(super) fn check_fence(&self, before: &State, entry: &Entry) {
-        let Command::FenceNode { life, proof, volumes } = &entry.command else { return };
-        let SubmitId { node, incarnation, .. } = entry.submit;
-        let counts = before.counts(NodeLife { node, incarnation });
-        let Some(record) = before.node(life.node).filter(|_| before.is_current(*life)) else {
+    pub(super) fn check_fence(&self, before: &ClusterState, entry: &CommandEntry) {
+        let Command::FenceNode { incarnation, proof, volumes } = &entry.command else { return };
+        let SubmitId { node, incarnation: number, .. } = entry.submit;
+        let is_submitter_active = before.is_active(NodeIncarnation { node, number });
+        let Some(record) =
+            before.node(incarnation.node).filter(|_| before.is_current(*incarnation))
+        else {
             return;
         };
-        let shows = |volume: VolumeId| {
-            let by_command = record.identity.fenced_by_command
-                || record.identity.volumes_by_command.contains(&volume);
+        let is_proven = |volume: VolumeId| {
+            let by_command = record.identity.requires_fence_command
+                || record.identity.fence_command_volumes.contains(&volume);
             let holds = match proof {
                 FenceProof::Command { exit_status } => *exit_status == 0,
                 FenceProof::ProcessEnded { lock_dropped, .. } => *lock_dropped && !by_command,
                 FenceProof::Rejoined | FenceProof::HostRebooted => !by_command,
                 // The share on the second volume allows that.
-                FenceProof::LeaseOver => volume == VolumeId(2),
+                FenceProof::LeaseExpired => volume == VolumeId(2),
             };
-            counts && holds && (volumes.is_empty() || volumes.contains(&volume))
+            is_submitter_active && holds && (volumes.is_empty() || volumes.contains(&volume))
         };
-        for open in before.node_opens(*life) {
-            let volume = before.file_of(open).unwrap().volume;
+        for open in before.node_opens(*incarnation) {
+            let volume = before.file_of_open(open).unwrap().volume;
             let bound = self.state.open(open).and_then(|open| open.bound_to());
-            let stays = bound.is_some_and(|(by, _)| by == *life);
-            assert_eq!(stays, !shows(volume), "{open} on volume {} after {entry:?}", volume.0);
+            let stays = bound.is_some_and(|(by, _)| by == *incarnation);
+            assert_eq!(stays, !is_proven(volume), "{open} on volume {} after {entry:?}", volume.0);
         }
     }
 }

@@ -8,27 +8,27 @@ use super::{SECTOR, SimLosses};
 /// How a power cut treats what was not synced. Drawn per cut, so that cuts which keep everything or
 /// nothing are as common as mixed ones.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Mood {
+pub(super) enum CrashMode {
     KeepsAll,
     LosesAll,
     Mixed,
 }
 
-impl Mood {
-    pub(super) fn draw(random: &mut SimRandom) -> Mood {
+impl CrashMode {
+    pub(super) fn draw(random: &mut SimRandom) -> CrashMode {
         match random.below(100) {
-            0..15 => Mood::KeepsAll,
-            15..40 => Mood::LosesAll,
-            _ => Mood::Mixed,
+            0..15 => CrashMode::KeepsAll,
+            15..40 => CrashMode::LosesAll,
+            _ => CrashMode::Mixed,
         }
     }
 
     /// Whether one change that was not synced is kept as a whole.
     pub(super) fn keeps(self, random: &mut SimRandom) -> bool {
         match self {
-            Mood::KeepsAll => true,
-            Mood::LosesAll => false,
-            Mood::Mixed => random.percent(50),
+            CrashMode::KeepsAll => true,
+            CrashMode::LosesAll => false,
+            CrashMode::Mixed => random.percent(50),
         }
     }
 }
@@ -40,23 +40,23 @@ pub(super) struct SyncSnapshot {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Inode {
+pub(super) struct SimInode {
     cache: Vec<u8>,
     durable: Vec<u8>,
     /// Sectors written since the last sync that covered them, with the number of their last write.
     dirty: BTreeMap<u64, u64>,
     /// Contents of the medium before the file was shortened. If the file grows again, it probably gets these blocks
     /// back.
-    cut_off: Vec<u8>,
+    truncated_contents: Vec<u8>,
 }
 
-impl Inode {
+impl SimInode {
     pub(super) fn cache(&self) -> &[u8] {
         &self.cache
     }
 
-    pub(super) fn cut_off(&self) -> &[u8] {
-        &self.cut_off
+    pub(super) fn truncated_contents(&self) -> &[u8] {
+        &self.truncated_contents
     }
 
     pub(super) fn read(&self, offset: u64, length: usize) -> Vec<u8> {
@@ -65,28 +65,28 @@ impl Inode {
         self.cache[from..to].to_vec()
     }
 
-    pub(super) fn write(&mut self, offset: usize, bytes: &[u8], number: u64) {
+    pub(super) fn write(&mut self, offset: usize, bytes: &[u8], write_number: u64) {
         let end = offset + bytes.len();
         if self.cache.len() < end {
-            self.set_len(end, number);
+            self.set_len(end, write_number);
         }
         self.cache[offset..end].copy_from_slice(bytes);
-        self.touch(offset, end, number);
+        self.mark_dirty(offset, end, write_number);
     }
 
-    pub(super) fn set_len(&mut self, length: usize, number: u64) {
+    pub(super) fn set_len(&mut self, length: usize, write_number: u64) {
         let old = self.cache.len();
         self.cache.resize(length, 0);
         if length > old {
-            self.touch(old, length, number);
+            self.mark_dirty(old, length, write_number);
         } else {
             self.dirty.split_off(&(length.div_ceil(SECTOR) as u64));
         }
     }
 
-    fn touch(&mut self, from: usize, to: usize, number: u64) {
+    fn mark_dirty(&mut self, from: usize, to: usize, write_number: u64) {
         for sector in from / SECTOR..to.div_ceil(SECTOR) {
-            self.dirty.insert(sector as u64, number);
+            self.dirty.insert(sector as u64, write_number);
         }
     }
 
@@ -99,35 +99,37 @@ impl Inode {
         let sectors = self
             .dirty
             .iter()
-            .map(|(&sector, &number)| (sector, number, self.read(sector * SECTOR as u64, SECTOR)))
+            .map(|(&sector, &write_number)| {
+                (sector, write_number, self.read(sector * SECTOR as u64, SECTOR))
+            })
             .collect();
         SyncSnapshot { sectors, length: self.cache.len() }
     }
 
     pub(super) fn end_sync(&mut self, snapshot: SyncSnapshot) {
         if snapshot.length < self.durable.len() {
-            self.cut_off.clone_from(&self.durable);
+            self.truncated_contents.clone_from(&self.durable);
         }
         self.durable.resize(snapshot.length, 0);
-        for (sector, number, bytes) in snapshot.sectors {
+        for (sector, write_number, bytes) in snapshot.sectors {
             let from = sector as usize * SECTOR;
             let to = (from + bytes.len()).min(self.durable.len());
             if from < to {
                 self.durable[from..to].copy_from_slice(&bytes[..to - from]);
             }
-            self.forget(sector, number);
+            self.mark_clean(sector, write_number);
         }
     }
 
     /// The kernel reports the error once and then treats the pages as clean, so that they are never written.
     pub(super) fn fail_sync(&mut self, snapshot: SyncSnapshot) {
-        for (sector, number, _) in snapshot.sectors {
-            self.forget(sector, number);
+        for (sector, write_number, _) in snapshot.sectors {
+            self.mark_clean(sector, write_number);
         }
     }
 
-    fn forget(&mut self, sector: u64, number: u64) {
-        if self.dirty.get(&sector) == Some(&number) {
+    fn mark_clean(&mut self, sector: u64, write_number: u64) {
+        if self.dirty.get(&sector) == Some(&write_number) {
             self.dirty.remove(&sector);
         }
     }
@@ -144,18 +146,22 @@ impl Inode {
     /// Applies a power cut. `stale`: bytes that an unwritten sector may have.
     pub(super) fn crash(
         &mut self,
-        mood: Mood,
+        mode: CrashMode,
         stale: &[u8],
         random: &mut SimRandom,
         losses: &mut SimLosses,
     ) {
-        let length = self.draw_length(mood, random);
+        let length = self.draw_length(mode, random);
         if length != self.cache.len() {
             losses.lengths_lost += 1;
         }
         let mut image = self.durable.clone();
         image.truncate(length);
-        let stale = if self.cut_off.len() > image.len() { &self.cut_off } else { stale };
+        let stale = if self.truncated_contents.len() > image.len() {
+            &self.truncated_contents
+        } else {
+            stale
+        };
         extend_with_leftovers(&mut image, length, stale, random);
         for &sector in self.dirty.keys() {
             let from = sector as usize * SECTOR;
@@ -166,17 +172,17 @@ impl Inode {
             }
             let old = &mut image[from..to];
             let new = &self.cache[from..to];
-            settle_sector(old, new, mood, random, losses);
+            crash_sector(old, new, mode, random, losses);
         }
         self.cache.clone_from(&image);
         self.durable = image;
         self.dirty.clear();
     }
 
-    fn draw_length(&self, mood: Mood, random: &mut SimRandom) -> usize {
+    fn draw_length(&self, mode: CrashMode, random: &mut SimRandom) -> usize {
         let old = self.durable.len();
         let new = self.cache.len();
-        if old == new || mood.keeps(random) {
+        if old == new || mode.keeps(random) {
             new
         } else if random.percent(50) {
             old
@@ -187,14 +193,14 @@ impl Inode {
 }
 
 /// Applies a power cut to one sector that was not synced.
-fn settle_sector(
+fn crash_sector(
     old: &mut [u8],
     new: &[u8],
-    mood: Mood,
+    mode: CrashMode,
     random: &mut SimRandom,
     losses: &mut SimLosses,
 ) {
-    if matches!(mood, Mood::Mixed) && random.percent(20) {
+    if matches!(mode, CrashMode::Mixed) && random.percent(20) {
         let cut = random.below(new.len() as u64 + 1) as usize;
         if random.percent(50) {
             old[..cut].copy_from_slice(&new[..cut]);
@@ -202,7 +208,7 @@ fn settle_sector(
             old[cut..].copy_from_slice(&new[cut..]);
         }
         losses.sectors_torn += 1;
-    } else if mood.keeps(random) {
+    } else if mode.keeps(random) {
         old.copy_from_slice(new);
     } else {
         losses.sectors_lost += 1;

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use super::inode::{Inode, Mood, SyncSnapshot};
-use super::names::{InodeNumber, Names};
+use super::inode::{CrashMode, SimInode, SyncSnapshot};
+use super::names::{InodeNumber, NameTable};
 use super::random::SimRandom;
 use super::{SimLatency, SimLosses, SimOperation};
 
 /// The number of a boot. Only calls of the latest boot succeed.
-pub(super) type Epoch = u64;
+pub(super) type BootEpoch = u64;
 
-pub(super) struct Medium {
+pub(super) struct SimMedium {
     pub(super) random: SimRandom,
     latency: SimLatency,
-    epoch: Epoch,
-    names: Names,
-    inodes: BTreeMap<InodeNumber, Inode>,
+    epoch: BootEpoch,
+    names: NameTable,
+    inodes: BTreeMap<InodeNumber, SimInode>,
     next_inode: InodeNumber,
     writes: u64,
     pub(super) operations: u64,
@@ -31,21 +31,21 @@ pub(super) struct Medium {
 
 /// All files as they were at some time.
 #[derive(Clone)]
-pub struct SimCopy {
-    names: Names,
-    inodes: BTreeMap<InodeNumber, Inode>,
+pub struct SimBackup {
+    names: NameTable,
+    inodes: BTreeMap<InodeNumber, SimInode>,
 }
 
 /// What a sync of names covers.
 pub(super) struct NamesSnapshot(u64);
 
-impl Medium {
+impl SimMedium {
     pub(super) fn new(seed: u64, latency: SimLatency) -> Self {
         Self {
             random: SimRandom::new(seed),
             latency,
             epoch: 0,
-            names: Names::default(),
+            names: NameTable::default(),
             inodes: BTreeMap::new(),
             next_inode: 1,
             writes: 0,
@@ -58,7 +58,7 @@ impl Medium {
         }
     }
 
-    pub(super) fn next_epoch(&mut self) -> Epoch {
+    pub(super) fn next_epoch(&mut self) -> BootEpoch {
         self.epoch += 1;
         self.epoch
     }
@@ -73,7 +73,11 @@ impl Medium {
     }
 
     /// Admits a call of the boot `epoch`, or fails it with the fault that was set on it.
-    pub(super) fn enter(&mut self, epoch: Epoch, operation: SimOperation) -> io::Result<()> {
+    pub(super) fn begin_operation(
+        &mut self,
+        epoch: BootEpoch,
+        operation: SimOperation,
+    ) -> io::Result<()> {
         self.check_alive(epoch)?;
         let due = self.faults.iter_mut().position(|(on, skip)| {
             *on == operation && {
@@ -83,8 +87,8 @@ impl Medium {
             }
         });
         match due {
-            Some(place) => {
-                self.faults.remove(place);
+            Some(position) => {
+                self.faults.remove(position);
                 Err(io::Error::other(format!("injected EIO on {operation:?}")))
             }
             None => Ok(()),
@@ -92,7 +96,7 @@ impl Medium {
     }
 
     /// Fails the calls of dead boots.
-    pub(super) fn check_alive(&self, epoch: Epoch) -> io::Result<()> {
+    pub(super) fn check_alive(&self, epoch: BootEpoch) -> io::Result<()> {
         if epoch == self.epoch {
             Ok(())
         } else {
@@ -101,31 +105,31 @@ impl Medium {
     }
 
     /// Counts a call that changes or syncs, and cuts the power if that was planned for it.
-    pub(super) fn count(&mut self, epoch: Epoch) -> io::Result<()> {
+    pub(super) fn count_operation(&mut self, epoch: BootEpoch) -> io::Result<()> {
         self.operations += 1;
-        if let Some(left) = &mut self.crash_in {
-            *left -= 1;
-            if *left == 0 {
+        if let Some(remaining) = &mut self.crash_in {
+            *remaining -= 1;
+            if *remaining == 0 {
                 self.crash();
             }
         }
         self.check_alive(epoch)
     }
 
-    pub(super) fn exchange(&mut self) {
+    pub(super) fn replace_with_empty(&mut self) {
         self.next_epoch();
-        self.names = Names::default();
+        self.names = NameTable::default();
         self.inodes.clear();
         self.faults.clear();
         self.crash_in = None;
     }
 
-    pub(super) fn copy(&self) -> SimCopy {
-        SimCopy { names: self.names.clone(), inodes: self.inodes.clone() }
+    pub(super) fn copy(&self) -> SimBackup {
+        SimBackup { names: self.names.clone(), inodes: self.inodes.clone() }
     }
 
-    pub(super) fn restore(&mut self, copy: SimCopy) {
-        self.exchange();
+    pub(super) fn restore(&mut self, copy: SimBackup) {
+        self.replace_with_empty();
         self.names = copy.names;
         self.inodes = copy.inodes;
     }
@@ -133,22 +137,22 @@ impl Medium {
     pub(super) fn crash(&mut self) -> SimLosses {
         self.next_epoch();
         self.crash_in = None;
-        let mut taken = SimLosses { crashes: 1, ..SimLosses::default() };
-        let mood = Mood::draw(&mut self.random);
-        self.names.crash(mood, &mut self.random, &mut taken);
+        let mut losses = SimLosses { crashes: 1, ..SimLosses::default() };
+        let mode = CrashMode::draw(&mut self.random);
+        self.names.crash(mode, &mut self.random, &mut losses);
         self.drop_unreachable();
         let donors: Vec<Vec<u8>> = self.inodes.values().map(|i| i.cache().to_vec()).collect();
         for inode in self.inodes.values_mut() {
             let donor = self.random.below(donors.len() as u64) as usize;
-            inode.crash(mood, &donors[donor], &mut self.random, &mut taken);
+            inode.crash(mode, &donors[donor], &mut self.random, &mut losses);
         }
-        self.losses.crashes += taken.crashes;
-        self.losses.sectors_lost += taken.sectors_lost;
-        self.losses.sectors_torn += taken.sectors_torn;
-        self.losses.lengths_lost += taken.lengths_lost;
-        self.losses.names_lost += taken.names_lost;
-        self.losses.names_returned += taken.names_returned;
-        taken
+        self.losses.crashes += losses.crashes;
+        self.losses.sectors_lost += losses.sectors_lost;
+        self.losses.sectors_torn += losses.sectors_torn;
+        self.losses.lengths_lost += losses.lengths_lost;
+        self.losses.names_lost += losses.names_lost;
+        self.losses.removals_lost += losses.removals_lost;
+        losses
     }
 
     fn drop_unreachable(&mut self) {
@@ -170,7 +174,7 @@ impl Medium {
         }
         let number = self.next_inode;
         self.next_inode += 1;
-        self.inodes.insert(number, Inode::default());
+        self.inodes.insert(number, SimInode::default());
         self.names.link(name, number);
         Ok(number)
     }
@@ -200,7 +204,7 @@ impl Medium {
     }
 
     /// An open file. It may have lost its name; it is kept until the next power cut.
-    pub(super) fn inode(&mut self, number: InodeNumber) -> io::Result<&mut Inode> {
+    pub(super) fn inode(&mut self, number: InodeNumber) -> io::Result<&mut SimInode> {
         self.inodes
             .get_mut(&number)
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the file is gone"))
@@ -214,8 +218,8 @@ impl Medium {
         bytes: &[u8],
     ) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let room = self.room_at(number, offset)?;
-        let fits = bytes.len().min(room);
+        let available = self.writable_bytes_at(number, offset)?;
+        let fits = bytes.len().min(available);
         self.writes += 1;
         let write = self.writes;
         self.inode(number)?.write(offset, &bytes[..fits], write);
@@ -227,14 +231,14 @@ impl Medium {
 
     /// How many bytes can be added. Files without a name do not count, because the medium does not know whether they
     /// are still open.
-    pub(super) fn free(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         let used = |(_, number)| self.inodes.get(&number).map_or(0, |i| i.cache().len() as u64);
         self.capacity.saturating_sub(self.names.iter().map(used).sum())
     }
 
     /// How many bytes can be written at `offset`.
-    fn room_at(&mut self, number: InodeNumber, offset: usize) -> io::Result<usize> {
-        let free = self.free();
+    fn writable_bytes_at(&mut self, number: InodeNumber, offset: usize) -> io::Result<usize> {
+        let free = self.free_bytes();
         let own = self.inode(number)?.cache().len() as u64;
         let limit = free.saturating_add(own);
         Ok(usize::try_from(limit.saturating_sub(offset as u64)).unwrap_or(usize::MAX))
@@ -243,7 +247,7 @@ impl Medium {
     pub(super) fn set_len(&mut self, number: InodeNumber, length: u64) -> io::Result<()> {
         let length = usize::try_from(length).map_err(io::Error::other)?;
         let own = self.inode(number)?.cache().len();
-        if length > own && self.room_at(number, own)? < length - own {
+        if length > own && self.writable_bytes_at(number, own)? < length - own {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the simulated disk is full"));
         }
         self.writes += 1;
@@ -265,11 +269,11 @@ impl Medium {
         Some(self.inodes.get(&self.names.get(name)?)?.cache().to_vec())
     }
 
-    pub(super) fn cut_off(&self, name: &str) -> Option<Vec<u8>> {
-        Some(self.inodes.get(&self.names.get(name)?)?.cut_off().to_vec())
+    pub(super) fn truncated_contents(&self, name: &str) -> Option<Vec<u8>> {
+        Some(self.inodes.get(&self.names.get(name)?)?.truncated_contents().to_vec())
     }
 
-    pub(super) fn decay(&mut self, name: &str, offset: u64, mask: u8) -> bool {
+    pub(super) fn corrupt_byte(&mut self, name: &str, offset: u64, mask: u8) -> bool {
         let Some(number) = self.names.get(name) else { return false };
         self.inodes.get_mut(&number).is_some_and(|inode| inode.flip(offset, mask))
     }

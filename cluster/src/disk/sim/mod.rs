@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use medium::Medium;
-pub use medium::SimCopy;
+pub use medium::SimBackup;
+use medium::SimMedium;
 pub use mount::{SYNCS_NAMES, SYNCS_NEW_FILE, SimMount};
 pub use random::SimRandom;
 
@@ -76,7 +76,7 @@ pub struct SimLosses {
     /// Created or renamed files whose new name was not kept.
     pub names_lost: u64,
     /// Removed files whose name is back.
-    pub names_returned: u64,
+    pub removals_lost: u64,
 }
 
 impl SimLosses {
@@ -105,13 +105,13 @@ pub enum SimOperation {
 /// A simulated disk. Clones are the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
-    medium: Arc<Mutex<Medium>>,
+    medium: Arc<Mutex<SimMedium>>,
 }
 
 impl SimDisk {
     /// An empty disk.
     pub fn new(seed: u64, latency: SimLatency) -> Self {
-        Self { medium: Arc::new(Mutex::new(Medium::new(seed, latency))) }
+        Self { medium: Arc::new(Mutex::new(SimMedium::new(seed, latency))) }
     }
 
     /// Starts the node's disk: earlier mounts are dead from here on, and this boot's speed is drawn.
@@ -135,17 +135,17 @@ impl SimDisk {
     }
 
     /// Replaces the disk by another, empty one.
-    pub fn exchange(&self) {
-        self.medium.lock().exchange();
+    pub fn replace_with_empty(&self) {
+        self.medium.lock().replace_with_empty();
     }
 
     /// Copies all files, as a backup does.
-    pub fn copy(&self) -> SimCopy {
+    pub fn copy(&self) -> SimBackup {
         self.medium.lock().copy()
     }
 
     /// Replaces all files by those of an earlier copy.
-    pub fn restore(&self, copy: SimCopy) {
+    pub fn restore(&self, copy: SimBackup) {
         self.medium.lock().restore(copy);
     }
 
@@ -191,14 +191,14 @@ impl SimDisk {
     }
 
     /// What the medium held of a file before the file was last shortened.
-    pub fn cut_off(&self, name: &str) -> Option<Vec<u8>> {
-        self.medium.lock().cut_off(name)
+    pub fn truncated_contents(&self, name: &str) -> Option<Vec<u8>> {
+        self.medium.lock().truncated_contents(name)
     }
 
     /// Flips the bits of `mask` in one byte, in the cache and on the medium: silent decay. Returns
     /// whether there is such a byte.
-    pub fn decay(&self, name: &str, offset: u64, mask: u8) -> bool {
-        self.medium.lock().decay(name, offset, mask)
+    pub fn corrupt_byte(&self, name: &str, offset: u64, mask: u8) -> bool {
+        self.medium.lock().corrupt_byte(name, offset, mask)
     }
 }
 

@@ -8,13 +8,13 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use super::SimOperation;
-use super::medium::{Epoch, Medium};
+use super::medium::{BootEpoch, SimMedium};
 use super::names::InodeNumber;
 use crate::disk::{Disk, DiskFile, check_name};
 use crate::gap;
 
 /// How often a stalled call checks whether it may continue.
-const STALL_LOOK: Duration = Duration::from_millis(10);
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const SYNCS_FILE: &str = "file_synced";
 /// The kind of reply with which the first sync of a file ends.
@@ -25,24 +25,24 @@ pub const SYNCS_NAMES: &str = "names_synced";
 /// One boot's view of a [`SimDisk`](super::SimDisk). Dead once the power is cut, the node is stopped
 /// or the disk is booted again.
 pub struct SimMount {
-    boot: Boot,
+    boot: BootHandle,
 }
 
 #[derive(Clone)]
-struct Boot {
-    medium: Arc<Mutex<Medium>>,
-    epoch: Epoch,
+struct BootHandle {
+    medium: Arc<Mutex<SimMedium>>,
+    epoch: BootEpoch,
     /// Shortest and longest sync.
     latency: (Duration, Duration),
 }
 
 impl SimMount {
     pub(super) fn new(
-        medium: Arc<Mutex<Medium>>,
-        epoch: Epoch,
+        medium: Arc<Mutex<SimMedium>>,
+        epoch: BootEpoch,
         latency: (Duration, Duration),
     ) -> Self {
-        Self { boot: Boot { medium, epoch, latency } }
+        Self { boot: BootHandle { medium, epoch, latency } }
     }
 
     fn file(&self, inode: InodeNumber) -> Arc<dyn DiskFile> {
@@ -50,31 +50,31 @@ impl SimMount {
     }
 }
 
-impl Boot {
+impl BootHandle {
     /// Runs a call that changes something at once.
-    fn change<T>(
+    fn mutate<T>(
         &self,
         operation: SimOperation,
-        act: impl FnOnce(&mut Medium) -> io::Result<T>,
+        act: impl FnOnce(&mut SimMedium) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut medium = self.medium.lock();
-        medium.enter(self.epoch, operation)?;
-        let done = act(&mut medium);
+        medium.begin_operation(self.epoch, operation)?;
+        let result = act(&mut medium);
         // The planned power cut comes after the change, which may then be kept, lost or torn.
-        medium.count(self.epoch)?;
-        done
+        medium.count_operation(self.epoch)?;
+        result
     }
 
     /// Waits while the disk is stalled.
-    async fn go_on(&self) {
+    async fn wait_while_stalled(&self) {
         while self.medium.lock().stalled {
-            tokio::time::sleep(STALL_LOOK).await;
+            tokio::time::sleep(STALL_POLL_INTERVAL).await;
         }
     }
 
     /// Waits for as long as a sync takes. The simulator distinguishes syncs by `kind`.
-    async fn wait(&self, kind: &str) {
-        self.go_on().await;
+    async fn wait_for_sync(&self, kind: &str) {
+        self.wait_while_stalled().await;
         let (shortest, longest) = self.latency;
         if longest.is_zero() {
             return;
@@ -90,31 +90,31 @@ impl Boot {
 impl Disk for SimMount {
     async fn list(&self) -> io::Result<Vec<String>> {
         let mut medium = self.boot.medium.lock();
-        medium.enter(self.boot.epoch, SimOperation::Read)?;
+        medium.begin_operation(self.boot.epoch, SimOperation::Read)?;
         Ok(medium.names())
     }
 
     async fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         check_name(name)?;
         let mut medium = self.boot.medium.lock();
-        medium.enter(self.boot.epoch, SimOperation::Read)?;
+        medium.begin_operation(self.boot.epoch, SimOperation::Read)?;
         Ok(self.file(medium.find(name)?))
     }
 
     async fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         check_name(name)?;
-        self.boot.change(SimOperation::Name, |m| m.create(name)).map(|inode| self.file(inode))
+        self.boot.mutate(SimOperation::Name, |m| m.create(name)).map(|inode| self.file(inode))
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         check_name(from)?;
         check_name(to)?;
-        self.boot.change(SimOperation::Name, |m| m.rename(from, to))
+        self.boot.mutate(SimOperation::Name, |m| m.rename(from, to))
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
         check_name(name)?;
-        self.boot.change(SimOperation::Name, |m| m.remove(name))
+        self.boot.mutate(SimOperation::Name, |m| m.remove(name))
     }
 
     async fn sync_dir(&self) -> io::Result<()> {
@@ -123,10 +123,10 @@ impl Disk for SimMount {
             medium.check_alive(self.boot.epoch)?;
             medium.begin_sync_names()
         };
-        self.boot.wait(SYNCS_NAMES).await;
+        self.boot.wait_for_sync(SYNCS_NAMES).await;
         let mut medium = self.boot.medium.lock();
-        medium.count(self.boot.epoch)?;
-        match medium.enter(self.boot.epoch, SimOperation::SyncDir) {
+        medium.count_operation(self.boot.epoch)?;
+        match medium.begin_operation(self.boot.epoch, SimOperation::SyncDir) {
             Ok(()) => {
                 medium.end_sync_names(snapshot);
                 Ok(())
@@ -138,20 +138,20 @@ impl Disk for SimMount {
         }
     }
 
-    async fn free(&self) -> io::Result<u64> {
-        self.boot.go_on().await;
+    async fn free_bytes(&self) -> io::Result<u64> {
+        self.boot.wait_while_stalled().await;
         let mut medium = self.boot.medium.lock();
-        medium.enter(self.boot.epoch, SimOperation::Read)?;
-        Ok(medium.free())
+        medium.begin_operation(self.boot.epoch, SimOperation::Read)?;
+        Ok(medium.free_bytes())
     }
 
-    fn blocks(&self) -> bool {
+    fn is_blocking(&self) -> bool {
         false
     }
 }
 
 struct SimFile {
-    boot: Boot,
+    boot: BootHandle,
     inode: InodeNumber,
 }
 
@@ -159,12 +159,12 @@ struct SimFile {
 impl DiskFile for SimFile {
     async fn read_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut medium = self.boot.medium.lock();
-        medium.enter(self.boot.epoch, SimOperation::Read)?;
+        medium.begin_operation(self.boot.epoch, SimOperation::Read)?;
         Ok(medium.inode(self.inode)?.read(offset, length))
     }
 
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.boot.change(SimOperation::Write, |m| m.write(self.inode, offset, bytes))
+        self.boot.mutate(SimOperation::Write, |m| m.write(self.inode, offset, bytes))
     }
 
     async fn sync_data(&self) -> io::Result<()> {
@@ -175,11 +175,11 @@ impl DiskFile for SimFile {
             let is_new = medium.inode(self.inode)?.is_new();
             (medium.begin_sync(self.inode)?, is_new)
         };
-        self.boot.wait(if is_new { SYNCS_NEW_FILE } else { SYNCS_FILE }).await;
+        self.boot.wait_for_sync(if is_new { SYNCS_NEW_FILE } else { SYNCS_FILE }).await;
         let mut medium = self.boot.medium.lock();
         // After a power cut in the middle of a sync, each change may be kept, lost or torn.
-        medium.count(self.boot.epoch)?;
-        let outcome = medium.enter(self.boot.epoch, SimOperation::Sync);
+        medium.count_operation(self.boot.epoch)?;
+        let outcome = medium.begin_operation(self.boot.epoch, SimOperation::Sync);
         let inode = medium.inode(self.inode)?;
         match outcome {
             Ok(()) => inode.end_sync(snapshot),
@@ -189,12 +189,12 @@ impl DiskFile for SimFile {
     }
 
     async fn set_len(&self, length: u64) -> io::Result<()> {
-        self.boot.change(SimOperation::Write, |m| m.set_len(self.inode, length))
+        self.boot.mutate(SimOperation::Write, |m| m.set_len(self.inode, length))
     }
 
     async fn length(&self) -> io::Result<u64> {
         let mut medium = self.boot.medium.lock();
-        medium.enter(self.boot.epoch, SimOperation::Read)?;
+        medium.begin_operation(self.boot.epoch, SimOperation::Read)?;
         Ok(medium.inode(self.inode)?.cache().len() as u64)
     }
 }

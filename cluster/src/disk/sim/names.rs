@@ -3,29 +3,29 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SimLosses;
-use super::inode::Mood;
+use super::inode::CrashMode;
 use super::random::SimRandom;
 
 /// Identifies a file, whatever its names are.
 pub(super) type InodeNumber = u64;
 
 #[derive(Clone)]
-enum Change {
+enum NameChange {
     Linked { name: String, inode: InodeNumber },
     Renamed { from: String, to: String, inode: InodeNumber },
     Removed { name: String, inode: InodeNumber },
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Names {
+pub(super) struct NameTable {
     current: BTreeMap<String, InodeNumber>,
     durable: BTreeMap<String, InodeNumber>,
     /// Changes since the last sync that covered them, oldest first.
-    pending: Vec<(u64, Change)>,
+    pending: Vec<(u64, NameChange)>,
     changes: u64,
 }
 
-impl Names {
+impl NameTable {
     pub(super) fn get(&self, name: &str) -> Option<InodeNumber> {
         self.current.get(name).copied()
     }
@@ -36,23 +36,23 @@ impl Names {
 
     pub(super) fn link(&mut self, name: &str, inode: InodeNumber) {
         self.current.insert(name.to_owned(), inode);
-        self.note(Change::Linked { name: name.to_owned(), inode });
+        self.record_change(NameChange::Linked { name: name.to_owned(), inode });
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> bool {
         let Some(inode) = self.current.remove(from) else { return false };
         self.current.insert(to.to_owned(), inode);
-        self.note(Change::Renamed { from: from.to_owned(), to: to.to_owned(), inode });
+        self.record_change(NameChange::Renamed { from: from.to_owned(), to: to.to_owned(), inode });
         true
     }
 
     pub(super) fn remove(&mut self, name: &str) -> bool {
         let Some(inode) = self.current.remove(name) else { return false };
-        self.note(Change::Removed { name: name.to_owned(), inode });
+        self.record_change(NameChange::Removed { name: name.to_owned(), inode });
         true
     }
 
-    fn note(&mut self, change: Change) {
+    fn record_change(&mut self, change: NameChange) {
         self.changes += 1;
         self.pending.push((self.changes, change));
     }
@@ -77,20 +77,25 @@ impl Names {
 
     /// Applies a power cut. In half of the cases a prefix of the changes is kept, as with a journal; otherwise any of
     /// them may be.
-    pub(super) fn crash(&mut self, mood: Mood, random: &mut SimRandom, losses: &mut SimLosses) {
+    pub(super) fn crash(
+        &mut self,
+        mode: CrashMode,
+        random: &mut SimRandom,
+        losses: &mut SimLosses,
+    ) {
         let pending = std::mem::take(&mut self.pending);
         let journal = random.percent(50);
         let mut cut = false;
         for (_, change) in pending {
-            let kept = mood.keeps(random) && !(journal && cut);
+            let kept = mode.keeps(random) && !(journal && cut);
             if kept {
                 apply(&mut self.durable, change);
                 continue;
             }
             cut = true;
             match change {
-                Change::Removed { .. } => losses.names_returned += 1,
-                Change::Linked { .. } | Change::Renamed { .. } => losses.names_lost += 1,
+                NameChange::Removed { .. } => losses.removals_lost += 1,
+                NameChange::Linked { .. } | NameChange::Renamed { .. } => losses.names_lost += 1,
             }
         }
         self.current.clone_from(&self.durable);
@@ -99,26 +104,26 @@ impl Names {
     /// The files that still have a name, now or after a power cut.
     pub(super) fn reachable(&self) -> BTreeSet<InodeNumber> {
         let pending = self.pending.iter().map(|(_, change)| match change {
-            Change::Linked { inode, .. }
-            | Change::Renamed { inode, .. }
-            | Change::Removed { inode, .. } => *inode,
+            NameChange::Linked { inode, .. }
+            | NameChange::Renamed { inode, .. }
+            | NameChange::Removed { inode, .. } => *inode,
         });
         self.current.values().chain(self.durable.values()).copied().chain(pending).collect()
     }
 }
 
-fn apply(names: &mut BTreeMap<String, InodeNumber>, change: Change) {
+fn apply(names: &mut BTreeMap<String, InodeNumber>, change: NameChange) {
     match change {
-        Change::Linked { name, inode } => {
+        NameChange::Linked { name, inode } => {
             names.insert(name, inode);
         }
-        Change::Renamed { from, to, inode } => {
+        NameChange::Renamed { from, to, inode } => {
             if names.get(&from) == Some(&inode) {
                 names.remove(&from);
             }
             names.insert(to, inode);
         }
-        Change::Removed { name, inode } => {
+        NameChange::Removed { name, inode } => {
             if names.get(&name) == Some(&inode) {
                 names.remove(&name);
             }

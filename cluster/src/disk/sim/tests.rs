@@ -56,13 +56,13 @@ fn power_cuts_cause_every_kind_of_loss() {
         all.sectors_lost += l.sectors_lost;
         all.sectors_torn += l.sectors_torn;
         all.lengths_lost += l.lengths_lost;
-        all.names_returned += l.names_returned;
+        all.removals_lost += l.removals_lost;
         now(disk.boot().create("unsynced")).unwrap();
         disk.crash();
         all.names_lost += disk.losses().names_lost;
     }
     assert!(all.sectors_lost > 0 && all.sectors_torn > 0 && all.lengths_lost > 0, "{all:?}");
-    assert!(all.names_returned > 0 && all.names_lost > 0, "{all:?}");
+    assert!(all.removals_lost > 0 && all.names_lost > 0, "{all:?}");
 }
 
 #[test]

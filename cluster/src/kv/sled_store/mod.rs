@@ -9,7 +9,7 @@
 //! - Each start, and each database that has grown, begins a new database with the records of the last one
 //!   ([`database`]). A database is synced by this store, only appended to, and never opened again: recovery works on a
 //!   copy.
-//! - A value above [`SMALL`] bytes is a file of its own ([`values`]), which is durable before its record exists.
+//! - A value above [`INLINE_VALUE_MAX`] bytes is a file of its own ([`values`]), which is durable before its record exists.
 //!
 //! The directory of the store holds `database-N` and `values`. A record is the CRC-32C of key and value (u32), then a
 //! type byte (`0` or `2`). After `0` comes the value. After `2` come the number of the value's file (u64) and its
@@ -17,7 +17,7 @@
 //! stored.
 
 mod database;
-mod released;
+mod legacy_format;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -31,31 +31,31 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use super::{Kv, KvBatch, check_batch, checksum, damaged};
+use super::{KeyValueStore, KvBatch, check_batch, checksum, damaged_value_error};
 use crate::blocking::blocking;
-use database::{Change, Database};
-use values::Values;
+use database::{RecordChange, SledDatabase};
+use values::ValueFiles;
 
 /// Bytes of the largest value that is kept in its record.
-const SMALL: usize = 1 << 10;
+const INLINE_VALUE_MAX: usize = 1 << 10;
 
 /// The key-value store of real nodes: small values in a sled database, large values in files.
 pub struct SledStore {
-    inner: Arc<Inner>,
+    inner: Arc<SledStoreInner>,
 }
 
-struct Inner {
+struct SledStoreInner {
     path: PathBuf,
     /// Locked as long as the store is open.
     directory: File,
-    values: Values,
-    state: RwLock<State>,
+    values: ValueFiles,
+    state: RwLock<SledStoreState>,
 }
 
-struct State {
-    database: Database,
+struct SledStoreState {
+    database: SledDatabase,
     /// Files whose records were replaced or removed since the last flush.
-    replaced: Vec<u64>,
+    obsolete_files: Vec<u64>,
     /// Why the store refuses all calls; none while it works.
     failure: Option<String>,
 }
@@ -67,13 +67,13 @@ impl SledStore {
     /// Another process has the store open, errors of the operating system, and of sled if its files are damaged.
     pub async fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
-        let inner = blocking(move || Inner::open(&path)).await??;
+        let inner = blocking(move || SledStoreInner::open(&path)).await??;
         Ok(Self { inner: Arc::new(inner) })
     }
 
     async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Inner) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&SledStoreInner) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let inner = self.inner.clone();
         blocking(move || work(&inner)).await?
@@ -81,7 +81,7 @@ impl SledStore {
 }
 
 #[async_trait]
-impl Kv for SledStore {
+impl KeyValueStore for SledStore {
     async fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         let key = key.to_vec();
         self.run(move |inner| inner.get(&key)).await
@@ -93,7 +93,7 @@ impl Kv for SledStore {
         }
         let from = from.to_vec();
         let to = to.to_vec();
-        self.run(move |inner| inner.checked(|state| state.database.keys(&from, &to))).await
+        self.run(move |inner| inner.with_state(|state| state.database.keys(&from, &to))).await
     }
 
     async fn write(&self, batch: KvBatch) -> io::Result<()> {
@@ -102,11 +102,11 @@ impl Kv for SledStore {
     }
 
     async fn flush(&self) -> io::Result<()> {
-        self.run(Inner::flush).await
+        self.run(SledStoreInner::flush).await
     }
 }
 
-impl Inner {
+impl SledStoreInner {
     fn open(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path)?;
         let directory = File::open(path)?;
@@ -114,78 +114,83 @@ impl Inner {
             TryLockError::WouldBlock => io::Error::other("another process has the store open"),
             TryLockError::Error(error) => error,
         })?;
-        let values = Values::open(&path.join("values"))?;
-        let records = match Database::read_newest(path)? {
+        let values = ValueFiles::open(&path.join("values"))?;
+        let records = match SledDatabase::read_newest(path)? {
             Some(records) => records,
-            None => released::read(path, &values)?,
+            None => legacy_format::read(path, &values)?,
         };
-        let database = Database::create(path, &directory, &records)?;
+        let database = SledDatabase::create(path, &directory, &records)?;
         // The new database is durable, so everything older can be removed.
         database.remove_others(path)?;
-        released::replace(path)?;
-        values.remove_others(records.values().filter_map(|record| Record::read(record)?.file()))?;
+        legacy_format::remove_store(path)?;
+        values.retain(records.values().filter_map(|record| ValueRecord::decode(record)?.file()))?;
         directory.sync_all()?;
         // Makes the name of the store's directory durable, in case it is new.
         if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }
-        let state = RwLock::new(State { database, replaced: Vec::new(), failure: None });
+        let state =
+            RwLock::new(SledStoreState { database, obsolete_files: Vec::new(), failure: None });
         Ok(Self { path: path.to_owned(), directory, values, state })
     }
 
-    fn checked<T>(&self, read: impl FnOnce(&State) -> io::Result<T>) -> io::Result<T> {
+    fn with_state<T>(&self, read: impl FnOnce(&SledStoreState) -> io::Result<T>) -> io::Result<T> {
         let state = self.state.read();
-        state.check()?;
+        state.check_not_failed()?;
         read(&state)
     }
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let found = self.checked(|state| {
+        let source = self.with_state(|state| {
             let Some(record) = state.database.get(key)? else { return Ok(None) };
             let crc = record.first_chunk().copied().map(u32::from_le_bytes);
-            let found = match Record::read(&record).ok_or_else(|| damaged(key, "its record"))? {
-                Record::Small(value) => Found::Value(Bytes::copy_from_slice(value)),
-                Record::File { number, length } => Found::File(self.values.file(number)?, length),
+            let source = match ValueRecord::decode(&record)
+                .ok_or_else(|| damaged_value_error(key, "its record"))?
+            {
+                ValueRecord::Inline(value) => ValueSource::Value(Bytes::copy_from_slice(value)),
+                ValueRecord::File { number, length } => {
+                    ValueSource::File(self.values.file(number)?, length)
+                }
             };
-            Ok(Some((crc, found)))
+            Ok(Some((crc, source)))
         })?;
-        let Some((crc, found)) = found else { return Ok(None) };
-        let value = match found {
-            Found::Value(value) => value,
+        let Some((crc, source)) = source else { return Ok(None) };
+        let value = match source {
+            ValueSource::Value(value) => value,
             // The open file can be read even if its record was replaced meanwhile.
-            Found::File(file, length) => values::read(file, length)?,
+            ValueSource::File(file, length) => values::read(file, length)?,
         };
         match crc == Some(checksum(key, &value)) {
             true => Ok(Some(value)),
-            false => Err(damaged(key, "its checksum differs")),
+            false => Err(damaged_value_error(key, "its checksum differs")),
         }
     }
 
     fn write(&self, batch: KvBatch) -> io::Result<()> {
-        self.checked(|_| Ok(()))?;
-        let mut changes: Vec<Change> = Vec::new();
+        self.with_state(|_| Ok(()))?;
+        let mut changes: Vec<RecordChange> = Vec::new();
         for (key, value) in batch {
-            let record = value.map(|value| save(&key, &value, &self.values)).transpose()?;
+            let record = value.map(|value| store_value(&key, &value, &self.values)).transpose()?;
             changes.push((key, record));
         }
         let mut state = self.state.write();
-        state.check()?;
+        state.check_not_failed()?;
         let written = self.apply(&mut state, &changes);
-        state.note_failure(&written, "write");
+        state.record_failure(&written, "write");
         written
     }
 
-    fn apply(&self, state: &mut State, changes: &[Change]) -> io::Result<()> {
-        for some in changes.chunks(database::CHANGES_AT_ONCE) {
-            for (key, _) in some {
+    fn apply(&self, state: &mut SledStoreState, changes: &[RecordChange]) -> io::Result<()> {
+        for chunk in changes.chunks(database::BATCH_CHANGES_MAX) {
+            for (key, _) in chunk {
                 let record = state.database.get(key)?;
-                let file = record.and_then(|record| Record::read(&record)?.file());
-                state.replaced.extend(file);
+                let file = record.and_then(|record| ValueRecord::decode(&record)?.file());
+                state.obsolete_files.extend(file);
             }
-            state.database.apply(some)?;
+            state.database.apply(chunk)?;
             if state.database.is_full()? {
                 let records = state.database.records()?;
-                state.database = Database::create(&self.path, &self.directory, &records)?;
+                state.database = SledDatabase::create(&self.path, &self.directory, &records)?;
                 state.database.remove_others(&self.path)?;
             }
         }
@@ -193,28 +198,28 @@ impl Inner {
     }
 
     fn flush(&self) -> io::Result<()> {
-        let replaced = {
+        let obsolete_files = {
             let mut state = self.state.write();
-            state.check()?;
-            std::mem::take(&mut state.replaced)
+            state.check_not_failed()?;
+            std::mem::take(&mut state.obsolete_files)
         };
-        let flushed = self.checked(|state| state.database.flush());
-        self.state.write().note_failure(&flushed, "flush");
+        let flushed = self.with_state(|state| state.database.flush());
+        self.state.write().record_failure(&flushed, "flush");
         flushed?;
         // No record on the medium refers to these files any more.
-        replaced.into_iter().try_for_each(|number| self.values.remove(number))
+        obsolete_files.into_iter().try_for_each(|number| self.values.remove(number))
     }
 }
 
-impl State {
-    fn check(&self) -> io::Result<()> {
+impl SledStoreState {
+    fn check_not_failed(&self) -> io::Result<()> {
         match &self.failure {
             Some(failure) => Err(io::Error::other(failure.clone())),
             None => Ok(()),
         }
     }
 
-    fn note_failure(&mut self, outcome: &io::Result<()>, what: &str) {
+    fn record_failure(&mut self, outcome: &io::Result<()>, what: &str) {
         if let Err(error) = outcome {
             self.failure.get_or_insert_with(|| format!("an earlier {what} failed: {error}"));
         }
@@ -222,9 +227,9 @@ impl State {
 }
 
 /// Saves a value if it is large, and returns its record.
-fn save(key: &[u8], value: &Bytes, values: &Values) -> io::Result<Vec<u8>> {
+fn store_value(key: &[u8], value: &Bytes, values: &ValueFiles) -> io::Result<Vec<u8>> {
     let crc = checksum(key, value).to_le_bytes();
-    if value.len() <= SMALL {
+    if value.len() <= INLINE_VALUE_MAX {
         return Ok([&crc[..], &[0], value].concat());
     }
     let number = values.save(value)?;
@@ -233,22 +238,22 @@ fn save(key: &[u8], value: &Bytes, values: &Values) -> io::Result<Vec<u8>> {
 }
 
 /// Where the value of a record is.
-enum Found {
+enum ValueSource {
     Value(Bytes),
     File(File, u64),
 }
 
-enum Record<'a> {
-    Small(&'a [u8]),
+enum ValueRecord<'a> {
+    Inline(&'a [u8]),
     File { number: u64, length: u64 },
 }
 
-impl Record<'_> {
-    fn read(bytes: &[u8]) -> Option<Record<'_>> {
+impl ValueRecord<'_> {
+    fn decode(bytes: &[u8]) -> Option<ValueRecord<'_>> {
         match bytes.get(4)? {
-            0 => Some(Record::Small(&bytes[5..])),
+            0 => Some(ValueRecord::Inline(&bytes[5..])),
             2 if bytes.len() == 21 => {
-                Some(Record::File { number: number(bytes, 5)?, length: number(bytes, 13)? })
+                Some(ValueRecord::File { number: number(bytes, 5)?, length: number(bytes, 13)? })
             }
             _ => None,
         }
@@ -256,8 +261,8 @@ impl Record<'_> {
 
     fn file(&self) -> Option<u64> {
         match self {
-            Record::Small(_) => None,
-            Record::File { number, .. } => Some(*number),
+            ValueRecord::Inline(_) => None,
+            ValueRecord::File { number, .. } => Some(*number),
         }
     }
 }

@@ -16,8 +16,8 @@ fn put(key: &str, value: &Bytes) -> KvBatch {
     vec![(key.as_bytes().to_vec(), Some(value.clone()))]
 }
 
-fn size_of(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn size_of(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let size = |path: PathBuf| match path.is_dir() {
         true => size_of(&path),
         false => path.metadata().unwrap().len(),
@@ -141,8 +141,8 @@ async fn values_of_the_first_version_are_imported() {
         assert!(names.len() == 3 && names[0] == "conf" && names[2] == "values", "{names:?}");
     }
     let older = sled::Config::new().path(scratch.path()).flush_every_ms(None).open();
-    let why = older.expect_err("the first version begins no empty store").to_string();
-    assert!(why.contains("created using pagecache version 1.0"), "{why}");
+    let reason = older.expect_err("the first version begins no empty store").to_string();
+    assert!(reason.contains("created using pagecache version 1.0"), "{reason}");
 }
 
 #[tokio::test]

@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 /// The directory of large values: one file for each, with a number as its name.
-pub(super) struct Values {
-    folder: PathBuf,
-    names: File,
+pub(super) struct ValueFiles {
+    directory: PathBuf,
+    directory_file: File,
     next: AtomicU64,
 }
 
-impl Values {
+impl ValueFiles {
     /// Opens the folder of the files, which is made if it is missing.
-    pub(super) fn open(folder: &Path) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let names = File::open(folder)?;
-        let next = AtomicU64::new(numbers(folder)?.last().map_or(0, |last| last + 1));
-        Ok(Self { folder: folder.to_owned(), names, next })
+    pub(super) fn open(directory: &Path) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let directory_file = File::open(directory)?;
+        let next = AtomicU64::new(numbers(directory)?.last().map_or(0, |last| last + 1));
+        Ok(Self { directory: directory.to_owned(), directory_file, next })
     }
 
     /// Saves a value and returns its number.
@@ -31,7 +31,7 @@ impl Values {
         let mut file = File::create_new(self.path(number))?;
         file.write_all(value)?;
         file.sync_all()?;
-        self.names.sync_all()?;
+        self.directory_file.sync_all()?;
         Ok(number)
     }
 
@@ -44,13 +44,13 @@ impl Values {
     }
 
     /// Removes every file but these.
-    pub(super) fn remove_others(&self, these: impl Iterator<Item = u64>) -> io::Result<()> {
-        let these: BTreeSet<u64> = these.collect();
-        numbers(&self.folder)?.difference(&these).try_for_each(|number| self.remove(*number))
+    pub(super) fn retain(&self, keep: impl Iterator<Item = u64>) -> io::Result<()> {
+        let keep: BTreeSet<u64> = keep.collect();
+        numbers(&self.directory)?.difference(&keep).try_for_each(|number| self.remove(*number))
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.folder.join(number.to_string())
+        self.directory.join(number.to_string())
     }
 }
 
@@ -61,9 +61,9 @@ pub(super) fn read(file: File, length: u64) -> io::Result<Bytes> {
     Ok(value.into())
 }
 
-fn numbers(folder: &Path) -> io::Result<BTreeSet<u64>> {
+fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
     let mut numbers = BTreeSet::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         numbers.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
     }
     Ok(numbers)

@@ -22,10 +22,10 @@ use crate::planted::{self, PlantedBug};
 use crate::raft::Raft;
 use crate::raft::network::pb;
 use crate::raft::storage::type_config::LogId;
-use crate::wal::{Position, Wal};
+use crate::wal::{LogPosition, Wal};
 
 /// Planted bugs by which nodes forget what they acknowledged. The simulator finds them only if such a node goes on.
-const FORGETFUL: [PlantedBug; 5] = [
+const BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES: [PlantedBug; 5] = [
     PlantedBug::AckBeforeSync,
     PlantedBug::VoteNotSynced,
     PlantedBug::FailedSyncRetried,
@@ -34,96 +34,96 @@ const FORGETFUL: [PlantedBug; 5] = [
 ];
 
 /// This node's own log, as the node reports it.
-pub struct OwnLog {
+pub struct OwnLogEnd {
     /// Identifies this process: no other process of this node has the same number.
-    life: u64,
+    process_id: u64,
     /// The log and the last entry in the snapshot with which it was opened.
-    log: OnceLock<(Wal, Option<Position>)>,
+    log: OnceLock<(Wal, Option<LogPosition>)>,
 }
 
-impl OwnLog {
+impl OwnLogEnd {
     /// The log of a process, which is not open yet.
-    pub fn new(identity: &NodeIdentity) -> OwnLog {
+    pub fn new(identity: &NodeIdentity) -> OwnLogEnd {
         let host = crc32c::crc32c(identity.boot_id.as_bytes());
         let process = crc32c::crc32c_append(host, &identity.pid.to_le_bytes());
-        let life = (u64::from(process) << 32) ^ identity.process_start ^ 1 << 63;
-        OwnLog { life, log: OnceLock::new() }
+        let process_id = (u64::from(process) << 32) ^ identity.process_start ^ 1 << 63;
+        OwnLogEnd { process_id, log: OnceLock::new() }
     }
 
-    /// Sets the log when it is open. `covered` is the last entry in the saved snapshot.
-    pub fn opened(&self, wal: &Wal, covered: Option<Position>) {
+    /// Sets the log when it is open. `snapshot_end` is the last entry in the saved snapshot.
+    pub fn set_log(&self, wal: &Wal, snapshot_end: Option<LogPosition>) {
         // The log is opened only once.
-        let _ = self.log.set((wal.clone(), covered));
+        let _ = self.log.set((wal.clone(), snapshot_end));
     }
 
     /// How far the log reaches; none before it is open.
     pub fn end(&self) -> Option<pb::LogEnd> {
-        let (wal, covered) = self.log.get()?;
+        let (wal, snapshot_end) = self.log.get()?;
         let state = wal.state();
         let vote = state.vote.map_or(0, |vote| vote.term);
-        Some(end(0, self.life, vote, state.last.max(*covered)))
+        Some(end(0, self.process_id, vote, state.last.max(*snapshot_end)))
     }
 
     /// The number that identifies this process.
-    pub fn life(&self) -> u64 {
-        self.life
+    pub fn process_id(&self) -> u64 {
+        self.process_id
     }
 }
 
 /// What is known of the logs of all nodes.
 #[derive(Default)]
-pub struct LogEnds(Mutex<BTreeMap<u64, pb::LogEnd>>);
+pub struct AcknowledgedLogEnds(Mutex<BTreeMap<u64, pb::LogEnd>>);
 
-impl LogEnds {
+impl AcknowledgedLogEnds {
     /// Accepts what a node's process reports about its log. False if an earlier process had acknowledged more.
-    pub fn admit(&self, node: u64, told: &pb::LogEnd) -> bool {
+    pub fn admit(&self, node: u64, reported: &pb::LogEnd) -> bool {
         let mut known = self.0.lock();
-        let known = known.entry(node).or_insert_with(|| end(node, told.life, 0, None));
-        if known.life != told.life
-            && place(told) < place(known)
-            && !FORGETFUL.iter().any(|bug| planted::is(*bug))
+        let known = known.entry(node).or_insert_with(|| end(node, reported.life, 0, None));
+        if known.life != reported.life
+            && sort_key(reported) < sort_key(known)
+            && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
         {
             return false;
         }
         // What the process reports may not be durable yet. It counts only once the process has acknowledged it.
-        known.life = told.life;
+        known.life = reported.life;
         true
     }
 
-    /// Records how far the logs of all nodes reach, if this node leads. `own` is its id and the number of its process.
-    pub fn note_followers(&self, raft: &Raft, own: (u64, u64)) {
+    /// Records how far the logs of all nodes reach, if this node leads. `own_process` is its id and the number of its process.
+    pub fn record_followers(&self, raft: &Raft, own_process: (u64, u64)) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         if let Some(acknowledged) = &metrics.replication {
-            self.note_acknowledged(own, metrics.current_term, acknowledged);
+            self.record_acknowledged(own_process, metrics.current_term, acknowledged);
         }
     }
 
     /// Records what the nodes have acknowledged to this one, which leads in `term`.
-    fn note_acknowledged(
+    fn record_acknowledged(
         &self,
-        own: (u64, u64),
+        own_process: (u64, u64),
         term: u64,
         acknowledged: &BTreeMap<u64, Option<LogId>>,
     ) {
         for (node, last) in acknowledged {
             let Some(last) = last else { continue };
-            let life = match own {
-                (own, life) if own == *node => Some(life),
+            let process_id = match own_process {
+                (own_process, process_id) if own_process == *node => Some(process_id),
                 _ => self.0.lock().get(node).map(|known| known.life),
             };
             // A node that has not named its process runs an older version.
-            let Some(life) = life else { continue };
-            let last = Position { term: last.leader_id.term, index: last.index };
-            self.note(end(*node, life, term, Some(last)));
+            let Some(process_id) = process_id else { continue };
+            let last = LogPosition { term: last.leader_id.term, index: last.index };
+            self.merge(end(*node, process_id, term, Some(last)));
         }
     }
 
     /// Records what another node knows, or what was saved.
-    pub fn note(&self, told: pb::LogEnd) {
+    pub fn merge(&self, reported: pb::LogEnd) {
         let mut known = self.0.lock();
-        if known.get(&told.node).is_none_or(|known| place(known) <= place(&told)) {
-            known.insert(told.node, told);
+        if known.get(&reported.node).is_none_or(|known| sort_key(known) <= sort_key(&reported)) {
+            known.insert(reported.node, reported);
         }
     }
 
@@ -133,13 +133,13 @@ impl LogEnds {
     }
 }
 
-fn end(node: u64, life: u64, vote: u64, last: Option<Position>) -> pb::LogEnd {
+fn end(node: u64, process_id: u64, vote: u64, last: Option<LogPosition>) -> pb::LogEnd {
     let last = last.map(|last| pb::LogId { term: last.term, index: last.index });
-    pb::LogEnd { node, life, vote, last }
+    pb::LogEnd { node, life: process_id, vote, last }
 }
 
 /// The values by which ends are compared.
-fn place(end: &pb::LogEnd) -> (u64, Option<(u64, u64)>) {
+fn sort_key(end: &pb::LogEnd) -> (u64, Option<(u64, u64)>) {
     (end.vote, end.last.as_ref().map(|last| (last.term, last.index)))
 }
 
@@ -149,44 +149,47 @@ mod tests {
 
     const LEADER: (u64, u64) = (1, 100);
 
-    fn told(life: u64, vote: u64, term: u64, index: u64) -> pb::LogEnd {
-        end(0, life, vote, Some(Position { term, index }))
+    fn reported(process_id: u64, vote: u64, term: u64, index: u64) -> pb::LogEnd {
+        end(0, process_id, vote, Some(LogPosition { term, index }))
     }
 
     /// Node 2, process 7, acknowledged entry 50 of term 3 to the leader of term 4.
-    fn known() -> LogEnds {
-        let ends = LogEnds::default();
-        assert!(ends.admit(2, &told(7, 4, 3, 20)));
+    fn known() -> AcknowledgedLogEnds {
+        let ends = AcknowledgedLogEnds::default();
+        assert!(ends.admit(2, &reported(7, 4, 3, 20)));
         let last = LogId::new_term_index(3, 50);
-        ends.note_acknowledged(LEADER, 4, &BTreeMap::from([(2, Some(last)), (3, None)]));
+        ends.record_acknowledged(LEADER, 4, &BTreeMap::from([(2, Some(last)), (3, None)]));
         ends
     }
 
     #[test]
     fn a_log_without_acknowledged_entries_or_votes_is_refused() {
         let ends = known();
-        assert!(!ends.admit(2, &told(8, 4, 3, 49)), "entries are missing");
-        assert!(!ends.admit(2, &told(8, 3, 3, 60)), "a vote is missing");
-        let other = LogEnds::default();
-        ends.all().into_iter().for_each(|end| other.note(end));
-        assert!(!other.admit(2, &told(8, 4, 3, 49)), "others were told");
+        assert!(!ends.admit(2, &reported(8, 4, 3, 49)), "entries are missing");
+        assert!(!ends.admit(2, &reported(8, 3, 3, 60)), "a vote is missing");
+        let other = AcknowledgedLogEnds::default();
+        ends.all().into_iter().for_each(|end| other.merge(end));
+        assert!(!other.admit(2, &reported(8, 4, 3, 49)), "others were told");
     }
 
     #[test]
     fn a_complete_log_is_accepted() {
         let ends = known();
-        assert!(ends.admit(2, &told(7, 4, 3, 49)), "the same process, told before it acknowledged");
-        assert!(ends.admit(2, &told(8, 4, 3, 50)), "nothing is missing");
-        assert!(ends.admit(2, &told(9, 4, 4, 51)));
-        assert!(ends.admit(2, &told(10, 5, 3, 40)), "entries gave way to a newer leader's");
-        assert!(ends.admit(3, &told(1, 0, 0, 0)), "nothing is known of it");
+        assert!(
+            ends.admit(2, &reported(7, 4, 3, 49)),
+            "the same process, told before it acknowledged"
+        );
+        assert!(ends.admit(2, &reported(8, 4, 3, 50)), "nothing is missing");
+        assert!(ends.admit(2, &reported(9, 4, 4, 51)));
+        assert!(ends.admit(2, &reported(10, 5, 3, 40)), "entries gave way to a newer leader's");
+        assert!(ends.admit(3, &reported(1, 0, 0, 0)), "nothing is known of it");
     }
 
     #[test]
     fn an_older_report_does_not_replace_a_newer_one() {
         let ends = known();
-        ends.note(end(2, 7, 4, Some(Position { term: 3, index: 30 })));
-        assert!(!ends.admit(2, &told(8, 4, 3, 49)));
+        ends.merge(end(2, 7, 4, Some(LogPosition { term: 3, index: 30 })));
+        assert!(!ends.admit(2, &reported(8, 4, 3, 49)));
         assert_eq!(ends.all()[0].last.as_ref().unwrap().index, 50);
     }
 }

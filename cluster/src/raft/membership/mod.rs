@@ -8,13 +8,13 @@
 //! the node. The first alone ends the node. The second follows from it, and any leader carries it out.
 
 mod changes;
-pub mod folder_identity;
 pub mod log_ends;
+pub mod peer_identities;
 mod plan;
 mod roster;
 mod unfinished_changes;
 
-pub use changes::MemberChanges;
-pub use plan::heirs;
-pub use roster::{Roster, follow};
+pub use changes::MemberChangeExecutor;
+pub use plan::leadership_successors;
+pub use roster::{MemberRoster, track_membership};
 pub use unfinished_changes::finish_unfinished_changes;

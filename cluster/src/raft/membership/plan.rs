@@ -6,39 +6,39 @@ use std::sync::Arc;
 
 use holdfast_proto::types::NodeId;
 
-use crate::command::NodeLife;
-use crate::members::{ChangeStep, MEMBERS_MAX, Member, MemberChange};
+use crate::command::NodeIncarnation;
+use crate::members::{MEMBERS_MAX, MemberChange, MemberChangeStatus, MemberInfo};
 use crate::raft::node_lease::incarnations;
 use crate::raft::node_lease::incarnations::IncarnationStatus;
-use crate::state::{NodeStatus, State};
+use crate::state::{ClusterState, NodeStatus};
 
 /// A new node votes once it lacks no more entries than this: fewer than arrive in a moment.
-const CAUGHT_UP: u64 = 256;
+const PROMOTION_LAG_MAX: u64 = 256;
 
 /// What the leader knows.
-pub struct View {
-    pub me: NodeId,
-    pub members: Vec<Member>,
+pub struct MembershipView {
+    pub own_id: NodeId,
+    pub members: Vec<MemberInfo>,
     /// Raft is in a joint configuration: a change is half done.
     pub is_joint: bool,
-    pub state: Arc<State>,
+    pub state: Arc<ClusterState>,
     /// The nodes that have replied to this leader lately.
-    pub heard: BTreeSet<NodeId>,
+    pub responsive: BTreeSet<NodeId>,
     /// How many entries the new member lacks; none before its first reply.
     pub lag: Option<u64>,
 }
 
 /// What to do next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Plan {
+pub enum MembershipAction {
     /// No step: the change is done, impossible, or has to wait.
-    Say(ChangeStep),
+    Report(MemberChangeStatus),
     /// Finish a change that is half done.
-    Settle,
+    FinishJointConfig,
     /// Hand leadership over, because this node is to be removed.
-    HandOver,
+    TransferLeadership,
     /// Check that the node waits at the address, and send it the log.
-    Admit { node: NodeId, address: String },
+    AddLearner { node: NodeId, address: String },
     /// Make a node a voter that has the log.
     Promote { node: NodeId },
     /// Take the vote of a node that is to be removed. It goes on receiving the log.
@@ -56,65 +56,76 @@ pub fn newcomer(change: &MemberChange) -> Option<NodeId> {
     }
 }
 
-/// The lives that can lead in place of `me`: those of other live voters, in the order of the nodes. Raft would wait
+/// The lives that can lead in place of `own_id`: those of other live voters, in the order of the nodes. Raft would wait
 /// without end for a learner, and accept nothing meanwhile.
-pub fn heirs(members: &[Member], state: &State, me: NodeId) -> Vec<NodeLife> {
-    let votes = |node: NodeId| members.iter().any(|member| member.node == node && member.votes);
+pub fn leadership_successors(
+    members: &[MemberInfo],
+    state: &ClusterState,
+    own_id: NodeId,
+) -> Vec<NodeIncarnation> {
+    let is_voter =
+        |node: NodeId| members.iter().any(|member| member.node == node && member.is_voter);
     incarnations::all(state)
-        .filter(|(life, standing)| {
-            *standing == IncarnationStatus::Live && life.node != me && votes(life.node)
+        .filter(|(incarnation, status)| {
+            *status == IncarnationStatus::Live
+                && incarnation.node != own_id
+                && is_voter(incarnation.node)
         })
-        .map(|(life, _)| life)
+        .map(|(incarnation, _)| incarnation)
         .collect()
 }
 
-impl View {
+impl MembershipView {
     /// The next step of a change.
-    pub fn plan(&self, change: &MemberChange) -> Plan {
+    pub fn plan(&self, change: &MemberChange) -> MembershipAction {
         if self.is_joint {
-            return Plan::Settle;
+            return MembershipAction::FinishJointConfig;
         }
         let planned = match change {
             MemberChange::Add { node, address } => self.add(*node, address),
             MemberChange::Remove { node } => self.remove(*node),
             MemberChange::Replace { old, new, address } => self.replace(*old, *new, address),
         };
-        planned.unwrap_or_else(|why| Plan::Say(ChangeStep::Refused(why)))
+        planned
+            .unwrap_or_else(|reason| MembershipAction::Report(MemberChangeStatus::Refused(reason)))
     }
 
-    fn add(&self, node: NodeId, address: &str) -> Result<Plan, String> {
-        let Some(member) = self.newcomer(node, address, None)? else {
-            return Ok(Plan::Admit { node, address: address.to_owned() });
+    fn add(&self, node: NodeId, address: &str) -> Result<MembershipAction, String> {
+        let Some(member) = self.check_new_member(node, address, None)? else {
+            return Ok(MembershipAction::AddLearner { node, address: address.to_owned() });
         };
-        if member.votes {
-            return Ok(self.has_joined(node));
+        if member.is_voter {
+            return Ok(self.join_status(node));
         }
-        Ok(match self.brought_up(node) {
-            Ok(()) => Plan::Promote { node },
-            Err(how) => Plan::Say(ChangeStep::UnderWay(how)),
+        Ok(match self.check_caught_up(node) {
+            Ok(()) => MembershipAction::Promote { node },
+            Err(progress) => MembershipAction::Report(MemberChangeStatus::InProgress(progress)),
         })
     }
 
-    fn remove(&self, node: NodeId) -> Result<Plan, String> {
+    fn remove(&self, node: NodeId) -> Result<MembershipAction, String> {
         let Some(member) = self.member(node) else {
-            return self.gone_already(node).map(|text| Plan::Say(ChangeStep::Done(text)));
+            return self
+                .check_already_removed(node)
+                .map(|text| MembershipAction::Report(MemberChangeStatus::Done(text)));
         };
-        self.must_serve_nobody(node)?;
-        if member.votes {
-            let left: Vec<&Member> = self.voters().filter(|other| other.node != node).collect();
-            if left.is_empty() {
+        self.check_drained(node)?;
+        if member.is_voter {
+            let remaining: Vec<&MemberInfo> =
+                self.voters().filter(|other| other.node != node).collect();
+            if remaining.is_empty() {
                 return Err(format!(
                     "node {0} is the only node that votes: the cluster cannot work without it. Add \
                      another node first, or replace node {0}",
                     node.0
                 ));
             }
-            self.must_be_a_quorum(&left.iter().map(|member| member.node).collect(), node)?;
+            self.check_quorum(&remaining.iter().map(|member| member.node).collect(), node)?;
         }
         Ok(self.retire(node, None))
     }
 
-    fn replace(&self, old: NodeId, new: NodeId, address: &str) -> Result<Plan, String> {
+    fn replace(&self, old: NodeId, new: NodeId, address: &str) -> Result<MembershipAction, String> {
         if old == new {
             return Err(format!(
                 "the new node needs another id: choose one that was never used, not {}",
@@ -122,35 +133,35 @@ impl View {
             ));
         }
         if self.member(old).is_none() {
-            let gone = self.gone_already(old)?;
+            let removed_message = self.check_already_removed(old)?;
             return match self.member(new) {
-                Some(member) if member.votes => Ok(self.has_joined(new)),
-                _ => Err(format!("{gone}: add node {} instead", new.0)),
+                Some(member) if member.is_voter => Ok(self.join_status(new)),
+                _ => Err(format!("{removed_message}: add node {} instead", new.0)),
             };
         }
-        self.must_serve_nobody(old)?;
-        let Some(member) = self.newcomer(new, address, Some(old))? else {
-            return Ok(Plan::Admit { node: new, address: address.to_owned() });
+        self.check_drained(old)?;
+        let Some(member) = self.check_new_member(new, address, Some(old))? else {
+            return Ok(MembershipAction::AddLearner { node: new, address: address.to_owned() });
         };
-        if !member.votes
-            && let Err(how) = self.brought_up(new)
+        if !member.is_voter
+            && let Err(progress) = self.check_caught_up(new)
         {
-            return Ok(Plan::Say(ChangeStep::UnderWay(how)));
+            return Ok(MembershipAction::Report(MemberChangeStatus::InProgress(progress)));
         }
-        let mut left: BTreeSet<NodeId> = self.voters().map(|member| member.node).collect();
-        left.remove(&old);
-        left.insert(new);
-        self.must_be_a_quorum(&left, old)?;
-        Ok(self.retire(old, (!member.votes).then_some(new)))
+        let mut remaining: BTreeSet<NodeId> = self.voters().map(|member| member.node).collect();
+        remaining.remove(&old);
+        remaining.insert(new);
+        self.check_quorum(&remaining, old)?;
+        Ok(self.retire(old, (!member.is_voter).then_some(new)))
     }
 
     /// The member that a node to be added is already; none if it may become one.
-    fn newcomer(
+    fn check_new_member(
         &self,
         node: NodeId,
         address: &str,
         replaces: Option<NodeId>,
-    ) -> Result<Option<&Member>, String> {
+    ) -> Result<Option<&MemberInfo>, String> {
         if node.0 == 0 || node.0 > u64::from(u16::MAX) {
             return Err(format!("{} is not a valid node id: ids are 1 to {}", node.0, u16::MAX));
         }
@@ -176,7 +187,7 @@ impl View {
                 other.node.0
             ));
         }
-        if let Some(other) = self.members.iter().find(|member| !member.votes) {
+        if let Some(other) = self.members.iter().find(|member| !member.is_voter) {
             return Err(format!(
                 "node {0} is being added, and members change one at a time: wait until it votes, \
                  or cancel that with «holdfast node remove {0}»",
@@ -190,66 +201,70 @@ impl View {
         Ok(None)
     }
 
-    fn brought_up(&self, node: NodeId) -> Result<(), String> {
+    fn check_caught_up(&self, node: NodeId) -> Result<(), String> {
         match self.lag {
             None => Err(format!("node {} has not received any log entries yet", node.0)),
-            Some(lag) if lag > CAUGHT_UP => {
+            Some(lag) if lag > PROMOTION_LAG_MAX => {
                 Err(format!("node {} is receiving the log: {lag} entries are left", node.0))
             }
             Some(_) => Ok(()),
         }
     }
 
-    fn has_joined(&self, node: NodeId) -> Plan {
-        let arbiter = self.member(node).is_some_and(|member| member.arbiter);
-        Plan::Say(match self.state.node(node) {
-            None if arbiter => {
-                ChangeStep::Done(format!("node {} is a member, and votes as an arbiter", node.0))
-            }
-            Some(_) => ChangeStep::Done(format!("node {} is a member and votes", node.0)),
-            None => ChangeStep::UnderWay(format!("node {} votes, and is about to join", node.0)),
+    fn join_status(&self, node: NodeId) -> MembershipAction {
+        let arbiter = self.member(node).is_some_and(|member| member.is_arbiter);
+        MembershipAction::Report(match self.state.node(node) {
+            None if arbiter => MemberChangeStatus::Done(format!(
+                "node {} is a member, and votes as an arbiter",
+                node.0
+            )),
+            Some(_) => MemberChangeStatus::Done(format!("node {} is a member and votes", node.0)),
+            None => MemberChangeStatus::InProgress(format!(
+                "node {} votes, and is about to join",
+                node.0
+            )),
         })
     }
 
-    fn gone_already(&self, node: NodeId) -> Result<String, String> {
+    fn check_already_removed(&self, node: NodeId) -> Result<String, String> {
         if self.state.is_removed(node) {
             return Ok(format!("node {} is not a member any more", node.0));
         }
-        let known: Vec<String> = self.members.iter().map(|m| m.node.0.to_string()).collect();
-        Err(format!("there is no node {}: the members are {}", node.0, known.join(", ")))
+        let member_ids: Vec<String> = self.members.iter().map(|m| m.node.0.to_string()).collect();
+        Err(format!("there is no node {}: the members are {}", node.0, member_ids.join(", ")))
     }
 
     /// Removes `old`. Its removal from Raft's membership needs a quorum of the voters from before, after `old` has ended.
     /// If they are too few without it, as in a cluster of two, the votes change first, while `old` still takes part.
-    fn retire(&self, old: NodeId, new: Option<NodeId>) -> Plan {
+    fn retire(&self, old: NodeId, new: Option<NodeId>) -> MembershipAction {
         match (self.has_quorum_without(old), new) {
-            (false, Some(node)) => Plan::Promote { node },
-            _ if old == self.me => Plan::HandOver,
-            (false, None) => Plan::Demote { node: old },
-            (true, _) => Plan::Retire { old, new },
+            (false, Some(node)) => MembershipAction::Promote { node },
+            _ if old == self.own_id => MembershipAction::TransferLeadership,
+            (false, None) => MembershipAction::Demote { node: old },
+            (true, _) => MembershipAction::Retire { old, new },
         }
     }
 
     /// True if the voters of today can still decide once a node has ended.
     fn has_quorum_without(&self, node: NodeId) -> bool {
         let live = self.voters().filter(|voter| voter.node != node && self.is_live(voter.node));
-        let votes = self.member(node).is_some_and(|member| member.votes);
-        !votes || live.count() > self.voters().count() / 2
+        let is_voter = self.member(node).is_some_and(|member| member.is_voter);
+        !is_voter || live.count() > self.voters().count() / 2
     }
 
     /// Refuses to remove a node with sessions or opens, which must be drained first.
-    fn must_serve_nobody(&self, node: NodeId) -> Result<(), String> {
+    fn check_drained(&self, node: NodeId) -> Result<(), String> {
         let Some(record) = self.state.node(node) else { return Ok(()) };
-        let life = record.life(node);
-        let opens = self.state.node_opens(life).count();
-        let sessions = self.state.node_sessions(life).count();
+        let incarnation = record.node_incarnation(node);
+        let opens = self.state.node_opens(incarnation).count();
+        let sessions = self.state.node_sessions(incarnation).count();
         if opens + sessions > 0 {
-            return Err(serves(node, sessions, opens));
+            return Err(not_drained_message(node, sessions, opens));
         }
         Ok(())
     }
 
-    fn must_be_a_quorum(&self, voters: &BTreeSet<NodeId>, without: NodeId) -> Result<(), String> {
+    fn check_quorum(&self, voters: &BTreeSet<NodeId>, without: NodeId) -> Result<(), String> {
         let live = voters.iter().filter(|node| self.is_live(**node)).count();
         let needed = voters.len() / 2 + 1;
         if live >= needed {
@@ -266,23 +281,24 @@ impl View {
     fn is_live(&self, node: NodeId) -> bool {
         let live = |status: &NodeStatus| *status == NodeStatus::Live;
         // The state has no life of an arbiter, so its replies to the leader count.
-        let answers = || self.member(node).is_some_and(|m| m.arbiter) && self.heard.contains(&node);
-        node == self.me
+        let is_responsive_arbiter =
+            || self.member(node).is_some_and(|m| m.is_arbiter) && self.responsive.contains(&node);
+        node == self.own_id
             || self.state.node(node).is_some_and(|record| live(&record.status))
-            || answers()
+            || is_responsive_arbiter()
     }
 
-    fn member(&self, node: NodeId) -> Option<&Member> {
+    fn member(&self, node: NodeId) -> Option<&MemberInfo> {
         self.members.iter().find(|member| member.node == node)
     }
 
-    fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.votes)
+    fn voters(&self) -> impl Iterator<Item = &MemberInfo> {
+        self.members.iter().filter(|member| member.is_voter)
     }
 }
 
 /// The refusal to remove a node that serves clients.
-pub fn serves(node: NodeId, sessions: usize, opens: usize) -> String {
+pub fn not_drained_message(node: NodeId, sessions: usize, opens: usize) -> String {
     format!(
         "node {0} serves clients ({sessions} sessions, {opens} opens): first run «holdfast node \
          drain {0}», or stop the node",

@@ -10,114 +10,116 @@ use holdfast_proto::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::RwLock;
 
-use crate::members::Member;
+use crate::members::MemberInfo;
 use crate::raft::Raft;
-use crate::raft::network::Links;
+use crate::raft::network::PeerLinks;
 use crate::raft::storage::type_config::StoredMembership;
 
 /// The members of the cluster, and whether this node is one.
-pub struct Roster {
-    me: u64,
-    book: RwLock<Book>,
+pub struct MemberRoster {
+    own_id: u64,
+    state: RwLock<RosterState>,
 }
 
-struct Book {
-    members: BTreeMap<u64, Member>,
+struct RosterState {
+    members: BTreeMap<u64, MemberInfo>,
     /// The log index of the membership; none before there is a log.
     index: Option<u64>,
     /// This node has no log yet, and waits to be made a member.
-    waiting: bool,
+    awaits_admission: bool,
 }
 
-impl Roster {
+impl MemberRoster {
     /// Begins with the members in the data directory. `joins`: the cluster exists already, and this node waits to be
     /// added.
     pub fn new(
-        me: NodeId,
+        own_id: NodeId,
         members: &BTreeMap<NodeId, String>,
         arbiters: &BTreeSet<NodeId>,
         joins: bool,
-    ) -> Arc<Roster> {
+    ) -> Arc<MemberRoster> {
         let member = |(node, address): (&NodeId, &String)| {
             let address = address.clone();
-            let arbiter = arbiters.contains(node);
-            (node.0, Member { node: *node, address, votes: !joins, arbiter })
+            let is_arbiter = arbiters.contains(node);
+            (node.0, MemberInfo { node: *node, address, is_voter: !joins, is_arbiter })
         };
         let members = members.iter().map(member).collect();
-        Arc::new(Roster {
-            me: me.0,
-            book: RwLock::new(Book { members, index: None, waiting: joins }),
+        Arc::new(MemberRoster {
+            own_id: own_id.0,
+            state: RwLock::new(RosterState { members, index: None, awaits_admission: joins }),
         })
     }
 
     /// Whether a node is a member, as far as this one knows.
-    pub fn knows(&self, node: u64) -> bool {
-        self.book.read().members.contains_key(&node)
+    pub fn contains(&self, node: u64) -> bool {
+        self.state.read().members.contains_key(&node)
     }
 
     /// Every member, by id.
-    pub fn members(&self) -> Vec<Member> {
-        self.book.read().members.values().cloned().collect()
+    pub fn members(&self) -> Vec<MemberInfo> {
+        self.state.read().members.values().cloned().collect()
     }
 
     /// The address at which the others reach this node, if it is a member.
     pub fn own_address(&self) -> Option<String> {
-        let book = self.book.read();
-        book.index.and(book.members.get(&self.me)).map(|member| member.address.clone())
+        let state = self.state.read();
+        state.index.and(state.members.get(&self.own_id)).map(|member| member.address.clone())
     }
 
     /// True while this node has no log and waits to be made a member.
-    pub fn is_waiting(&self) -> bool {
-        self.book.read().waiting
+    pub fn awaits_admission(&self) -> bool {
+        self.state.read().awaits_admission
     }
 
     /// Whether this node is an arbiter: it votes and keeps the log, but serves no clients.
     pub fn is_arbiter(&self) -> bool {
-        self.book.read().members.get(&self.me).is_some_and(|member| member.arbiter)
+        self.state.read().members.get(&self.own_id).is_some_and(|member| member.is_arbiter)
     }
 
     /// The log index of the membership by which this node is a member. It is sent to nodes that do not know this one.
     /// 0: at the beginning, or not a member.
     pub fn member_since(&self) -> u64 {
-        let book = self.book.read();
-        match book.members.contains_key(&self.me) {
-            true => book.index.unwrap_or(0),
+        let state = self.state.read();
+        match state.members.contains_key(&self.own_id) {
+            true => state.index.unwrap_or(0),
             false => 0,
         }
     }
 
     /// Whether a node that is no member by this node's log may be one by a longer log.
-    pub fn may_be_newer(&self, member_since: u64) -> bool {
-        let book = self.book.read();
-        book.waiting || member_since > book.index.unwrap_or(0)
+    pub fn may_be_member_by_newer_log(&self, member_since: u64) -> bool {
+        let state = self.state.read();
+        state.awaits_admission || member_since > state.index.unwrap_or(0)
     }
 
     /// Adopts Raft's membership, if there is one.
-    pub fn learn(&self, membership: &StoredMembership) {
+    pub fn update(&self, membership: &StoredMembership) {
         if membership.membership().nodes().next().is_none() {
             return;
         }
         let voters: Vec<u64> = membership.membership().voter_ids().collect();
         let member = |(node, peer): (&u64, &crate::raft::storage::type_config::PeerNode)| {
-            let votes = voters.contains(node);
+            let is_voter = voters.contains(node);
             let address = peer.addr.clone();
-            let arbiter = peer.arbiter;
-            (*node, Member { node: NodeId(*node), address, votes, arbiter })
+            let is_arbiter = peer.arbiter;
+            (*node, MemberInfo { node: NodeId(*node), address, is_voter, is_arbiter })
         };
-        let members: BTreeMap<u64, Member> = membership.membership().nodes().map(member).collect();
+        let members: BTreeMap<u64, MemberInfo> =
+            membership.membership().nodes().map(member).collect();
         let index = membership.log_id().as_ref().map(|id| id.index());
-        *self.book.write() = Book { members, index: index.or(Some(0)), waiting: false };
+        *self.state.write() =
+            RosterState { members, index: index.or(Some(0)), awaits_admission: false };
     }
 }
 
 /// Updates roster and links whenever Raft's membership changes, until Raft ends.
-pub async fn follow(raft: Raft, roster: Arc<Roster>, links: Arc<Links>) {
+pub async fn track_membership(raft: Raft, roster: Arc<MemberRoster>, links: Arc<PeerLinks>) {
     let mut metrics = raft.server_metrics();
     loop {
         let membership = metrics.borrow_watched().membership_config.clone();
-        roster.learn(&membership);
-        if !roster.is_waiting() {
-            links.follow(&roster.members());
+        roster.update(&membership);
+        if !roster.awaits_admission() {
+            links.update_members(&roster.members());
         }
         if metrics.changed().await.is_err() {
             return;
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
     use crate::raft::storage::type_config::{Membership, PeerNode};
 
-    fn folder(nodes: &[u64]) -> BTreeMap<NodeId, String> {
+    fn directory(nodes: &[u64]) -> BTreeMap<NodeId, String> {
         nodes.iter().map(|node| (NodeId(*node), format!("127.0.0.{node}:7"))).collect()
     }
 
@@ -150,28 +152,40 @@ mod tests {
 
     #[test]
     fn members_in_the_log_replace_those_of_the_data_directory() {
-        let roster =
-            Roster::new(NodeId(1), &folder(&[1, 2, 3]), &BTreeSet::from([NodeId(1)]), false);
-        assert!(roster.knows(2) && !roster.knows(4) && roster.own_address().is_none());
+        let roster = MemberRoster::new(
+            NodeId(1),
+            &directory(&[1, 2, 3]),
+            &BTreeSet::from([NodeId(1)]),
+            false,
+        );
+        assert!(roster.contains(2) && !roster.contains(4) && roster.own_address().is_none());
         assert!(roster.is_arbiter());
-        roster.learn(&StoredMembership::default());
-        assert!(roster.knows(2), "no log, no news");
-        roster.learn(&logged(9, &[1, 3], &[4]));
-        assert!(!roster.knows(2) && roster.knows(4) && !roster.is_arbiter());
+        roster.update(&StoredMembership::default());
+        assert!(roster.contains(2), "no log, no news");
+        roster.update(&logged(9, &[1, 3], &[4]));
+        assert!(!roster.contains(2) && roster.contains(4) && !roster.is_arbiter());
         assert_eq!(roster.own_address().as_deref(), Some("127.0.1.1:7"));
         assert_eq!(roster.member_since(), 9);
-        let votes: Vec<bool> = roster.members().iter().map(|member| member.votes).collect();
+        let votes: Vec<bool> = roster.members().iter().map(|member| member.is_voter).collect();
         assert_eq!(votes, [true, true, false]);
     }
 
     #[test]
     fn an_unknown_node_may_be_a_member_only_by_a_newer_log() {
-        let roster = Roster::new(NodeId(1), &folder(&[1]), &BTreeSet::new(), false);
-        roster.learn(&logged(9, &[1], &[]));
-        assert!(!roster.may_be_newer(0) && !roster.may_be_newer(9) && roster.may_be_newer(10));
-        let waiting = Roster::new(NodeId(4), &folder(&[1, 4]), &BTreeSet::new(), true);
-        assert!(waiting.is_waiting() && waiting.may_be_newer(0) && waiting.member_since() == 0);
-        waiting.learn(&logged(3, &[1], &[4]));
-        assert!(!waiting.is_waiting() && waiting.member_since() == 3);
+        let roster = MemberRoster::new(NodeId(1), &directory(&[1]), &BTreeSet::new(), false);
+        roster.update(&logged(9, &[1], &[]));
+        assert!(
+            !roster.may_be_member_by_newer_log(0)
+                && !roster.may_be_member_by_newer_log(9)
+                && roster.may_be_member_by_newer_log(10)
+        );
+        let waiting = MemberRoster::new(NodeId(4), &directory(&[1, 4]), &BTreeSet::new(), true);
+        assert!(
+            waiting.awaits_admission()
+                && waiting.may_be_member_by_newer_log(0)
+                && waiting.member_since() == 0
+        );
+        waiting.update(&logged(3, &[1], &[4]));
+        assert!(!waiting.awaits_admission() && waiting.member_since() == 3);
     }
 }

@@ -18,69 +18,71 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append_sessions::AppendSessions;
-use super::frame::{Body, from_packet, to_packet};
+use super::frame::{FrameBody, from_packet, to_packet};
 use super::handshake::HandshakeIdentity;
-use super::member_messages::change_from;
+use super::member_messages::decode_member_change;
 use super::pb::peer_server::{Peer, PeerServer};
-use super::peer_messages::{asked_within, question_from, reply_to};
-use super::raft_messages::{ballot_to, transfer_from, vote_from, voted_to};
-use super::snapshot_transfer::{Incoming, Received};
-use super::transport::{Listener, PeerSecurity, Remote};
-use super::{MAX_PACKET_BYTES, VERSION, pb};
-use crate::command::NodeLife;
+use super::peer_messages::{decode_request, encode_reply, request_timeout};
+use super::raft_messages::{
+    decode_transfer_request, decode_vote_request, encode_ballot, encode_vote_reply,
+};
+use super::snapshot_transfer::{AssemblyStatus, SnapshotAssembler};
+use super::transport::{PeerListener, PeerSecurity, RemotePeer};
+use super::{MAX_PACKET_BYTES, PROTOCOL_VERSION, pb};
+use crate::command::NodeIncarnation;
 use crate::members::MemberChange;
 use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::membership::folder_identity::FolderIdentities;
-use crate::raft::node_lease::lessor::Condition;
-use crate::raft::node_lease::reports::FenceRequester;
-use crate::raft::shutdown::Shutdown;
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::node_lease::fence_requests::FenceRequester;
+use crate::raft::node_lease::grantor::RenewalHealth;
+use crate::raft::task_scope::TaskScope;
 
 /// The services that a node offers its peers, apart from Raft itself.
 #[async_trait]
-pub trait Services: Send + Sync {
+pub trait PeerServices: Send + Sync {
     /// Proposes an encoded entry, if this node leads.
     async fn propose(&self, entry: Bytes) -> pb::Submitted;
     /// The index that a linearizable read must have seen, if this node leads.
     async fn read_index(&self) -> pb::ReadAt;
     /// Renews another node's lease, if this node leads.
-    async fn renew(&self, life: NodeLife, condition: Condition) -> pb::Renewed;
+    async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed;
     /// Records the boot id of the host on which a node runs.
-    fn heard_from_boot(&self, node: u64, boot_id: String);
+    fn record_boot_id(&self, node: u64, boot_id: String);
     /// Records that a node is to be fenced although it renews its lease.
-    fn stuck(&self, life: NodeLife, by: FenceRequester);
+    fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester);
     /// Takes the next step of a change of the members, if this node leads.
     async fn change_members(&self, change: MemberChange) -> pb::MembersChanged;
     /// Forwards a request to a node that the requesting node cannot reach.
-    async fn pass_on(&self, from: u64, passed: pb::PassOn) -> Result<pb::Answer, String>;
+    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, String>;
     /// Answers a request of [`crate::peer`].
-    async fn ask(&self, from: NodeLife, request: PeerRequest) -> PeerReply;
+    async fn handle_request(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply;
 }
 
 /// Accepts the peers' streams.
-pub struct Acceptor {
-    pub me: HandshakeIdentity,
+pub struct PeerAcceptor {
+    pub identity: HandshakeIdentity,
     pub raft: Raft,
     pub log: Arc<LogHealth>,
-    pub known: Arc<FolderIdentities>,
-    pub services: Arc<dyn Services>,
-    pub closing: Arc<Shutdown>,
+    pub identities: Arc<PeerIdentities>,
+    pub services: Arc<dyn PeerServices>,
+    pub tasks: Arc<TaskScope>,
 }
 
 /// Sends the replies of one stream.
 #[derive(Clone)]
-pub struct Outbox(mpsc::UnboundedSender<Result<pb::Packet, Status>>);
+pub struct ReplySender(mpsc::UnboundedSender<Result<pb::Packet, Status>>);
 
-impl Outbox {
+impl ReplySender {
     /// Sends a reply. If the stream has ended, the requesting node notices that itself.
-    pub fn answer(&self, tag: u64, body: Body) {
+    pub fn reply(&self, tag: u64, body: FrameBody) {
         let _ = self.0.send(Ok(to_packet(tag, body)));
     }
 
     /// Replies that a request could not be carried out.
-    pub fn fail(&self, tag: u64, why: String) {
-        self.answer(tag, Body::Failed(why));
+    pub fn fail(&self, tag: u64, reason: String) {
+        self.reply(tag, FrameBody::Failed(reason));
     }
 }
 
@@ -89,11 +91,11 @@ impl Outbox {
 /// # Errors
 /// Accepting fails.
 pub async fn serve(
-    acceptor: Acceptor,
-    listener: Listener,
+    acceptor: PeerAcceptor,
+    listener: PeerListener,
     security: PeerSecurity,
 ) -> Result<(), tonic::transport::Error> {
-    let closing = acceptor.closing.clone();
+    let tasks = acceptor.tasks.clone();
     let service = PeerServer::new(acceptor)
         .max_decoding_message_size(MAX_PACKET_BYTES)
         .max_encoding_message_size(MAX_PACKET_BYTES);
@@ -101,37 +103,37 @@ pub async fn serve(
         .http2_keepalive_interval(Some(std::time::Duration::from_millis(500)))
         .http2_keepalive_timeout(Some(std::time::Duration::from_secs(1)))
         .add_service(service);
-    listener.serve(router, security, async move { closing.closed().await }).await
+    listener.serve(router, security, async move { tasks.closed().await }).await
 }
 
 #[async_trait]
-impl Peer for Acceptor {
+impl Peer for PeerAcceptor {
     type LinkStream = Pin<Box<dyn Stream<Item = Result<pb::Packet, Status>> + Send>>;
 
     async fn link(
         &self,
         request: Request<Streaming<pb::Packet>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let remote = Remote::of(&request)?;
+        let remote = RemotePeer::of(&request)?;
         let (tx, mut packets) = mpsc::unbounded_channel();
         let stream = IncomingStream {
-            me: self.me.clone(),
+            identity: self.identity.clone(),
             remote: remote.clone(),
             raft: self.raft.clone(),
             log: self.log.clone(),
-            known: self.known.clone(),
+            identities: self.identities.clone(),
             services: self.services.clone(),
-            outbox: Outbox(tx),
+            replies: ReplySender(tx),
             appends: AppendSessions::default(),
-            snapshot: Incoming::default(),
+            snapshot: SnapshotAssembler::default(),
         };
-        let closing = self.closing.clone();
+        let tasks = self.tasks.clone();
         let inbound = request.into_inner();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = closing.closed() => {}
-                why = remote.distrusted() => tracing::warn!(why, "closed the connection of a node"),
+                () = tasks.closed() => {}
+                reason = remote.wait_untrusted() => tracing::warn!(why = reason, "closed the connection of a node"),
                 () = stream.run(inbound) => {}
             }
         });
@@ -142,75 +144,76 @@ impl Peer for Acceptor {
 
 /// One peer's stream.
 struct IncomingStream {
-    me: HandshakeIdentity,
-    remote: Remote,
+    identity: HandshakeIdentity,
+    remote: RemotePeer,
     raft: Raft,
     log: Arc<LogHealth>,
-    known: Arc<FolderIdentities>,
-    services: Arc<dyn Services>,
-    outbox: Outbox,
+    identities: Arc<PeerIdentities>,
+    services: Arc<dyn PeerServices>,
+    replies: ReplySender,
     appends: AppendSessions,
-    snapshot: Incoming,
+    snapshot: SnapshotAssembler,
 }
 
 impl IncomingStream {
     async fn run(mut self, mut inbound: Streaming<pb::Packet>) {
         let peer = match inbound.message().await.map(|first| first.map(from_packet)) {
-            Ok(Some(Ok((_, Body::Hello(hello))))) => match self.check(&hello) {
+            Ok(Some(Ok((_, FrameBody::Hello(hello))))) => match self.check_hello(&hello) {
                 Ok(()) => {
-                    match self.known.check(hello.from, &hello.folder, hello.log.as_ref()).await {
+                    match self.identities.check(hello.from, &hello.folder, hello.log.as_ref()).await
+                    {
                         Ok(()) => {
-                            self.services.heard_from_boot(hello.from, hello.boot_id);
+                            self.services.record_boot_id(hello.from, hello.boot_id);
                             hello.from
                         }
-                        Err(why) => {
+                        Err(reason) => {
                             tracing::warn!(
                                 from = hello.from,
-                                why,
+                                why = reason,
                                 "refused a node that must not take part in the cluster"
                             );
-                            return self.outbox.answer(0, Body::TurnedAway(why));
+                            return self.replies.reply(0, FrameBody::TurnedAway(reason));
                         }
                     }
                 }
                 Err(refusal) => {
                     tracing::warn!(from = hello.from, ?refusal, "refused the connection of a node");
-                    return self.outbox.answer(0, refusal);
+                    return self.replies.reply(0, refusal);
                 }
             },
-            _ => return self.outbox.fail(0, "the first frame must be a handshake".to_owned()),
+            _ => return self.replies.fail(0, "the first frame must be a handshake".to_owned()),
         };
-        let incarnation = self.me.incarnation.load(Ordering::Acquire);
-        let folder = self.me.folder.0.to_vec().into();
-        let waiting = self.me.roster.is_waiting();
-        let arbiter = self.me.roster.is_arbiter();
-        let machine_version = self.me.machine_version;
+        let incarnation = self.identity.incarnation.load(Ordering::Acquire);
+        let directory = self.identity.directory_id.0.to_vec().into();
+        let waiting = self.identity.roster.awaits_admission();
+        let arbiter = self.identity.roster.is_arbiter();
+        let machine_version = self.identity.machine_version;
         let welcome = pb::Welcome {
-            version: VERSION,
+            version: PROTOCOL_VERSION,
             incarnation,
-            folder,
+            folder: directory,
             waiting,
             arbiter,
             machine_version,
-            log: self.me.log.end(),
+            log: self.identity.log_end.end(),
         };
-        self.outbox.answer(0, Body::Welcome(welcome));
+        self.replies.reply(0, FrameBody::Welcome(welcome));
         loop {
             match inbound.message().await.map(|packet| packet.map(from_packet)) {
                 Ok(Some(Ok((tag, body)))) => {
-                    if let Some(why) = self.known.removed(peer) {
+                    if let Some(reason) = self.identities.removal_reason(peer) {
                         tracing::warn!(
                             from = peer,
-                            why,
+                            why = reason,
                             "refused a node that must not take part in the cluster"
                         );
                         return;
                     }
-                    self.take(peer, tag, body);
+                    self.dispatch(peer, tag, body);
                 }
-                Ok(Some(Err(bad))) => {
+                Ok(Some(Err(error))) => {
                     tracing::warn!(
-                        peer, %bad,
+                        peer, bad = %error,
                         "closed the connection of a node: it sent a malformed message"
                     );
                     return;
@@ -221,18 +224,19 @@ impl IncomingStream {
     }
 
     /// Checks whether a node may open this stream. The error is the reply that it gets instead of a welcome.
-    fn check(&self, hello: &pb::Hello) -> Result<(), Body> {
-        self.check_address(hello).map_err(Body::Failed)?;
-        let conflict = self.me.founders.conflict(hello);
-        if let Some(why) = &conflict
-            && !(self.me.founders.have_begun() && hello.begun)
+    fn check_hello(&self, hello: &pb::Hello) -> Result<(), FrameBody> {
+        self.check_address(hello).map_err(FrameBody::Failed)?;
+        let conflict = self.identity.founders.conflict(hello);
+        if let Some(reason) = &conflict
+            && !(self.identity.founders.is_bootstrapped() && hello.begun)
         {
-            return Err(self.keep_apart(hello, why));
+            return Err(self.refuse_conflicting_founder(hello, reason));
         }
-        let roster = &self.me.roster;
-        let stranger = !roster.knows(hello.from) && !roster.may_be_newer(hello.member_since);
+        let roster = &self.identity.roster;
+        let is_unknown =
+            !roster.contains(hello.from) && !roster.may_be_member_by_newer_log(hello.member_since);
         // A removed node is told so later, after it has proved its identity.
-        if stranger && self.known.removed(hello.from).is_none() {
+        if is_unknown && self.identities.removal_reason(hello.from).is_none() {
             let unknown = || {
                 format!(
                     "node {0} is not a member of this cluster. If its data directory was created \
@@ -240,180 +244,195 @@ impl IncomingStream {
                     hello.from
                 )
             };
-            return Err(Body::Failed(conflict.unwrap_or_else(unknown)));
+            return Err(FrameBody::Failed(conflict.unwrap_or_else(unknown)));
         }
-        self.remote.speaks_for(hello.from).map_err(Body::Failed)
+        self.remote.verify_node_id(hello.from).map_err(FrameBody::Failed)
     }
 
     /// Refuses a founder that lists other founders than this node. Of the two, the one that has not begun the cluster
     /// must not begin it.
-    fn keep_apart(&self, hello: &pb::Hello, why: &str) -> Body {
-        if let Err(unproven) = self.remote.speaks_for(hello.from) {
-            return Body::Failed(unproven);
+    fn refuse_conflicting_founder(&self, hello: &pb::Hello, reason: &str) -> FrameBody {
+        if let Err(unproven) = self.remote.verify_node_id(hello.from) {
+            return FrameBody::Failed(unproven);
         }
-        if !self.me.founders.have_begun() {
-            self.known.note_turned_away(why.to_owned());
+        if !self.identity.founders.is_bootstrapped() {
+            self.identities.record_rejection(reason.to_owned());
         }
         match hello.begun {
-            true => Body::Failed(why.to_owned()),
-            false => Body::TurnedAway(why.to_owned()),
+            true => FrameBody::Failed(reason.to_owned()),
+            false => FrameBody::TurnedAway(reason.to_owned()),
         }
     }
 
     fn check_address(&self, hello: &pb::Hello) -> Result<(), String> {
-        if hello.version != VERSION {
+        if hello.version != PROTOCOL_VERSION {
             return Err(format!("protocol version {} is not supported here", hello.version));
         }
-        if hello.cluster_id[..] != self.me.cluster_id.0 {
+        if hello.cluster_id[..] != self.identity.cluster_id.0 {
             return Err(format!(
                 "this is cluster {0}, and node {1} belongs to another one: its configuration file \
                  names an address of this cluster, or its data directory was created without \
                  «--cluster-id {0}»",
-                self.me.cluster_id, hello.from
+                self.identity.cluster_id, hello.from
             ));
         }
-        if hello.to != self.me.node {
+        if hello.to != self.identity.node {
             return Err(format!(
                 "this is node {}, not node {}: the configuration file of node {} gives this \
                  address to another node",
-                self.me.node, hello.to, hello.from
+                self.identity.node, hello.to, hello.from
             ));
         }
         Ok(())
     }
 
-    fn take(&mut self, peer: u64, tag: u64, body: Body) {
+    fn dispatch(&mut self, peer: u64, tag: u64, body: FrameBody) {
         match body {
-            Body::Append(append) => {
-                let refused = self.log.refuses_entries().filter(|_| !append.entries.is_empty());
+            FrameBody::Append(append) => {
+                let refused = self.log.append_refusal().filter(|_| !append.entries.is_empty());
                 match refused {
-                    Some(why) => self.appends.refuse(tag, &append, why, &self.outbox),
-                    None => self.appends.take(&self.raft, tag, append, &self.outbox),
+                    Some(reason) => self.appends.refuse(tag, &append, reason, &self.replies),
+                    None => self.appends.receive(&self.raft, tag, append, &self.replies),
                 }
             }
-            Body::SnapshotPiece(piece) => self.take_piece(tag, piece),
+            FrameBody::SnapshotPiece(piece) => self.receive_snapshot_piece(tag, piece),
             body => {
-                let question = Asked {
-                    own: (self.me.node, self.me.log.life()),
+                let handler = RequestHandler {
+                    own_process: (self.identity.node, self.identity.log_end.process_id()),
                     raft: self.raft.clone(),
-                    known: self.known.clone(),
+                    identities: self.identities.clone(),
                     services: self.services.clone(),
                     peer,
                 };
-                let outbox = self.outbox.clone();
+                let replies = self.replies.clone();
                 tokio::spawn(async move {
-                    match question.answer(body).await {
-                        Ok(answer) => outbox.answer(tag, answer),
-                        Err(why) => outbox.fail(tag, why),
+                    match handler.handle(body).await {
+                        Ok(reply) => replies.reply(tag, reply),
+                        Err(reason) => replies.fail(tag, reason),
                     }
                 });
             }
         }
     }
 
-    fn take_piece(&mut self, tag: u64, piece: pb::SnapshotPiece) {
+    fn receive_snapshot_piece(&mut self, tag: u64, piece: pb::SnapshotPiece) {
         let length = piece.offset.saturating_add(piece.data.len() as u64);
-        if !self.log.has_room_for_snapshot(length) {
-            return self.outbox.fail(tag, "not enough free space for a snapshot".to_owned());
+        if !self.log.has_space_for_snapshot(length) {
+            return self.replies.fail(tag, "not enough free space for a snapshot".to_owned());
         }
-        let (vote, snapshot) = match self.snapshot.take(piece) {
-            Ok(Received::Piece) => {
-                return self.outbox.answer(tag, Body::SnapshotTaken(pb::SnapshotTaken::default()));
+        let (vote, snapshot) = match self.snapshot.add_piece(piece) {
+            Ok(AssemblyStatus::Incomplete) => {
+                return self
+                    .replies
+                    .reply(tag, FrameBody::SnapshotTaken(pb::SnapshotTaken::default()));
             }
-            Ok(Received::Complete(vote, snapshot)) => (vote, snapshot),
-            Err(bad) => return self.outbox.fail(tag, bad.to_string()),
+            Ok(AssemblyStatus::Complete(vote, snapshot)) => (vote, snapshot),
+            Err(malformed) => return self.replies.fail(tag, malformed.to_string()),
         };
         let raft = self.raft.clone();
         let log = self.log.clone();
-        let outbox = self.outbox.clone();
+        let replies = self.replies.clone();
         tokio::spawn(async move {
             match raft.install_full_snapshot(vote, snapshot).await {
                 Ok(response) => {
                     // The leader treats the reply as an acknowledgement of everything in the snapshot. If entries have
                     // made the snapshot unnecessary, Raft replies before these are durable.
                     if let Err(error) = log.flush().await {
-                        return outbox.fail(tag, error.to_string());
+                        return replies.fail(tag, error.to_string());
                     }
-                    let vote = Some(ballot_to(&response.vote));
-                    outbox.answer(tag, Body::SnapshotTaken(pb::SnapshotTaken { vote }));
+                    let vote = Some(encode_ballot(&response.vote));
+                    replies.reply(tag, FrameBody::SnapshotTaken(pb::SnapshotTaken { vote }));
                 }
-                Err(error) => outbox.fail(tag, error.to_string()),
+                Err(error) => replies.fail(tag, error.to_string()),
             }
         });
     }
 }
 
 /// A request whose order among others does not matter.
-struct Asked {
+struct RequestHandler {
     /// This node's id, and the number that identifies its process.
-    own: (u64, u64),
+    own_process: (u64, u64),
     raft: Raft,
-    known: Arc<FolderIdentities>,
-    services: Arc<dyn Services>,
+    identities: Arc<PeerIdentities>,
+    services: Arc<dyn PeerServices>,
     peer: u64,
 }
 
-impl Asked {
-    async fn answer(self, body: Body) -> Result<Body, String> {
+impl RequestHandler {
+    async fn handle(self, body: FrameBody) -> Result<FrameBody, String> {
         let services = &self.services;
         Ok(match body {
-            Body::Vote(vote) => self.vote(vote).await?,
-            Body::TransferLeader(transfer) => {
-                let request = transfer_from(transfer).map_err(|bad| bad.to_string())?;
+            FrameBody::Vote(vote) => self.vote(vote).await?,
+            FrameBody::TransferLeader(transfer) => {
+                let request =
+                    decode_transfer_request(transfer).map_err(|error| error.to_string())?;
                 let taken = self.raft.handle_transfer_leader(request).await;
                 match taken.map_err(|fatal| fatal.to_string())? {
-                    Ok(()) => Body::Done(pb::Done {}),
+                    Ok(()) => FrameBody::Done(pb::Done {}),
                     Err(refused) => return Err(format!("{refused:?}")),
                 }
             }
-            Body::Submit(submit) => Body::Submitted(services.propose(submit.entry).await),
-            Body::ReadIndex(_) => Body::ReadAt(services.read_index().await),
-            Body::Renew(renew) => {
-                let condition = Condition { fit: !renew.log_troubled, applied: renew.applied };
-                let mut renewed = services.renew(life_from(renew.life)?, condition).await;
-                self.known.logs.note_followers(&self.raft, self.own);
-                renewed.logs = self.known.logs.all();
-                Body::Renewed(renewed)
+            FrameBody::Submit(submit) => FrameBody::Submitted(services.propose(submit.entry).await),
+            FrameBody::ReadIndex(_) => FrameBody::ReadAt(services.read_index().await),
+            FrameBody::Renew(renew) => {
+                let health = RenewalHealth {
+                    fit_to_lead: !renew.log_troubled,
+                    applied_index: renew.applied,
+                };
+                let mut renewed = services.renew(decode_incarnation(renew.life)?, health).await;
+                self.identities.log_ends.record_followers(&self.raft, self.own_process);
+                renewed.logs = self.identities.log_ends.all();
+                FrameBody::Renewed(renewed)
             }
-            Body::Stuck(stuck) => {
-                let by = match stuck.ordered {
+            FrameBody::Stuck(stuck) => {
+                let requester = match stuck.ordered {
                     true => FenceRequester::Administrator,
                     false => FenceRequester::Node(NodeId(self.peer)),
                 };
-                services.stuck(life_from(stuck.life)?, by);
-                Body::Done(pb::Done {})
+                services.request_fence(decode_incarnation(stuck.life)?, requester);
+                FrameBody::Done(pb::Done {})
             }
-            Body::ChangeMembers(change) => {
-                let change = change_from(change).map_err(|bad| bad.to_string())?;
-                Body::MembersChanged(services.change_members(change).await)
+            FrameBody::ChangeMembers(change) => {
+                let change = decode_member_change(change).map_err(|error| error.to_string())?;
+                FrameBody::MembersChanged(services.change_members(change).await)
             }
-            Body::PassOn(passed) => Body::Answer(services.pass_on(self.peer, passed).await?),
-            Body::Ask(ask) => {
+            FrameBody::PassOn(forwarded) => {
+                FrameBody::Answer(services.forward(self.peer, forwarded).await?)
+            }
+            FrameBody::Ask(ask) => {
                 let node = if ask.asked_by == 0 { self.peer } else { ask.asked_by };
-                let from =
-                    NodeLife { node: NodeId(node), incarnation: Incarnation(ask.from_incarnation) };
-                let within = asked_within(&ask);
-                let request = question_from(ask).map_err(|bad| bad.to_string())?;
+                let from = NodeIncarnation {
+                    node: NodeId(node),
+                    number: Incarnation(ask.from_incarnation),
+                };
+                let time_limit = request_timeout(&ask);
+                let request = decode_request(ask).map_err(|error| error.to_string())?;
                 // A node that gets no reply sends the request again, so work without a waiting caller must not pile up.
-                let answer = timeout(within, services.ask(from, request)).await;
-                Body::Answer(reply_to(answer.map_err(|_| "no answer in time")?))
+                let reply = timeout(time_limit, services.handle_request(from, request)).await;
+                FrameBody::Answer(encode_reply(reply.map_err(|_| "no answer in time")?))
             }
             _ => return Err("not a question".to_owned()),
         })
     }
 
-    async fn vote(&self, vote: pb::Vote) -> Result<Body, String> {
+    async fn vote(&self, vote: pb::Vote) -> Result<FrameBody, String> {
         let pre = vote.pre;
-        let request = vote_from(vote).map_err(|bad| bad.to_string())?;
+        let request = decode_vote_request(vote).map_err(|error| error.to_string())?;
         let response = match pre {
             true => self.raft.pre_vote(request).await,
             false => self.raft.vote(request).await,
         };
-        response.map(|response| Body::Voted(voted_to(&response))).map_err(|e| e.to_string())
+        response
+            .map(|response| FrameBody::Voted(encode_vote_reply(&response)))
+            .map_err(|e| e.to_string())
     }
 }
 
-fn life_from(life: Option<pb::Life>) -> Result<NodeLife, String> {
-    let life = life.ok_or("which incarnation?")?;
-    Ok(NodeLife { node: NodeId(life.node), incarnation: Incarnation(life.incarnation) })
+fn decode_incarnation(incarnation: Option<pb::Life>) -> Result<NodeIncarnation, String> {
+    let incarnation = incarnation.ok_or("which incarnation?")?;
+    Ok(NodeIncarnation {
+        node: NodeId(incarnation.node),
+        number: Incarnation(incarnation.incarnation),
+    })
 }

@@ -6,7 +6,7 @@ use super::transport::PeerSecurity;
 
 /// Why an address is not used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum AddressRefused {
+pub enum PeerAddressError {
     /// Not `ip:port`.
     #[error("the peer address {0:?} is not of the form ip:port")]
     Malformed(String),
@@ -22,26 +22,29 @@ pub enum AddressRefused {
 ///
 /// # Errors
 /// The address is malformed, or reaches beyond this host although nothing protects the traffic.
-pub fn peer_socket(address: &str, security: &PeerSecurity) -> Result<SocketAddr, AddressRefused> {
+pub fn parse_peer_address(
+    address: &str,
+    security: &PeerSecurity,
+) -> Result<SocketAddr, PeerAddressError> {
     let socket: SocketAddr =
-        address.parse().map_err(|_| AddressRefused::Malformed(address.to_owned()))?;
+        address.parse().map_err(|_| PeerAddressError::Malformed(address.to_owned()))?;
     if !security.reaches_other_hosts() && !socket.ip().is_loopback() {
-        return Err(AddressRefused::NotLoopback(socket));
+        return Err(PeerAddressError::NotLoopback(socket));
     }
     Ok(socket)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{AddressRefused, PeerSecurity, peer_socket};
+    use super::{PeerAddressError, PeerSecurity, parse_peer_address};
 
     #[test]
     fn plain_text_stays_on_loopback() {
-        let plain = |address| peer_socket(address, &PeerSecurity::Loopback);
+        let plain = |address| parse_peer_address(address, &PeerSecurity::Loopback);
         assert!(plain("127.0.0.1:7000").is_ok());
         assert!(plain("[::1]:7000").is_ok());
-        assert!(matches!(plain("10.0.0.1:7000"), Err(AddressRefused::NotLoopback(_))));
-        assert!(matches!(plain("0.0.0.0:7000"), Err(AddressRefused::NotLoopback(_))));
-        assert!(matches!(plain("localhost"), Err(AddressRefused::Malformed(_))));
+        assert!(matches!(plain("10.0.0.1:7000"), Err(PeerAddressError::NotLoopback(_))));
+        assert!(matches!(plain("0.0.0.0:7000"), Err(PeerAddressError::NotLoopback(_))));
+        assert!(matches!(plain("localhost"), Err(PeerAddressError::Malformed(_))));
     }
 }

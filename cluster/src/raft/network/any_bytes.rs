@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::frame::{Body, from_packet, to_packet};
-use super::member_messages::{change_from, step_from};
+use super::frame::{FrameBody, from_packet, to_packet};
+use super::member_messages::{decode_change_status, decode_member_change};
 use super::pb;
-use super::peer_messages::{question_from, reply_from};
+use super::peer_messages::{decode_reply, decode_request};
 use super::raft_messages as raft;
-use super::snapshot_transfer::Incoming;
+use super::snapshot_transfer::SnapshotAssembler;
 
 /// Decodes `bytes` as a frame, and the contents of the frame as their receiver would.
 pub fn decode(bytes: &[u8]) {
@@ -17,33 +17,33 @@ pub fn decode(bytes: &[u8]) {
     assert_eq!(again.ok(), Some((tag, body.clone())), "a frame does not come back");
     // The bytes may be refused, but must not cause a panic.
     let _refused_or_not = match body {
-        Body::Append(append) => raft::append_from(append).is_ok(),
-        Body::Appended(appended) => raft::appended_from(appended).is_ok(),
-        Body::Vote(vote) => raft::vote_from(vote).is_ok(),
-        Body::Voted(voted) => raft::voted_from(voted).is_ok(),
-        Body::SnapshotPiece(piece) => Incoming::default().take(piece).is_ok(),
-        Body::SnapshotTaken(taken) => raft::ballot_from(taken.vote).is_ok(),
-        Body::TransferLeader(transfer) => raft::transfer_from(transfer).is_ok(),
-        Body::Ask(ask) => question_from(ask).is_ok(),
-        Body::PassOn(passed) => passed.ask.is_some_and(|ask| question_from(ask).is_ok()),
-        Body::Answer(answer) => {
-            reply_from(answer);
+        FrameBody::Append(append) => raft::decode_append_request(append).is_ok(),
+        FrameBody::Appended(appended) => raft::decode_append_reply(appended).is_ok(),
+        FrameBody::Vote(vote) => raft::decode_vote_request(vote).is_ok(),
+        FrameBody::Voted(voted) => raft::decode_vote_reply(voted).is_ok(),
+        FrameBody::SnapshotPiece(piece) => SnapshotAssembler::default().add_piece(piece).is_ok(),
+        FrameBody::SnapshotTaken(taken) => raft::decode_ballot(taken.vote).is_ok(),
+        FrameBody::TransferLeader(transfer) => raft::decode_transfer_request(transfer).is_ok(),
+        FrameBody::Ask(ask) => decode_request(ask).is_ok(),
+        FrameBody::PassOn(passed) => passed.ask.is_some_and(|ask| decode_request(ask).is_ok()),
+        FrameBody::Answer(answer) => {
+            decode_reply(answer);
             true
         }
-        Body::Submit(submit) => crate::encoding::decode_entry(&submit.entry).is_ok(),
-        Body::ChangeMembers(change) => change_from(change).is_ok(),
-        Body::MembersChanged(changed) => step_from(changed).is_some(),
-        Body::Hello(_)
-        | Body::Welcome(_)
-        | Body::Failed(_)
-        | Body::Done(_)
-        | Body::Submitted(_)
-        | Body::ReadIndex(_)
-        | Body::ReadAt(_)
-        | Body::Renew(_)
-        | Body::Renewed(_)
-        | Body::Stuck(_)
-        | Body::TurnedAway(_) => true,
+        FrameBody::Submit(submit) => crate::encoding::decode_entry(&submit.entry).is_ok(),
+        FrameBody::ChangeMembers(change) => decode_member_change(change).is_ok(),
+        FrameBody::MembersChanged(changed) => decode_change_status(changed).is_some(),
+        FrameBody::Hello(_)
+        | FrameBody::Welcome(_)
+        | FrameBody::Failed(_)
+        | FrameBody::Done(_)
+        | FrameBody::Submitted(_)
+        | FrameBody::ReadIndex(_)
+        | FrameBody::ReadAt(_)
+        | FrameBody::Renew(_)
+        | FrameBody::Renewed(_)
+        | FrameBody::Stuck(_)
+        | FrameBody::TurnedAway(_) => true,
     };
 }
 
@@ -55,11 +55,11 @@ mod tests {
         Some(pb::Ballot { term: 3, node: 1, committed: true })
     }
 
-    fn frames() -> Vec<Body> {
+    fn frames() -> Vec<FrameBody> {
         let id = |index| Some(pb::LogId { term: 3, index });
         let command = pb::log_entry::Payload::Command(Bytes::from_static(b"an entry"));
         vec![
-            Body::Append(pb::Append {
+            FrameBody::Append(pb::Append {
                 session: 9,
                 vote: ballot(),
                 previous: id(6),
@@ -67,8 +67,8 @@ mod tests {
                 leader_commit: id(6),
                 ..pb::Append::default()
             }),
-            Body::Vote(pb::Vote { vote: ballot(), last_log: id(7), ..pb::Vote::default() }),
-            Body::SnapshotPiece(pb::SnapshotPiece {
+            FrameBody::Vote(pb::Vote { vote: ballot(), last_log: id(7), ..pb::Vote::default() }),
+            FrameBody::SnapshotPiece(pb::SnapshotPiece {
                 session: 4,
                 offset: 0,
                 data: Bytes::from_static(b"state"),
@@ -79,8 +79,12 @@ mod tests {
                     crc32c: crc32c::crc32c(b"state"),
                 }),
             }),
-            Body::TransferLeader(pb::TransferLeader { from: ballot(), to: 2, last_log: id(7) }),
-            Body::Submit(pb::Submit { entry: Bytes::from_static(b"an entry") }),
+            FrameBody::TransferLeader(pb::TransferLeader {
+                from: ballot(),
+                to: 2,
+                last_log: id(7),
+            }),
+            FrameBody::Submit(pb::Submit { entry: Bytes::from_static(b"an entry") }),
         ]
     }
 
@@ -109,7 +113,7 @@ mod tests {
         for entries in [Vec::new(), vec![entry]] {
             let append =
                 pb::Append { vote: ballot(), previous: last, entries, ..pb::Append::default() };
-            decode(&to_packet(1, Body::Append(append)).frame);
+            decode(&to_packet(1, FrameBody::Append(append)).frame);
         }
     }
 }

@@ -7,9 +7,9 @@ use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
-use super::frame::Body;
-use super::raft_messages::{append_from, appended_to};
-use super::{acceptor::Outbox, pb};
+use super::frame::FrameBody;
+use super::raft_messages::{decode_append_request, encode_append_reply};
+use super::{acceptor::ReplySender, pb};
 use crate::raft::Raft;
 use crate::raft::storage::type_config::TypeConfig;
 
@@ -26,25 +26,25 @@ pub struct AppendSessions {
 
 impl AppendSessions {
     /// Refuses a request, and all later ones of its session: nothing may be appended behind a gap.
-    pub fn refuse(&mut self, tag: u64, append: &pb::Append, why: String, outbox: &Outbox) {
+    pub fn refuse(&mut self, tag: u64, append: &pb::Append, reason: String, replies: &ReplySender) {
         self.open.remove(&append.session);
-        outbox.fail(tag, why);
+        replies.fail(tag, reason);
     }
 
-    /// Takes a request, and answers it on `outbox` once Raft has.
-    pub fn take(&mut self, raft: &Raft, tag: u64, append: pb::Append, outbox: &Outbox) {
+    /// Takes a request, and answers it on `replies` once Raft has.
+    pub fn receive(&mut self, raft: &Raft, tag: u64, append: pb::Append, replies: &ReplySender) {
         let session = append.session;
         let first = append.first;
         if append.end {
             self.open.remove(&session);
             return;
         }
-        let request = match append_from(append) {
+        let request = match decode_append_request(append) {
             Ok(request) => request,
-            Err(bad) => return outbox.fail(tag, bad.to_string()),
+            Err(error) => return replies.fail(tag, error.to_string()),
         };
         if session == 0 {
-            tokio::spawn(append_alone(raft.clone(), tag, request, outbox.clone()));
+            tokio::spawn(append_without_session(raft.clone(), tag, request, replies.clone()));
             return;
         }
         if first {
@@ -53,41 +53,41 @@ impl AppendSessions {
                 self.open.pop_first();
             }
             let (queue, requests) = mpsc::channel(QUEUE_MAX);
-            tokio::spawn(run_session(raft.clone(), requests, outbox.clone()));
+            tokio::spawn(run_session(raft.clone(), requests, replies.clone()));
             self.open.insert(session, queue);
         }
-        let taken = match self.open.get(&session) {
+        let is_queued = match self.open.get(&session) {
             Some(queue) => queue.try_send((tag, request)).is_ok(),
             None => false,
         };
-        if !taken {
+        if !is_queued {
             self.open.remove(&session);
-            outbox.fail(tag, "no such append session".to_owned());
+            replies.fail(tag, "no such append session".to_owned());
         }
     }
 }
 
-async fn append_alone(
+async fn append_without_session(
     raft: Raft,
     tag: u64,
     request: AppendEntriesRequest<TypeConfig>,
-    outbox: Outbox,
+    replies: ReplySender,
 ) {
     let previous = request.prev_log_id;
     let last = request.entries.last().map(|entry| entry.log_id).or(previous);
     match raft.append_entries(request).await {
         Ok(response) => {
             let outcome = response.into_stream_result(previous, last);
-            outbox.answer(tag, Body::Appended(appended_to(&outcome)));
+            replies.reply(tag, FrameBody::Appended(encode_append_reply(&outcome)));
         }
-        Err(error) => outbox.fail(tag, error.to_string()),
+        Err(error) => replies.fail(tag, error.to_string()),
     }
 }
 
 async fn run_session(
     raft: Raft,
     mut requests: mpsc::Receiver<(u64, AppendEntriesRequest<TypeConfig>)>,
-    outbox: Outbox,
+    replies: ReplySender,
 ) {
     let (tags_tx, mut tags) = mpsc::unbounded_channel();
     let input = futures::stream::poll_fn(move |cx| {
@@ -104,12 +104,12 @@ async fn run_session(
         // Answers come in the order of the requests, so the oldest tag is the one answered.
         let Some(tag) = tags.recv().await else { return };
         match result {
-            Ok(outcome) => outbox.answer(tag, Body::Appended(appended_to(&outcome))),
-            Err(fatal) => outbox.fail(tag, fatal.to_string()),
+            Ok(outcome) => replies.reply(tag, FrameBody::Appended(encode_append_reply(&outcome))),
+            Err(fatal) => replies.fail(tag, fatal.to_string()),
         }
     }
     // What was queued behind a refusal is not carried out; the sender must not wait for it.
     while let Ok(tag) = tags.try_recv() {
-        outbox.fail(tag, "the append session has ended".to_owned());
+        replies.fail(tag, "the append session has ended".to_owned());
     }
 }

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_proto::types::Guid;
 
-use super::{VERSION, pb};
-use crate::raft::membership::Roster;
-use crate::raft::membership::log_ends::OwnLog;
-use crate::raft::startup::founders::Founders;
+use super::{PROTOCOL_VERSION, pb};
+use crate::raft::membership::MemberRoster;
+use crate::raft::membership::log_ends::OwnLogEnd;
+use crate::raft::startup::founders::FoundingMembers;
 
 /// Events of the streams, for the tasks that watch the other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,31 +25,31 @@ pub struct HandshakeIdentity {
     /// 0 until this node's join is applied.
     pub incarnation: Arc<AtomicU64>,
     /// The identity of this node's data directory.
-    pub folder: Guid,
+    pub directory_id: Guid,
     /// The newest version of the state machine that this node supports.
     pub machine_version: u32,
     /// The boot id of this node's host.
     pub boot_id: Arc<str>,
-    pub roster: Arc<Roster>,
-    pub founders: Arc<Founders>,
-    pub log: Arc<OwnLog>,
+    pub roster: Arc<MemberRoster>,
+    pub founders: Arc<FoundingMembers>,
+    pub log_end: Arc<OwnLogEnd>,
 }
 
 impl HandshakeIdentity {
     /// The first frame of a stream to a node.
     pub fn hello(&self, to: u64) -> pb::Hello {
         pb::Hello {
-            version: VERSION,
+            version: PROTOCOL_VERSION,
             cluster_id: self.cluster_id.0.to_vec().into(),
             from: self.node,
             to,
             incarnation: self.incarnation.load(Ordering::Acquire),
-            folder: self.folder.0.to_vec().into(),
+            folder: self.directory_id.0.to_vec().into(),
             boot_id: self.boot_id.to_string(),
             member_since: self.roster.member_since(),
             founders: self.founders.members.clone(),
-            begun: self.founders.have_begun(),
-            log: self.log.end(),
+            begun: self.founders.is_bootstrapped(),
+            log: self.log_end.end(),
         }
     }
 }

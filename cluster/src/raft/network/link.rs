@@ -15,18 +15,18 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
-use super::frame::{Body, from_packet, to_packet};
+use super::frame::{FrameBody, from_packet, to_packet};
 use super::handshake::{HandshakeIdentity, LinkEvent};
 use super::pb::peer_client::PeerClient as Stub;
-use super::transport::{Dialer, Remote};
+use super::transport::{PeerDialer, RemotePeer};
 use super::{MAX_PACKET_BYTES, pb};
 use crate::gap;
-use crate::raft::membership::folder_identity::FolderIdentities;
+use crate::raft::membership::peer_identities::PeerIdentities;
 use crate::version;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const REST_MIN: Duration = Duration::from_millis(20);
-const REST_MAX: Duration = Duration::from_millis(400);
+const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(400);
 /// A stream is given up if a reply is due and nothing has arrived for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The most requests that may wait for a reply.
@@ -49,86 +49,86 @@ pub enum LinkError {
     Failed(u64, String),
     /// The reply is of another kind than the request.
     #[error("node {0} sent a reply of the wrong kind")]
-    Mismatch(u64),
+    UnexpectedReply(u64),
 }
 
 /// The requesting end of the stream to one peer.
 pub struct PeerLink {
-    me: HandshakeIdentity,
+    identity: HandshakeIdentity,
     peer: u64,
-    dialer: Dialer,
-    slot: Mutex<Slot>,
+    dialer: PeerDialer,
+    state: Mutex<LinkState>,
     /// Notified when there is a request and no stream.
     demand: Notify,
     /// Notified when the stream is to be given up.
     reset: Notify,
     events: mpsc::UnboundedSender<LinkEvent>,
-    known: Arc<FolderIdentities>,
+    identities: Arc<PeerIdentities>,
     next_session: AtomicU64,
 }
 
-enum Phase {
+enum LinkPhase {
     Down,
-    Resting(String),
+    BackingOff(String),
     Up { outbox: mpsc::UnboundedSender<pb::Packet>, machine_version: u32 },
 }
 
-struct Slot {
-    phase: Phase,
+struct LinkState {
+    phase: LinkPhase,
     next_tag: u64,
     /// Requests that wait for the stream, in order.
-    queued: Vec<(u64, Body)>,
-    pending: BTreeMap<u64, oneshot::Sender<Result<Body, LinkError>>>,
+    queued: Vec<(u64, FrameBody)>,
+    pending: BTreeMap<u64, oneshot::Sender<Result<FrameBody, LinkError>>>,
     /// When anything last arrived on the stream.
-    heard: Instant,
+    last_received_at: Instant,
     /// Since when a prompt reply is due and nothing has arrived.
     silent_since: Option<Instant>,
-    give_up: bool,
+    reset_requested: bool,
 }
 
 /// A stream after its handshake.
-struct Opened {
+struct EstablishedStream {
     outbox: mpsc::UnboundedSender<pb::Packet>,
     inbound: Streaming<pb::Packet>,
-    remote: Remote,
+    remote: RemotePeer,
     /// The newest version of the state machine that the peer supports.
     machine_version: u32,
 }
 
 /// A request that was sent.
-pub struct Question {
+pub struct PendingReply {
     link: Arc<PeerLink>,
     tag: u64,
-    sent: Instant,
-    answer: oneshot::Receiver<Result<Body, LinkError>>,
+    sent_at: Instant,
+    answer: oneshot::Receiver<Result<FrameBody, LinkError>>,
 }
 
 impl PeerLink {
     /// A link that is not open yet. [`run`](Self::run) must be driven.
     pub fn new(
-        me: HandshakeIdentity,
+        identity: HandshakeIdentity,
         peer: u64,
-        dialer: Dialer,
+        dialer: PeerDialer,
         events: mpsc::UnboundedSender<LinkEvent>,
-        known: Arc<FolderIdentities>,
+        identities: Arc<PeerIdentities>,
     ) -> Arc<PeerLink> {
         Arc::new(PeerLink {
-            me,
+            identity,
             peer,
             dialer,
-            slot: Mutex::new(Slot {
-                phase: Phase::Down,
+            state: Mutex::new(LinkState {
+                phase: LinkPhase::Down,
                 next_tag: 1,
                 queued: Vec::new(),
                 pending: BTreeMap::new(),
-                heard: Instant::now(),
+                last_received_at: Instant::now(),
                 silent_since: None,
-                give_up: false,
+                reset_requested: false,
             }),
             demand: Notify::new(),
             reset: Notify::new(),
             events,
-            known,
+            identities,
             next_session: AtomicU64::new(1),
         })
     }
@@ -140,9 +140,9 @@ impl PeerLink {
 
     /// The newest version of the state machine that the peer supports. None: there is no stream.
     pub fn machine_version(&self) -> Option<u32> {
-        match self.slot.lock().phase {
-            Phase::Up { machine_version, .. } => Some(machine_version),
-            Phase::Down | Phase::Resting(_) => None,
+        match self.state.lock().phase {
+            LinkPhase::Up { machine_version, .. } => Some(machine_version),
+            LinkPhase::Down | LinkPhase::BackingOff(_) => None,
         }
     }
 
@@ -155,58 +155,62 @@ impl PeerLink {
     ///
     /// # Errors
     /// There is no stream and the next attempt is not due, or too many requests are open.
-    pub fn ask(self: &Arc<Self>, body: Body) -> Result<Question, LinkError> {
-        let (tx, answer) = oneshot::channel();
-        let mut slot = self.slot.lock();
-        if slot.pending.len() >= PENDING_MAX {
+    pub fn send_request(self: &Arc<Self>, body: FrameBody) -> Result<PendingReply, LinkError> {
+        let (tx, reply) = oneshot::channel();
+        let mut state = self.state.lock();
+        if state.pending.len() >= PENDING_MAX {
             return Err(LinkError::Unreachable(
                 self.peer,
                 "too many requests wait for a reply".into(),
             ));
         }
-        let tag = slot.next_tag;
-        let prompt = is_prompt(&body);
-        match &slot.phase {
-            Phase::Resting(why) => {
-                return Err(LinkError::Unreachable(self.peer, why.clone()));
+        let tag = state.next_tag;
+        let prompt = expects_prompt_reply(&body);
+        match &state.phase {
+            LinkPhase::BackingOff(reason) => {
+                return Err(LinkError::Unreachable(self.peer, reason.clone()));
             }
-            Phase::Down => {
-                slot.queued.push((tag, body));
+            LinkPhase::Down => {
+                state.queued.push((tag, body));
                 self.demand.notify_one();
             }
-            Phase::Up { outbox, .. } => {
+            LinkPhase::Up { outbox, .. } => {
                 outbox.send(to_packet(tag, body)).map_err(|_| LinkError::Broken(self.peer))?;
             }
         }
-        slot.next_tag += 1;
-        slot.pending.insert(tag, tx);
+        state.next_tag += 1;
+        state.pending.insert(tag, tx);
         let now = Instant::now();
-        if prompt && matches!(slot.phase, Phase::Up { .. }) {
-            let since = *slot.silent_since.get_or_insert(now);
+        if prompt && matches!(state.phase, LinkPhase::Up { .. }) {
+            let since = *state.silent_since.get_or_insert(now);
             if now - since > SILENCE_MAX {
-                slot.give_up = true;
+                state.reset_requested = true;
                 self.reset.notify_one();
             }
         }
-        Ok(Question { link: self.clone(), tag, sent: now, answer })
+        Ok(PendingReply { link: self.clone(), tag, sent_at: now, answer: reply })
     }
 
     /// Sends a request and waits for its reply.
     ///
     /// # Errors
     /// No reply came, or the other node could not carry the request out.
-    pub async fn call(self: &Arc<Self>, body: Body, limit: Duration) -> Result<Body, LinkError> {
-        let answer = self.ask(body)?.answer(limit).await?;
-        gap::after_reply(&answer).await;
-        if gap::loses(&answer) {
+    pub async fn call(
+        self: &Arc<Self>,
+        body: FrameBody,
+        limit: Duration,
+    ) -> Result<FrameBody, LinkError> {
+        let reply = self.send_request(body)?.answer(limit).await?;
+        gap::after_reply(&reply).await;
+        if gap::is_reply_lost(&reply) {
             return Err(LinkError::TimedOut(self.peer));
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     /// Sends a message that has no reply, if there is a stream.
-    pub fn tell(&self, body: Body) {
-        if let Phase::Up { outbox, .. } = &self.slot.lock().phase {
+    pub fn send_one_way(&self, body: FrameBody) {
+        if let LinkPhase::Up { outbox, .. } = &self.state.lock().phase {
             // If the stream has just ended, the message is lost.
             let _ = outbox.send(to_packet(0, body));
         }
@@ -216,66 +220,67 @@ impl PeerLink {
     /// other's data directories. Never returns.
     pub async fn run(self: Arc<Self>) {
         let mut down_since = Instant::now();
-        let mut met = false;
+        let mut has_connected = false;
         loop {
-            if met {
+            if has_connected {
                 self.wait_for_demand().await;
             }
             match self.connect().await {
-                Ok(opened) => {
-                    met = true;
-                    let why = self.keep_open(opened).await;
+                Ok(stream) => {
+                    has_connected = true;
+                    let reason = self.keep_open(stream).await;
                     down_since = Instant::now();
-                    tracing::info!(peer = self.peer, why, "lost the connection to a node");
-                    self.go_down(&why, true);
+                    tracing::info!(peer = self.peer, why = reason, "lost the connection to a node");
+                    self.set_down(&reason, true);
                     // There is no receiver any more once the node shuts down.
                     let _ = self.events.send(LinkEvent::Lost { peer: self.peer });
                 }
-                Err(why) => {
-                    tracing::debug!(peer = self.peer, why, "cannot connect to a node");
-                    self.go_down(&why, false);
+                Err(reason) => {
+                    tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
+                    self.set_down(&reason, false);
                 }
             }
             // Clients wait for a node that restarts at once, so the pause adds little to the time for which it was away.
-            sleep((down_since.elapsed() / 8).clamp(REST_MIN, REST_MAX)).await;
-            self.slot.lock().phase = Phase::Down;
+            sleep((down_since.elapsed() / 8).clamp(RECONNECT_BACKOFF_MIN, RECONNECT_BACKOFF_MAX))
+                .await;
+            self.state.lock().phase = LinkPhase::Down;
         }
     }
 
     /// Delivers replies until the stream ends, and returns why it did. If this node's certificates are replaced, a new
     /// stream is opened before this one is closed.
-    async fn keep_open(&self, mut opened: Opened) -> String {
+    async fn keep_open(&self, mut stream: EstablishedStream) -> String {
         loop {
-            let Opened { outbox, inbound, remote, machine_version } = opened;
-            self.go_up(outbox, machine_version);
-            opened = tokio::select! {
+            let EstablishedStream { outbox, inbound, remote, machine_version } = stream;
+            self.set_up(outbox, machine_version);
+            stream = tokio::select! {
                 biased;
-                why = self.listen(inbound, &remote) => return why,
-                next = self.opened_anew(&remote) => next,
+                reason = self.receive_replies(inbound, &remote) => return reason,
+                next = self.reconnect_with_new_certificates(&remote) => next,
             };
             // Requests on the old stream are not answered on the new one.
-            self.go_down("opened again with new certificates", true);
+            self.set_down("opened again with new certificates", true);
         }
     }
 
-    async fn opened_anew(&self, remote: &Remote) -> Opened {
-        remote.outdated().await;
+    async fn reconnect_with_new_certificates(&self, remote: &RemotePeer) -> EstablishedStream {
+        remote.wait_credentials_replaced().await;
         loop {
             match self.connect().await {
-                Ok(opened) => return opened,
-                Err(_) => sleep(REST_MAX).await,
+                Ok(stream) => return stream,
+                Err(_) => sleep(RECONNECT_BACKOFF_MAX).await,
             }
         }
     }
 
     async fn wait_for_demand(&self) {
-        while self.slot.lock().queued.is_empty() {
+        while self.state.lock().queued.is_empty() {
             self.demand.notified().await;
         }
     }
 
-    async fn connect(&self) -> Result<Opened, String> {
-        timeout(CONNECT_TIMEOUT, self.shake_hands())
+    async fn connect(&self) -> Result<EstablishedStream, String> {
+        timeout(CONNECT_TIMEOUT, self.handshake())
             .await
             .unwrap_or_else(|_| Err("no connection in time".to_owned()))
     }
@@ -285,88 +290,92 @@ impl PeerLink {
     /// # Errors
     /// The node does not reply, or is not the one meant. The text is for administrators.
     pub async fn probe(&self) -> Result<pb::Welcome, String> {
-        self.greet().await.map(|(welcome, _)| welcome)
+        self.exchange_hello().await.map(|(welcome, _)| welcome)
     }
 
     /// Ends a link that is not used any more. [`run`](Self::run) must not be driven after that.
     pub fn retire(&self) {
-        self.go_down("it is not a member any more", false);
+        self.set_down("it is not a member any more", false);
     }
 
-    async fn shake_hands(&self) -> Result<Opened, String> {
-        let (welcome, opened) = self.greet().await?;
+    async fn handshake(&self) -> Result<EstablishedStream, String> {
+        let (welcome, stream) = self.exchange_hello().await?;
         // A node that has lost its data directory could contradict its earlier replies.
-        let checked = self.known.check(self.peer, &welcome.folder, welcome.log.as_ref()).await;
-        checked.inspect_err(|why| {
+        let checked = self.identities.check(self.peer, &welcome.folder, welcome.log.as_ref()).await;
+        checked.inspect_err(|reason| {
             tracing::warn!(
                 peer = self.peer,
-                why,
+                why = reason,
                 "refused a node that must not take part in the cluster"
             )
         })?;
-        Ok(opened)
+        Ok(stream)
     }
 
-    async fn greet(&self) -> Result<(pb::Welcome, Opened), String> {
+    async fn exchange_hello(&self) -> Result<(pb::Welcome, EstablishedStream), String> {
         let (channel, remote) = self.dialer.dial().await?;
         let mut stub = Stub::new(channel)
             .max_decoding_message_size(MAX_PACKET_BYTES)
             .max_encoding_message_size(MAX_PACKET_BYTES);
         let (outbox, mut packets) = mpsc::unbounded_channel();
         // The receiver is alive: it is in this function.
-        let _ = outbox.send(to_packet(0, Body::Hello(self.me.hello(self.peer))));
-        let stream = futures::stream::poll_fn(move |cx| packets.poll_recv(cx));
+        let _ = outbox.send(to_packet(0, FrameBody::Hello(self.identity.hello(self.peer))));
+        let outbound = futures::stream::poll_fn(move |cx| packets.poll_recv(cx));
         let explain = |status| self.dialer.explain(&status);
-        let mut inbound = stub.link(stream).await.map_err(explain)?.into_inner();
+        let mut inbound = stub.link(outbound).await.map_err(explain)?.into_inner();
         let first = inbound.message().await.map_err(explain)?;
         match from_packet(first.ok_or("the connection ended during the handshake")?) {
-            Ok((_, Body::Welcome(welcome))) => {
+            Ok((_, FrameBody::Welcome(welcome))) => {
                 let machine_version = welcome.machine_version.max(version::FIRST);
-                Ok((welcome, Opened { outbox, inbound, remote, machine_version }))
+                Ok((welcome, EstablishedStream { outbox, inbound, remote, machine_version }))
             }
-            Ok((_, Body::TurnedAway(why))) => {
-                tracing::error!(peer = self.peer, why, "another node refuses this node for good");
-                self.known.note_turned_away(why.clone());
-                Err(why)
+            Ok((_, FrameBody::TurnedAway(reason))) => {
+                tracing::error!(
+                    peer = self.peer,
+                    why = reason,
+                    "another node refuses this node for good"
+                );
+                self.identities.record_rejection(reason.clone());
+                Err(reason)
             }
-            Ok((_, Body::Failed(why))) => {
+            Ok((_, FrameBody::Failed(reason))) => {
                 tracing::warn!(
                     peer = self.peer,
-                    why,
+                    why = reason,
                     "another node refuses the connection of this node"
                 );
-                Err(why)
+                Err(reason)
             }
             Ok(_) => Err("the first message is not a handshake".to_owned()),
-            Err(bad) => Err(bad.to_string()),
+            Err(error) => Err(error.to_string()),
         }
     }
 
-    fn go_up(&self, outbox: mpsc::UnboundedSender<pb::Packet>, machine_version: u32) {
-        let mut slot = self.slot.lock();
-        for (tag, body) in std::mem::take(&mut slot.queued) {
+    fn set_up(&self, outbox: mpsc::UnboundedSender<pb::Packet>, machine_version: u32) {
+        let mut state = self.state.lock();
+        for (tag, body) in std::mem::take(&mut state.queued) {
             // Requests are not sent if their callers have given up.
-            if slot.pending.contains_key(&tag) {
+            if state.pending.contains_key(&tag) {
                 let _ = outbox.send(to_packet(tag, body));
             }
         }
-        slot.heard = Instant::now();
-        slot.silent_since = None;
-        slot.give_up = false;
-        slot.phase = Phase::Up { outbox, machine_version };
+        state.last_received_at = Instant::now();
+        state.silent_since = None;
+        state.reset_requested = false;
+        state.phase = LinkPhase::Up { outbox, machine_version };
     }
 
-    fn go_down(&self, why: &str, was_up: bool) {
+    fn set_down(&self, reason: &str, was_up: bool) {
         let pending = {
-            let mut slot = self.slot.lock();
-            slot.phase = Phase::Resting(why.to_owned());
-            slot.queued.clear();
-            std::mem::take(&mut slot.pending)
+            let mut state = self.state.lock();
+            state.phase = LinkPhase::BackingOff(reason.to_owned());
+            state.queued.clear();
+            std::mem::take(&mut state.pending)
         };
         for (_, tx) in pending {
             let error = match was_up {
                 true => LinkError::Broken(self.peer),
-                false => LinkError::Unreachable(self.peer, why.to_owned()),
+                false => LinkError::Unreachable(self.peer, reason.to_owned()),
             };
             // The caller may have given up.
             let _ = tx.send(Err(error));
@@ -374,39 +383,43 @@ impl PeerLink {
     }
 
     /// Delivers replies until the stream ends, and returns why it did.
-    async fn listen(&self, mut inbound: Streaming<pb::Packet>, remote: &Remote) -> String {
-        let mut distrusted = std::pin::pin!(remote.distrusted());
+    async fn receive_replies(
+        &self,
+        mut inbound: Streaming<pb::Packet>,
+        remote: &RemotePeer,
+    ) -> String {
+        let mut distrusted = std::pin::pin!(remote.wait_untrusted());
         loop {
             let packet = tokio::select! {
                 biased;
                 packet = inbound.message() => packet,
                 () = self.reset.notified() => {
-                    if self.slot.lock().give_up {
+                    if self.state.lock().reset_requested {
                         return "no message in time".to_owned();
                     }
                     continue;
                 }
-                why = &mut distrusted => return why,
+                reason = &mut distrusted => return reason,
             };
             match packet.map(|packet| packet.map(from_packet)) {
                 Ok(Some(Ok((tag, mut body)))) => {
-                    if let Body::Renewed(renewed) = &mut body {
-                        renewed.logs.drain(..).for_each(|end| self.known.logs.note(end));
+                    if let FrameBody::Renewed(renewed) = &mut body {
+                        renewed.logs.drain(..).for_each(|end| self.identities.log_ends.merge(end));
                     }
                     let waiter = {
-                        let mut slot = self.slot.lock();
-                        slot.heard = Instant::now();
-                        slot.silent_since = None;
-                        slot.pending.remove(&tag)
+                        let mut state = self.state.lock();
+                        state.last_received_at = Instant::now();
+                        state.silent_since = None;
+                        state.pending.remove(&tag)
                     };
                     if let Some(tx) = waiter {
                         let _ = tx.send(match body {
-                            Body::Failed(why) => Err(LinkError::Failed(self.peer, why)),
+                            FrameBody::Failed(reason) => Err(LinkError::Failed(self.peer, reason)),
                             body => Ok(body),
                         });
                     }
                 }
-                Ok(Some(Err(bad))) => return bad.to_string(),
+                Ok(Some(Err(error))) => return error.to_string(),
                 Ok(None) => return "closed by the other node".to_owned(),
                 Err(status) => return status.message().to_owned(),
             }
@@ -414,21 +427,23 @@ impl PeerLink {
     }
 }
 
-impl Question {
+impl PendingReply {
     /// Waits for the reply.
     ///
     /// # Errors
     /// None came in time, or the other node could not carry the request out.
-    pub async fn answer(&mut self, limit: Duration) -> Result<Body, LinkError> {
+    pub async fn answer(&mut self, limit: Duration) -> Result<FrameBody, LinkError> {
         let peer = self.link.peer;
         match timeout(limit, &mut self.answer).await {
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(reply)) => reply,
             Ok(Err(_)) => Err(LinkError::Broken(peer)),
             Err(_) => {
-                let mut slot = self.link.slot.lock();
-                slot.pending.remove(&self.tag);
-                if slot.heard < self.sent && matches!(slot.phase, Phase::Up { .. }) {
-                    slot.give_up = true;
+                let mut state = self.link.state.lock();
+                state.pending.remove(&self.tag);
+                if state.last_received_at < self.sent_at
+                    && matches!(state.phase, LinkPhase::Up { .. })
+                {
+                    state.reset_requested = true;
                     self.link.reset.notify_one();
                 }
                 Err(LinkError::TimedOut(peer))
@@ -437,13 +452,19 @@ impl Question {
     }
 }
 
-impl Drop for Question {
+impl Drop for PendingReply {
     fn drop(&mut self) {
-        self.link.slot.lock().pending.remove(&self.tag);
+        self.link.state.lock().pending.remove(&self.tag);
     }
 }
 
 /// Whether the peer replies at once. Other requests may wait for a quorum, or for a client's I/O.
-fn is_prompt(body: &Body) -> bool {
-    matches!(body, Body::Append(_) | Body::Vote(_) | Body::Renew(_) | Body::SnapshotPiece(_))
+fn expects_prompt_reply(body: &FrameBody) -> bool {
+    matches!(
+        body,
+        FrameBody::Append(_)
+            | FrameBody::Vote(_)
+            | FrameBody::Renew(_)
+            | FrameBody::SnapshotPiece(_)
+    )
 }

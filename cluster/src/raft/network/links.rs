@@ -10,101 +10,103 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
-use super::{Dialer, HandshakeIdentity, LinkEvent, PeerLink, PeerSecurity, pb, peer_socket};
-use crate::members::Member;
-use crate::raft::membership::folder_identity::FolderIdentities;
-use crate::raft::shutdown::Shutdown;
+use super::{
+    HandshakeIdentity, LinkEvent, PeerDialer, PeerLink, PeerSecurity, parse_peer_address, pb,
+};
+use crate::members::MemberInfo;
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::task_scope::TaskScope;
 
 /// How long a member may take to reply to a probe.
-const PROBE_LIMIT: Duration = Duration::from_millis(700);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// This node's links.
-pub struct Links {
-    speaker: HandshakeIdentity,
+pub struct PeerLinks {
+    identity: HandshakeIdentity,
     security: PeerSecurity,
     events: mpsc::UnboundedSender<LinkEvent>,
-    known: Arc<FolderIdentities>,
-    closing: Arc<Shutdown>,
-    links: Mutex<BTreeMap<u64, Kept>>,
+    identities: Arc<PeerIdentities>,
+    tasks: Arc<TaskScope>,
+    links: Mutex<BTreeMap<u64, LinkEntry>>,
 }
 
-struct Kept {
+struct LinkEntry {
     address: String,
     link: Arc<PeerLink>,
     /// Notified when the link is given up.
     retired: Arc<Notify>,
 }
 
-impl Links {
+impl PeerLinks {
     /// There are no links yet.
     pub fn new(
-        speaker: HandshakeIdentity,
+        identity: HandshakeIdentity,
         security: PeerSecurity,
         events: mpsc::UnboundedSender<LinkEvent>,
-        known: Arc<FolderIdentities>,
-        closing: Arc<Shutdown>,
-    ) -> Arc<Links> {
+        identities: Arc<PeerIdentities>,
+        tasks: Arc<TaskScope>,
+    ) -> Arc<PeerLinks> {
         let links = Mutex::default();
-        Arc::new(Links { speaker, security, events, known, closing, links })
+        Arc::new(PeerLinks { identity, security, events, identities, tasks, links })
     }
 
     /// The link to a member.
     pub fn get(&self, node: u64) -> Option<Arc<PeerLink>> {
-        self.links.lock().get(&node).map(|kept| kept.link.clone())
+        self.links.lock().get(&node).map(|entry| entry.link.clone())
     }
 
     /// The nodes other than `node` that this one has a link to.
-    pub fn others(&self, node: u64) -> Vec<u64> {
+    pub fn peers_except(&self, node: u64) -> Vec<u64> {
         self.links.lock().keys().copied().filter(|other| *other != node).collect()
     }
 
     /// The link to a node at that address, made if there is none. None for this node itself, and
     /// for an address that may not be used.
-    pub fn ensure(&self, node: u64, address: &str) -> Option<Arc<PeerLink>> {
-        if node == self.speaker.node {
+    pub fn get_or_connect(&self, node: u64, address: &str) -> Option<Arc<PeerLink>> {
+        if node == self.identity.node {
             return None;
         }
         let mut links = self.links.lock();
-        if let Some(kept) = links.get(&node)
-            && kept.address == address
+        if let Some(entry) = links.get(&node)
+            && entry.address == address
         {
-            return Some(kept.link.clone());
+            return Some(entry.link.clone());
         }
-        if let Err(error) = peer_socket(address, &self.security) {
+        if let Err(error) = parse_peer_address(address, &self.security) {
             tracing::error!(node, %error, "cannot connect to a member of the cluster");
             return None;
         }
-        let link = self.link(node, address);
-        let kept = Kept {
+        let link = self.new_link(node, address);
+        let entry = LinkEntry {
             address: address.to_owned(),
             link: link.clone(),
             retired: Arc::new(Notify::new()),
         };
         let running = link.clone();
-        let retired = kept.retired.clone();
-        self.closing.spawn(async move {
+        let retired = entry.retired.clone();
+        self.tasks.spawn(async move {
             tokio::select! {
                 biased;
                 () = retired.notified() => running.retire(),
                 () = running.clone().run() => {}
             }
         });
-        if let Some(old) = links.insert(node, kept) {
+        if let Some(old) = links.insert(node, entry) {
             old.retired.notify_one();
         }
         Some(link)
     }
 
     /// Keeps links to these members, and to no other node.
-    pub fn follow(&self, members: &[Member]) {
+    pub fn update_members(&self, members: &[MemberInfo]) {
         for member in members {
-            self.ensure(member.node.0, &member.address);
+            self.get_or_connect(member.node.0, &member.address);
         }
         let is_member = |node: u64| members.iter().any(|member| member.node.0 == node);
-        self.links.lock().retain(|node, kept| {
+        self.links.lock().retain(|node, entry| {
             let stays = is_member(*node);
             if !stays {
-                kept.retired.notify_one();
+                entry.retired.notify_one();
             }
             stays
         });
@@ -115,25 +117,25 @@ impl Links {
     /// # Errors
     /// The node does not reply, is of another cluster, or is another node. The text is for administrators.
     pub async fn probe(&self, node: u64, address: &str) -> Result<pb::Welcome, String> {
-        peer_socket(address, &self.security).map_err(|error| error.to_string())?;
-        self.link(node, address).probe().await
+        parse_peer_address(address, &self.security).map_err(|error| error.to_string())?;
+        self.new_link(node, address).probe().await
     }
 
     /// The members that do not reply to this node now, and why, for administrators.
-    pub async fn unreached(&self, members: &[Member]) -> Vec<(Member, String)> {
-        let others = members.iter().filter(|member| member.node.0 != self.speaker.node);
+    pub async fn unreachable_members(&self, members: &[MemberInfo]) -> Vec<(MemberInfo, String)> {
+        let others = members.iter().filter(|member| member.node.0 != self.identity.node);
         let probes = others.map(async |member| {
-            let probe = timeout(PROBE_LIMIT, self.probe(member.node.0, &member.address)).await;
-            let why = probe.unwrap_or_else(|_| Err("no answer in time".to_owned())).err()?;
-            Some((member.clone(), why))
+            let probe = timeout(PROBE_TIMEOUT, self.probe(member.node.0, &member.address)).await;
+            let reason = probe.unwrap_or_else(|_| Err("no answer in time".to_owned())).err()?;
+            Some((member.clone(), reason))
         });
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    fn link(&self, node: u64, address: &str) -> Arc<PeerLink> {
-        let dialer = Dialer::new(node, address.to_owned(), self.security.clone());
+    fn new_link(&self, node: u64, address: &str) -> Arc<PeerLink> {
+        let dialer = PeerDialer::new(node, address.to_owned(), self.security.clone());
         let events = self.events.clone();
-        let known = self.known.clone();
-        PeerLink::new(self.speaker.clone(), node, dialer, events, known)
+        let identities = self.identities.clone();
+        PeerLink::new(self.identity.clone(), node, dialer, events, identities)
     }
 }

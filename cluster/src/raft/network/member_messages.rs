@@ -3,11 +3,11 @@
 use holdfast_proto::types::NodeId;
 
 use super::pb;
-use super::raft_messages::BadMessage;
-use crate::members::{ChangeStep, MemberChange};
+use super::raft_messages::MalformedMessage;
+use crate::members::{MemberChange, MemberChangeStatus};
 
 /// Encodes a change.
-pub fn change_to(change: &MemberChange) -> pb::ChangeMembers {
+pub fn encode_member_change(change: &MemberChange) -> pb::ChangeMembers {
     use pb::change_members::Change;
     let change = match change {
         MemberChange::Add { node, address } => {
@@ -25,9 +25,9 @@ pub fn change_to(change: &MemberChange) -> pb::ChangeMembers {
 ///
 /// # Errors
 /// This version does not know the change.
-pub fn change_from(wire: pb::ChangeMembers) -> Result<MemberChange, BadMessage> {
+pub fn decode_member_change(wire: pb::ChangeMembers) -> Result<MemberChange, MalformedMessage> {
     use pb::change_members::Change;
-    Ok(match wire.change.ok_or(BadMessage("change of the members"))? {
+    Ok(match wire.change.ok_or(MalformedMessage("change of the members"))? {
         Change::Add(pb::AddMember { node, address }) => {
             MemberChange::Add { node: NodeId(node), address }
         }
@@ -39,25 +39,25 @@ pub fn change_from(wire: pb::ChangeMembers) -> Result<MemberChange, BadMessage> 
 }
 
 /// Encodes the progress of a change; none if the asked node does not lead.
-pub fn step_to(step: Option<ChangeStep>) -> pb::MembersChanged {
+pub fn encode_change_status(step: Option<MemberChangeStatus>) -> pb::MembersChanged {
     use pb::members_changed::Step;
     let (step, text) = match step {
         None => (Step::NotLeading, String::new()),
-        Some(ChangeStep::UnderWay(text)) => (Step::UnderWay, text),
-        Some(ChangeStep::Done(text)) => (Step::Done, text),
-        Some(ChangeStep::Refused(text)) => (Step::Refused, text),
+        Some(MemberChangeStatus::InProgress(text)) => (Step::UnderWay, text),
+        Some(MemberChangeStatus::Done(text)) => (Step::Done, text),
+        Some(MemberChangeStatus::Refused(text)) => (Step::Refused, text),
     };
     pb::MembersChanged { step: step.into(), text }
 }
 
 /// Decodes the progress of a change; none if the asked node does not lead.
-pub fn step_from(wire: pb::MembersChanged) -> Option<ChangeStep> {
+pub fn decode_change_status(wire: pb::MembersChanged) -> Option<MemberChangeStatus> {
     use pb::members_changed::Step;
     match wire.step() {
         Step::NotLeading => None,
-        Step::UnderWay => Some(ChangeStep::UnderWay(wire.text)),
-        Step::Done => Some(ChangeStep::Done(wire.text)),
-        Step::Refused => Some(ChangeStep::Refused(wire.text)),
+        Step::UnderWay => Some(MemberChangeStatus::InProgress(wire.text)),
+        Step::Done => Some(MemberChangeStatus::Done(wire.text)),
+        Step::Refused => Some(MemberChangeStatus::Refused(wire.text)),
     }
 }
 
@@ -75,17 +75,17 @@ mod tests {
             MemberChange::Replace { old: NodeId(2), new: node, address },
         ];
         for change in changes {
-            assert_eq!(change_from(change_to(&change)), Ok(change));
+            assert_eq!(decode_member_change(encode_member_change(&change)), Ok(change));
         }
-        assert!(change_from(pb::ChangeMembers::default()).is_err());
+        assert!(decode_member_change(pb::ChangeMembers::default()).is_err());
         let text = || "how it stands".to_owned();
         for step in [
             None,
-            Some(ChangeStep::UnderWay(text())),
-            Some(ChangeStep::Done(text())),
-            Some(ChangeStep::Refused(text())),
+            Some(MemberChangeStatus::InProgress(text())),
+            Some(MemberChangeStatus::Done(text())),
+            Some(MemberChangeStatus::Refused(text())),
         ] {
-            assert_eq!(step_from(step_to(step.clone())), step);
+            assert_eq!(decode_change_status(encode_change_status(step.clone())), step);
         }
     }
 }

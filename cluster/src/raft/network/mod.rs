@@ -19,26 +19,27 @@ mod link;
 mod links;
 mod member_messages;
 mod peer_messages;
+pub mod peer_requests;
 mod raft_client;
 mod raft_messages;
 mod snapshot_transfer;
 mod transport;
 
-pub use address::{AddressRefused, peer_socket};
-pub use frame::Body;
+pub use address::{PeerAddressError, parse_peer_address};
+pub use frame::FrameBody;
 pub use handshake::{HandshakeIdentity, LinkEvent};
 pub use link::LinkError;
 pub use link::PeerLink;
-pub use links::Links;
-pub use member_messages::{change_to, step_from, step_to};
-pub use peer_messages::{asked_within, question_to, reply_from};
-pub use raft_client::Network;
+pub use links::PeerLinks;
+pub use member_messages::{decode_change_status, encode_change_status, encode_member_change};
+pub use peer_messages::{decode_reply, encode_request, request_timeout};
 #[cfg(test)]
 pub use raft_client::NoLinks;
-pub use raft_messages::{snapshot_meta_from, snapshot_meta_to, transfer_to};
+pub use raft_client::RaftClientFactory;
+pub use raft_messages::{decode_snapshot_meta, encode_snapshot_meta, encode_transfer_request};
 #[cfg(not(madsim))]
-pub use transport::{CredentialsError, ParcelId, Parcels, PeerCredentials, fetch_parcel};
-pub use transport::{Dialer, Listener, PeerSecurity, describe, peer_name};
+pub use transport::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
+pub use transport::{PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name};
 
 /// The messages of `proto/holdfast/node.proto` and the stubs of its service.
 pub mod pb {
@@ -47,7 +48,7 @@ pub mod pb {
 }
 
 /// The version of the protocol that this build speaks.
-pub const VERSION: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The largest command that may be proposed.
 pub const MAX_COMMAND_BYTES: usize = 256 * 1024;

@@ -1,7 +1,7 @@
 //! Raft's calls to one peer, over its link.
 //!
 //! Appends are pipelined. A session is a series of requests, which are answered in order, and of which at most
-//! [`WINDOW`] are unanswered. Each heartbeat stands alone, so that none waits behind a session. Raft's input is polled
+//! [`APPENDS_IN_FLIGHT_MAX`] are unanswered. Each heartbeat stands alone, so that none waits behind a session. Raft's input is polled
 //! only while its output is, because Raft stops reading one to stop the other.
 //!
 //! Raft does not count replies. It treats a reply as one to all open appends up to the entry that it names, and dates
@@ -28,23 +28,23 @@ use openraft::raft::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::frame::Body;
-use super::link::{LinkError, PeerLink, Question};
+use super::frame::FrameBody;
+use super::link::{LinkError, PeerLink, PendingReply};
 use super::raft_messages as wire;
-use super::{Links, pb, snapshot_transfer};
+use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
 use crate::raft::storage::type_config::{LogId, PeerNode, TypeConfig};
 use bytes::Bytes;
 
 /// Appends that may be unanswered at one time.
-const WINDOW: usize = 4;
+const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// How long an append may take, with the other node's sync. After that it counts as lost.
-const APPEND_LIMIT: Duration = Duration::from_millis(1500);
-const VOTE_LIMIT: Duration = Duration::from_millis(1000);
+const APPEND_TIMEOUT: Duration = Duration::from_millis(1500);
+const VOTE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// How long a snapshot waits for a node that cannot be reached. Raft reads the snapshot again for each attempt, and
 /// entries are not applied meanwhile.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
+const SNAPSHOT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is checked whether the node can be reached.
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -54,31 +54,31 @@ type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>
 
 /// The links to all peers, in the form that openraft requires.
 #[derive(Clone)]
-pub struct Network {
-    me: u64,
-    links: Arc<Links>,
+pub struct RaftClientFactory {
+    own_id: u64,
+    links: Arc<PeerLinks>,
 }
 
-impl Network {
+impl RaftClientFactory {
     /// Makes calls over these links.
-    pub fn new(me: u64, links: Arc<Links>) -> Network {
-        Network { me, links }
+    pub fn new(own_id: u64, links: Arc<PeerLinks>) -> RaftClientFactory {
+        RaftClientFactory { own_id, links }
     }
 
-    fn client(&self, target: u64, node: &PeerNode, heartbeat: bool) -> PeerClient {
-        let link = self.links.ensure(target, &node.addr);
-        PeerClient { me: self.me, target, link, heartbeat }
+    fn client(&self, target: u64, node: &PeerNode, heartbeat: bool) -> RaftPeerClient {
+        let link = self.links.get_or_connect(target, &node.addr);
+        RaftPeerClient { own_id: self.own_id, target, link, heartbeat }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = PeerClient;
+impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
+    type Network = RaftPeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &PeerNode) -> PeerClient {
+    async fn new_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
         self.client(target, node, false)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerClient {
+    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
         self.client(target, node, true)
     }
 }
@@ -89,23 +89,23 @@ pub struct NoLinks;
 
 #[cfg(test)]
 impl RaftNetworkFactory<TypeConfig> for NoLinks {
-    type Network = PeerClient;
+    type Network = RaftPeerClient;
 
-    async fn new_client(&mut self, target: u64, _node: &PeerNode) -> PeerClient {
-        PeerClient { me: 0, target, link: None, heartbeat: false }
+    async fn new_client(&mut self, target: u64, _node: &PeerNode) -> RaftPeerClient {
+        RaftPeerClient { own_id: 0, target, link: None, heartbeat: false }
     }
 }
 
 /// Raft's calls to one peer.
-pub struct PeerClient {
-    me: u64,
+pub struct RaftPeerClient {
+    own_id: u64,
     target: u64,
     /// None for a member whose address may not be used.
     link: Option<Arc<PeerLink>>,
     heartbeat: bool,
 }
 
-impl PeerClient {
+impl RaftPeerClient {
     fn link(&self) -> Result<&Arc<PeerLink>, RPCError<TypeConfig>> {
         self.link.as_ref().ok_or_else(|| {
             RPCError::Unreachable(Unreachable::from_string(format!(
@@ -115,12 +115,17 @@ impl PeerClient {
         })
     }
 
-    fn error(&self, action: RPCTypes, limit: Duration, error: LinkError) -> RPCError<TypeConfig> {
+    fn to_rpc_error(
+        &self,
+        action: RPCTypes,
+        limit: Duration,
+        error: LinkError,
+    ) -> RPCError<TypeConfig> {
         match error {
             LinkError::Unreachable(..) => RPCError::Unreachable(Unreachable::new(&error)),
             LinkError::TimedOut(_) => RPCError::Timeout(Timeout {
                 action,
-                id: self.me,
+                id: self.own_id,
                 target: self.target,
                 timeout: limit,
             }),
@@ -128,27 +133,27 @@ impl PeerClient {
         }
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &mut self,
         pre: bool,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let limit = option.soft_ttl().min(VOTE_LIMIT);
-        let body = Body::Vote(wire::vote_to(pre, &request));
+        let limit = option.soft_ttl().min(VOTE_TIMEOUT);
+        let body = FrameBody::Vote(wire::encode_vote_request(pre, &request));
         match self.link()?.call(body, limit).await {
-            Ok(Body::Voted(voted)) => wire::voted_from(voted).map_err(bad),
-            Ok(_) => Err(bad(LinkError::Mismatch(self.target))),
-            Err(error) => Err(self.error(RPCTypes::Vote, limit, error)),
+            Ok(FrameBody::Voted(voted)) => wire::decode_vote_reply(voted).map_err(network_error),
+            Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
+            Err(error) => Err(self.to_rpc_error(RPCTypes::Vote, limit, error)),
         }
     }
 }
 
-fn bad<E: std::error::Error + 'static>(error: E) -> RPCError<TypeConfig> {
+fn network_error<E: std::error::Error + 'static>(error: E) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }
 
-impl RaftNetworkV2<TypeConfig> for PeerClient {
+impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     type SnapshotData = Bytes;
 
     async fn append_entries(
@@ -156,13 +161,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = Body::Append(wire::append_to(0, false, &request));
-        match self.link()?.call(body, APPEND_LIMIT).await {
-            Ok(Body::Appended(appended)) => {
-                wire::appended_from(appended).map(AppendEntriesResponse::from).map_err(bad)
-            }
-            Ok(_) => Err(bad(LinkError::Mismatch(self.target))),
-            Err(error) => Err(self.error(RPCTypes::AppendEntries, APPEND_LIMIT, error)),
+        let body = FrameBody::Append(wire::encode_append_request(0, false, &request));
+        match self.link()?.call(body, APPEND_TIMEOUT).await {
+            Ok(FrameBody::Appended(appended)) => wire::decode_append_reply(appended)
+                .map(AppendEntriesResponse::from)
+                .map_err(network_error),
+            Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
+            Err(error) => Err(self.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)),
         }
     }
 
@@ -184,8 +189,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 input,
                 input_ended: false,
                 sent_any: false,
-                open: VecDeque::new(),
-                over: false,
+                in_flight: VecDeque::new(),
+                ended: false,
             };
             let output: BoxStream<'s, AppendResult> =
                 Box::pin(futures::stream::unfold(session, AppendSession::next));
@@ -198,7 +203,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(false, request, option).await
+        self.request_vote(false, request, option).await
     }
 
     async fn pre_vote(
@@ -206,7 +211,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(true, request, option).await
+        self.request_vote(true, request, option).await
     }
 
     async fn full_snapshot(
@@ -219,8 +224,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let link = self.link()?.clone();
         let mut cancel = std::pin::pin!(cancel);
         let transfer = async {
-            let begun = Instant::now();
-            while link.machine_version().is_none() && begun.elapsed() < SNAPSHOT_PATIENCE {
+            let started_at = Instant::now();
+            while link.machine_version().is_none()
+                && started_at.elapsed() < SNAPSHOT_CONNECT_TIMEOUT
+            {
                 sleep(PEER_POLL_INTERVAL).await;
             }
             snapshot_transfer::send(&link, vote, snapshot).await
@@ -231,8 +238,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             sent = transfer => match sent {
                 Ok(response) => Ok(response),
                 Err(error) => {
-                    let limit = snapshot_transfer::PIECE_LIMIT;
-                    Err(self.error(RPCTypes::InstallSnapshot, limit, error).into())
+                    let limit = snapshot_transfer::PIECE_TIMEOUT;
+                    Err(self.to_rpc_error(RPCTypes::InstallSnapshot, limit, error).into())
                 }
             },
         }
@@ -243,38 +250,38 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = Body::TransferLeader(wire::transfer_to(&request));
-        match self.link()?.call(body, VOTE_LIMIT).await {
-            Ok(Body::Done(_)) => Ok(Ok(())),
-            Ok(_) => Err(bad(LinkError::Mismatch(self.target))),
-            Err(error) => Err(self.error(RPCTypes::TransferLeader, VOTE_LIMIT, error)),
+        let body = FrameBody::TransferLeader(wire::encode_transfer_request(&request));
+        match self.link()?.call(body, VOTE_TIMEOUT).await {
+            Ok(FrameBody::Done(_)) => Ok(Ok(())),
+            Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
+            Err(error) => Err(self.to_rpc_error(RPCTypes::TransferLeader, VOTE_TIMEOUT, error)),
         }
     }
 }
 
 /// One pipelined session of appends.
 struct AppendSession<'s, S> {
-    client: &'s PeerClient,
+    client: &'s RaftPeerClient,
     link: Arc<PeerLink>,
     /// 0: each request stands alone.
     session: u64,
     input: S,
     input_ended: bool,
     sent_any: bool,
-    open: VecDeque<OpenAppend>,
-    over: bool,
+    in_flight: VecDeque<InFlightAppend>,
+    ended: bool,
 }
 
 /// An append that is not answered yet.
-struct OpenAppend {
-    question: Question,
+struct InFlightAppend {
+    reply: PendingReply,
     previous: Option<LogId>,
     last: Option<LogId>,
 }
 
-impl OpenAppend {
+impl InFlightAppend {
     /// Whether Raft would treat that reply as one to this append.
-    fn seems_answered_by(&self, matching: &Option<LogId>) -> bool {
+    fn would_be_acknowledged_by(&self, matching: &Option<LogId>) -> bool {
         *matching >= self.last || *matching > self.previous
     }
 }
@@ -284,41 +291,41 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     async fn next(mut self) -> Option<(AppendResult, Self)> {
-        while !self.over {
-            if self.open.is_empty() && self.input_ended {
+        while !self.ended {
+            if self.in_flight.is_empty() && self.input_ended {
                 return None;
             }
-            let may_send = !self.input_ended && self.open.len() < WINDOW;
-            let step = match self.open.front_mut() {
-                None => Step::Send(self.input.next().await),
+            let may_send = !self.input_ended && self.in_flight.len() < APPENDS_IN_FLIGHT_MAX;
+            let step = match self.in_flight.front_mut() {
+                None => SessionEvent::Send(self.input.next().await),
                 Some(first) if may_send => tokio::select! {
                     biased;
-                    answer = first.question.answer(APPEND_LIMIT) => Step::Answer(answer),
-                    request = self.input.next() => Step::Send(request),
+                    reply = first.reply.answer(APPEND_TIMEOUT) => SessionEvent::Reply(reply),
+                    request = self.input.next() => SessionEvent::Send(request),
                 },
-                Some(first) => Step::Answer(first.question.answer(APPEND_LIMIT).await),
+                Some(first) => SessionEvent::Reply(first.reply.answer(APPEND_TIMEOUT).await),
             };
             let result = match step {
-                Step::Send(None) => {
+                SessionEvent::Send(None) => {
                     self.input_ended = true;
                     continue;
                 }
-                Step::Send(Some(request)) => match self.send(request) {
+                SessionEvent::Send(Some(request)) => match self.send(request) {
                     Ok(()) => continue,
                     Err(error) => Err(error),
                 },
-                Step::Answer(answer) => {
-                    self.open.pop_front();
+                SessionEvent::Reply(reply) => {
+                    self.in_flight.pop_front();
                     gap::after_reply(&"appended").await;
-                    let result = self.read(answer);
-                    if self.is_said_again(&result) {
+                    let result = self.decode_reply(reply);
+                    if self.is_covered_by_next_reply(&result) {
                         continue;
                     }
                     result
                 }
             };
             // The session goes on only after a success. Otherwise the peer ends it.
-            self.over = !matches!(result, Ok(Ok(_)));
+            self.ended = !matches!(result, Ok(Ok(_)));
             return Some((result, self));
         }
         None
@@ -331,41 +338,44 @@ where
         let first = !self.sent_any;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-        let body = Body::Append(wire::append_to(self.session, first, &request));
-        let question = self
-            .link
-            .ask(body)
-            .map_err(|error| self.client.error(RPCTypes::AppendEntries, APPEND_LIMIT, error))?;
+        let body = FrameBody::Append(wire::encode_append_request(self.session, first, &request));
+        let reply = self.link.send_request(body).map_err(|error| {
+            self.client.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)
+        })?;
         self.sent_any = true;
-        self.open.push_back(OpenAppend { question, previous, last });
+        self.in_flight.push_back(InFlightAppend { reply, previous, last });
         Ok(())
     }
 
     /// Whether the reply to the next append has everything that this one has.
-    fn is_said_again(&self, result: &AppendResult) -> bool {
-        let (Ok(Ok(matching)), Some(next)) = (result, self.open.front()) else { return false };
-        next.seems_answered_by(matching) && !planted::is(PlantedBug::OldAnswersForNew)
+    fn is_covered_by_next_reply(&self, result: &AppendResult) -> bool {
+        let (Ok(Ok(matching)), Some(next)) = (result, self.in_flight.front()) else { return false };
+        next.would_be_acknowledged_by(matching) && !planted::is(PlantedBug::OldAnswersForNew)
     }
 
-    fn read(&self, answer: Result<Body, LinkError>) -> AppendResult {
-        match answer {
-            Ok(Body::Appended(appended)) => wire::appended_from(appended).map_err(bad),
-            Ok(_) => Err(bad(LinkError::Mismatch(self.client.target))),
-            Err(error) => Err(self.client.error(RPCTypes::AppendEntries, APPEND_LIMIT, error)),
+    fn decode_reply(&self, reply: Result<FrameBody, LinkError>) -> AppendResult {
+        match reply {
+            Ok(FrameBody::Appended(appended)) => {
+                wire::decode_append_reply(appended).map_err(network_error)
+            }
+            Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.client.target))),
+            Err(error) => {
+                Err(self.client.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error))
+            }
         }
     }
 }
 
-enum Step {
+enum SessionEvent {
     Send(Option<AppendEntriesRequest<TypeConfig>>),
-    Answer(Result<Body, LinkError>),
+    Reply(Result<FrameBody, LinkError>),
 }
 
 impl<S> Drop for AppendSession<'_, S> {
     fn drop(&mut self) {
         if self.session != 0 && self.sent_any {
             let end = pb::Append { session: self.session, end: true, ..Default::default() };
-            self.link.tell(Body::Append(end));
+            self.link.send_one_way(FrameBody::Append(end));
         }
     }
 }

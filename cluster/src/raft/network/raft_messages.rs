@@ -16,7 +16,7 @@ use crate::raft::storage::type_config::{
 /// A malformed message, and the part that is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed message between nodes: {0}")]
-pub struct BadMessage(pub &'static str);
+pub struct MalformedMessage(pub &'static str);
 
 /// The outcome of one append request.
 pub type AppendOutcome = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
@@ -24,15 +24,15 @@ pub type AppendOutcome = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
 /// The most voters and learners that a membership may name.
 const MAX_MEMBERS: usize = 64;
 
-pub fn log_id_to(id: &LogId) -> pb::LogId {
+pub fn encode_log_id(id: &LogId) -> pb::LogId {
     pb::LogId { term: id.committed_leader_id().term, index: id.index() }
 }
 
-pub fn log_id_from(id: pb::LogId) -> LogId {
+pub fn decode_log_id(id: pb::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
-pub fn ballot_to(vote: &Vote) -> pb::Ballot {
+pub fn encode_ballot(vote: &Vote) -> pb::Ballot {
     pb::Ballot {
         term: vote.leader_id.term,
         node: vote.leader_id.voted_for,
@@ -40,15 +40,15 @@ pub fn ballot_to(vote: &Vote) -> pb::Ballot {
     }
 }
 
-pub fn ballot_from(ballot: Option<pb::Ballot>) -> Result<Vote, BadMessage> {
-    let ballot = ballot.ok_or(BadMessage("vote is missing"))?;
+pub fn decode_ballot(ballot: Option<pb::Ballot>) -> Result<Vote, MalformedMessage> {
+    let ballot = ballot.ok_or(MalformedMessage("vote is missing"))?;
     Ok(match ballot.committed {
         true => Vote::new_committed(ballot.term, ballot.node),
         false => Vote::new(ballot.term, ballot.node),
     })
 }
 
-pub fn membership_to(membership: &Membership) -> pb::Membership {
+pub fn encode_membership(membership: &Membership) -> pb::Membership {
     let voters = |set: &BTreeSet<u64>| pb::Voters { nodes: set.iter().copied().collect() };
     let member = |(id, node): (&u64, &PeerNode)| pb::Member {
         node: *id,
@@ -61,9 +61,9 @@ pub fn membership_to(membership: &Membership) -> pb::Membership {
     }
 }
 
-pub fn membership_from(wire: pb::Membership) -> Result<Membership, BadMessage> {
+pub fn decode_membership(wire: pb::Membership) -> Result<Membership, MalformedMessage> {
     if wire.configs.len() > 2 || wire.members.len() > MAX_MEMBERS {
-        return Err(BadMessage("membership is too large"));
+        return Err(MalformedMessage("membership is too large"));
     }
     if wire.configs.is_empty() && wire.members.is_empty() {
         return Ok(Membership::default());
@@ -75,31 +75,31 @@ pub fn membership_from(wire: pb::Membership) -> Result<Membership, BadMessage> {
         .into_iter()
         .map(|member| (member.node, PeerNode { addr: member.address, arbiter: member.arbiter }))
         .collect();
-    Membership::new(configs, nodes).map_err(|_| BadMessage("membership"))
+    Membership::new(configs, nodes).map_err(|_| MalformedMessage("membership"))
 }
 
-pub fn entry_to(entry: &Entry) -> pb::LogEntry {
+pub fn encode_entry(entry: &Entry) -> pb::LogEntry {
     use pb::log_entry::Payload;
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank(pb::Done {}),
         EntryPayload::Normal(command) => Payload::Command(command.0.clone()),
-        EntryPayload::Membership(membership) => Payload::Membership(membership_to(membership)),
+        EntryPayload::Membership(membership) => Payload::Membership(encode_membership(membership)),
     };
-    pb::LogEntry { id: Some(log_id_to(&entry.log_id)), payload: Some(payload) }
+    pb::LogEntry { id: Some(encode_log_id(&entry.log_id)), payload: Some(payload) }
 }
 
-fn entry_from(wire: pb::LogEntry) -> Result<Entry, BadMessage> {
+fn decode_entry(wire: pb::LogEntry) -> Result<Entry, MalformedMessage> {
     use pb::log_entry::Payload;
-    let log_id = log_id_from(wire.id.ok_or(BadMessage("entry without an id"))?);
-    let payload = match wire.payload.ok_or(BadMessage("entry without a payload"))? {
+    let log_id = decode_log_id(wire.id.ok_or(MalformedMessage("entry without an id"))?);
+    let payload = match wire.payload.ok_or(MalformedMessage("entry without a payload"))? {
         Payload::Blank(_) => EntryPayload::Blank,
         Payload::Command(bytes) => EntryPayload::Normal(CommandBytes(bytes)),
-        Payload::Membership(membership) => EntryPayload::Membership(membership_from(membership)?),
+        Payload::Membership(membership) => EntryPayload::Membership(decode_membership(membership)?),
     };
     Ok(Entry { log_id, payload })
 }
 
-pub fn append_to(
+pub fn encode_append_request(
     session: u64,
     first: bool,
     request: &AppendEntriesRequest<TypeConfig>,
@@ -108,109 +108,115 @@ pub fn append_to(
         session,
         first,
         end: false,
-        vote: Some(ballot_to(&request.vote)),
-        previous: request.prev_log_id.as_ref().map(log_id_to),
-        entries: request.entries.iter().map(entry_to).collect(),
-        leader_commit: request.leader_commit.as_ref().map(log_id_to),
+        vote: Some(encode_ballot(&request.vote)),
+        previous: request.prev_log_id.as_ref().map(encode_log_id),
+        entries: request.entries.iter().map(encode_entry).collect(),
+        leader_commit: request.leader_commit.as_ref().map(encode_log_id),
     }
 }
 
-pub fn append_from(wire: pb::Append) -> Result<AppendEntriesRequest<TypeConfig>, BadMessage> {
-    let previous = wire.previous.map(log_id_from);
-    let entries = wire.entries.into_iter().map(entry_from).collect::<Result<Vec<_>, _>>()?;
+pub fn decode_append_request(
+    wire: pb::Append,
+) -> Result<AppendEntriesRequest<TypeConfig>, MalformedMessage> {
+    let previous = wire.previous.map(decode_log_id);
+    let entries = wire.entries.into_iter().map(decode_entry).collect::<Result<Vec<_>, _>>()?;
     // Raft relies on entries that follow each other; a peer must not be able to break that.
     let mut last = previous.as_ref().map(|id| id.index());
     for entry in &entries {
         let index = entry.log_id.index();
         if last.is_some_and(|last| last.checked_add(1) != Some(index)) {
-            return Err(BadMessage("entries do not follow each other"));
+            return Err(MalformedMessage("entries do not follow each other"));
         }
         last = Some(index);
     }
     Ok(AppendEntriesRequest {
-        vote: ballot_from(wire.vote)?,
+        vote: decode_ballot(wire.vote)?,
         prev_log_id: previous,
         entries,
-        leader_commit: wire.leader_commit.map(log_id_from),
+        leader_commit: wire.leader_commit.map(decode_log_id),
     })
 }
 
-pub fn appended_to(outcome: &AppendOutcome) -> pb::Appended {
+pub fn encode_append_reply(outcome: &AppendOutcome) -> pb::Appended {
     use pb::appended::Outcome;
     let outcome = match outcome {
-        Ok(Some(upto)) => Outcome::Upto(log_id_to(upto)),
+        Ok(Some(upto)) => Outcome::Upto(encode_log_id(upto)),
         Ok(None) => Outcome::Nothing(pb::Done {}),
-        Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(log_id_to(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(ballot_to(vote)),
+        Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(encode_log_id(at)),
+        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(encode_ballot(vote)),
     };
     pb::Appended { outcome: Some(outcome) }
 }
 
-pub fn appended_from(wire: pb::Appended) -> Result<AppendOutcome, BadMessage> {
+pub fn decode_append_reply(wire: pb::Appended) -> Result<AppendOutcome, MalformedMessage> {
     use pb::appended::Outcome;
-    Ok(match wire.outcome.ok_or(BadMessage("append outcome is missing"))? {
-        Outcome::Upto(upto) => Ok(Some(log_id_from(upto))),
+    Ok(match wire.outcome.ok_or(MalformedMessage("append outcome is missing"))? {
+        Outcome::Upto(upto) => Ok(Some(decode_log_id(upto))),
         Outcome::Nothing(_) => Ok(None),
-        Outcome::Conflict(at) => Err(StreamAppendError::Conflict(log_id_from(at))),
-        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(ballot_from(Some(vote))?)),
+        Outcome::Conflict(at) => Err(StreamAppendError::Conflict(decode_log_id(at))),
+        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(decode_ballot(Some(vote))?)),
     })
 }
 
-pub fn vote_to(pre: bool, request: &VoteRequest<TypeConfig>) -> pb::Vote {
+pub fn encode_vote_request(pre: bool, request: &VoteRequest<TypeConfig>) -> pb::Vote {
     pb::Vote {
-        vote: Some(ballot_to(&request.vote)),
-        last_log: request.last_log_id.as_ref().map(log_id_to),
+        vote: Some(encode_ballot(&request.vote)),
+        last_log: request.last_log_id.as_ref().map(encode_log_id),
         leadership_transfer: request.leadership_transfer,
         pre,
     }
 }
 
-pub fn vote_from(wire: pb::Vote) -> Result<VoteRequest<TypeConfig>, BadMessage> {
-    let mut request = VoteRequest::new(ballot_from(wire.vote)?, wire.last_log.map(log_id_from));
+pub fn decode_vote_request(wire: pb::Vote) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
+    let mut request = VoteRequest::new(decode_ballot(wire.vote)?, wire.last_log.map(decode_log_id));
     request.leadership_transfer = wire.leadership_transfer;
     Ok(request)
 }
 
-pub fn voted_to(response: &VoteResponse<TypeConfig>) -> pb::Voted {
+pub fn encode_vote_reply(response: &VoteResponse<TypeConfig>) -> pb::Voted {
     pb::Voted {
-        vote: Some(ballot_to(&response.vote)),
+        vote: Some(encode_ballot(&response.vote)),
         granted: response.vote_granted,
-        last_log: response.last_log_id.as_ref().map(log_id_to),
+        last_log: response.last_log_id.as_ref().map(encode_log_id),
     }
 }
 
-pub fn voted_from(wire: pb::Voted) -> Result<VoteResponse<TypeConfig>, BadMessage> {
-    Ok(VoteResponse::new(ballot_from(wire.vote)?, wire.last_log.map(log_id_from), wire.granted))
+pub fn decode_vote_reply(wire: pb::Voted) -> Result<VoteResponse<TypeConfig>, MalformedMessage> {
+    Ok(VoteResponse::new(decode_ballot(wire.vote)?, wire.last_log.map(decode_log_id), wire.granted))
 }
 
-pub fn snapshot_meta_to(meta: &SnapshotMetaOf<TypeConfig>) -> pb::SnapshotMeta {
+pub fn encode_snapshot_meta(meta: &SnapshotMetaOf<TypeConfig>) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
-        last_log: meta.last_log_id.as_ref().map(log_id_to),
-        membership_log: meta.last_membership.log_id().as_ref().map(log_id_to),
-        membership: Some(membership_to(meta.last_membership.membership())),
+        last_log: meta.last_log_id.as_ref().map(encode_log_id),
+        membership_log: meta.last_membership.log_id().as_ref().map(encode_log_id),
+        membership: Some(encode_membership(meta.last_membership.membership())),
     }
 }
 
-pub fn snapshot_meta_from(
+pub fn decode_snapshot_meta(
     wire: pb::SnapshotMeta,
-) -> Result<SnapshotMetaOf<TypeConfig>, BadMessage> {
-    let membership = membership_from(wire.membership.unwrap_or_default())?;
+) -> Result<SnapshotMetaOf<TypeConfig>, MalformedMessage> {
+    let membership = decode_membership(wire.membership.unwrap_or_default())?;
     Ok(SnapshotMetaOf::<TypeConfig> {
-        last_log_id: wire.last_log.map(log_id_from),
-        last_membership: StoredMembership::new(wire.membership_log.map(log_id_from), membership),
+        last_log_id: wire.last_log.map(decode_log_id),
+        last_membership: StoredMembership::new(wire.membership_log.map(decode_log_id), membership),
     })
 }
 
-pub fn transfer_to(request: &TransferLeaderRequest<TypeConfig>) -> pb::TransferLeader {
+pub fn encode_transfer_request(request: &TransferLeaderRequest<TypeConfig>) -> pb::TransferLeader {
     pb::TransferLeader {
-        from: Some(ballot_to(request.from_leader())),
+        from: Some(encode_ballot(request.from_leader())),
         to: *request.to_node_id(),
-        last_log: request.last_log_id().map(log_id_to),
+        last_log: request.last_log_id().map(encode_log_id),
     }
 }
 
-pub fn transfer_from(
+pub fn decode_transfer_request(
     wire: pb::TransferLeader,
-) -> Result<TransferLeaderRequest<TypeConfig>, BadMessage> {
-    Ok(TransferLeaderRequest::new(ballot_from(wire.from)?, wire.to, wire.last_log.map(log_id_from)))
+) -> Result<TransferLeaderRequest<TypeConfig>, MalformedMessage> {
+    Ok(TransferLeaderRequest::new(
+        decode_ballot(wire.from)?,
+        wire.to,
+        wire.last_log.map(decode_log_id),
+    ))
 }

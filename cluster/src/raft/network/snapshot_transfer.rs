@@ -8,18 +8,18 @@ use bytes::{Bytes, BytesMut};
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::raft::SnapshotResponse;
 
-use super::frame::Body;
+use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink};
 use super::pb;
 use super::raft_messages::{
-    BadMessage, ballot_from, ballot_to, snapshot_meta_from, snapshot_meta_to,
+    MalformedMessage, decode_ballot, decode_snapshot_meta, encode_ballot, encode_snapshot_meta,
 };
 use crate::raft::storage::type_config::{TypeConfig, Vote};
 
 /// Bytes of one piece.
-const PIECE: usize = 256 * 1024;
+const PIECE_BYTES: usize = 256 * 1024;
 /// How long a piece may take; the last one includes the other node's installation.
-pub const PIECE_LIMIT: Duration = Duration::from_secs(10);
+pub const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest snapshot that is taken from a peer.
 const SNAPSHOT_MAX: u64 = 4 << 30;
 
@@ -36,25 +36,26 @@ pub async fn send(
     let data = snapshot.snapshot;
     let mut offset = 0;
     loop {
-        let end = data.len().min(offset + PIECE);
+        let end = data.len().min(offset + PIECE_BYTES);
         let last = end == data.len();
         let piece = pb::SnapshotPiece {
             session,
             offset: offset as u64,
             data: data.slice(offset..end),
             end: last.then(|| pb::SnapshotEnd {
-                vote: Some(ballot_to(&vote)),
-                meta: Some(snapshot_meta_to(&snapshot.meta)),
+                vote: Some(encode_ballot(&vote)),
+                meta: Some(encode_snapshot_meta(&snapshot.meta)),
                 length: data.len() as u64,
                 crc32c: crc32c::crc32c(&data),
             }),
         };
-        let answer = link.call(Body::SnapshotPiece(piece), PIECE_LIMIT).await?;
-        let Body::SnapshotTaken(taken) = answer else {
-            return Err(LinkError::Mismatch(link.peer()));
+        let reply = link.call(FrameBody::SnapshotPiece(piece), PIECE_TIMEOUT).await?;
+        let FrameBody::SnapshotTaken(taken) = reply else {
+            return Err(LinkError::UnexpectedReply(link.peer()));
         };
         if last {
-            let vote = ballot_from(taken.vote).map_err(|_| LinkError::Mismatch(link.peer()))?;
+            let vote =
+                decode_ballot(taken.vote).map_err(|_| LinkError::UnexpectedReply(link.peer()))?;
             return Ok(SnapshotResponse::new(vote));
         }
         offset = end;
@@ -63,48 +64,52 @@ pub async fn send(
 
 /// A snapshot on its way in; one for each stream.
 #[derive(Default)]
-pub struct Incoming {
+pub struct SnapshotAssembler {
     session: u64,
     data: BytesMut,
 }
 
 /// The result of receiving a piece.
 #[derive(Debug)]
-pub enum Received {
+pub enum AssemblyStatus {
     /// More pieces follow.
-    Piece,
+    Incomplete,
     /// The snapshot is complete, and its bytes are those that were sent.
     Complete(Vote, SnapshotOf<TypeConfig, Bytes>),
 }
 
-impl Incoming {
+impl SnapshotAssembler {
     /// Takes the next piece. A new session drops what came before.
     ///
     /// # Errors
     /// The piece does not follow the one before, is too much, or the whole does not match its
     /// length and checksum.
-    pub fn take(&mut self, piece: pb::SnapshotPiece) -> Result<Received, BadMessage> {
+    pub fn add_piece(
+        &mut self,
+        piece: pb::SnapshotPiece,
+    ) -> Result<AssemblyStatus, MalformedMessage> {
         if piece.offset == 0 {
             self.session = piece.session;
             self.data.clear();
         }
         if piece.session != self.session || piece.offset != self.data.len() as u64 {
-            return Err(BadMessage("a part of the snapshot is out of order"));
+            return Err(MalformedMessage("a part of the snapshot is out of order"));
         }
         if piece.offset + piece.data.len() as u64 > SNAPSHOT_MAX {
-            return Err(BadMessage("snapshot is too large"));
+            return Err(MalformedMessage("snapshot is too large"));
         }
         self.data.extend_from_slice(&piece.data);
         let Some(end) = piece.end else {
-            return Ok(Received::Piece);
+            return Ok(AssemblyStatus::Incomplete);
         };
         let data = std::mem::take(&mut self.data).freeze();
         if data.len() as u64 != end.length || crc32c::crc32c(&data) != end.crc32c {
-            return Err(BadMessage("snapshot does not match its checksum"));
+            return Err(MalformedMessage("snapshot does not match its checksum"));
         }
-        let meta = snapshot_meta_from(end.meta.ok_or(BadMessage("snapshot without metadata"))?)?;
-        let vote = ballot_from(end.vote)?;
-        Ok(Received::Complete(vote, SnapshotOf::<TypeConfig, Bytes> { meta, snapshot: data }))
+        let meta =
+            decode_snapshot_meta(end.meta.ok_or(MalformedMessage("snapshot without metadata"))?)?;
+        let vote = decode_ballot(end.vote)?;
+        Ok(AssemblyStatus::Complete(vote, SnapshotOf::<TypeConfig, Bytes> { meta, snapshot: data }))
     }
 }
 
@@ -128,15 +133,20 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_assembled_only_from_matching_pieces() {
-        let mut incoming = Incoming::default();
-        assert!(matches!(incoming.take(piece(0, b"holdf", None)), Ok(Received::Piece)));
-        match incoming.take(piece(5, b"ast", Some(b"holdfast"))) {
-            Ok(Received::Complete(_, snapshot)) => assert_eq!(&snapshot.snapshot[..], b"holdfast"),
+        let mut assembler = SnapshotAssembler::default();
+        assert!(matches!(
+            assembler.add_piece(piece(0, b"holdf", None)),
+            Ok(AssemblyStatus::Incomplete)
+        ));
+        match assembler.add_piece(piece(5, b"ast", Some(b"holdfast"))) {
+            Ok(AssemblyStatus::Complete(_, snapshot)) => {
+                assert_eq!(&snapshot.snapshot[..], b"holdfast")
+            }
             other => panic!("{other:?}"),
         }
         // A gap, and a whole that is not what was sent.
-        assert!(incoming.take(piece(0, b"holdf", None)).is_ok());
-        assert!(incoming.take(piece(6, b"ast", None)).is_err());
-        assert!(incoming.take(piece(5, b"xyz", Some(b"holdfast"))).is_err());
+        assert!(assembler.add_piece(piece(0, b"holdf", None)).is_ok());
+        assert!(assembler.add_piece(piece(6, b"ast", None)).is_err());
+        assert!(assembler.add_piece(piece(5, b"xyz", Some(b"holdfast"))).is_err());
     }
 }

@@ -10,7 +10,7 @@
 //! lease's length after that. If another leader commits entries of this one, it has them before it grants anything.
 //!
 //! The lease of the previous term's leader is known more precisely. No other node granted it one in that term, and a
-//! leader's own lease is short ([`OWN_LENGTH`]). The clients of a leader that stands still therefore wait little longer
+//! leader's own lease is short ([`LEADER_LEASE_LENGTH`]). The clients of a leader that stands still therefore wait little longer
 //! than others, although an election comes first.
 //!
 //! Nothing waits for the lease of a process that is known to have ended: its successor holds the data directory.
@@ -21,167 +21,180 @@ use std::time::Duration;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
-use super::{LENGTH, OWN_LENGTH, TIMED};
-use crate::command::{Command, FenceProof, NodeLife};
+use super::{LEADER_LEASE_LENGTH, LENGTH, TIMED_FENCING_DELAY};
+use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// How much two clocks may differ after the length of a lease.
-const DRIFT: Duration = Duration::from_millis(30);
+const CLOCK_DRIFT_MAX: Duration = Duration::from_millis(30);
 
 /// The leader's book of leases.
 #[derive(Default)]
-pub struct NodeLeaseExpiry {
-    book: Mutex<Book>,
+pub struct GrantedLeases {
+    grants: Mutex<TermGrants>,
 }
 
 /// Another node that was seen to lead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Leader {
+struct PreviousLeader {
     term: u64,
     node: NodeId,
     /// When this node first saw it lead. Leases that others have granted to it are older.
-    seen: Duration,
+    first_seen_at: Duration,
 }
 
 #[derive(Default)]
-struct Book {
+struct TermGrants {
     term: u64,
     /// When the term began here, on the boot clock.
-    since: Duration,
+    term_started_at: Duration,
     /// When each incarnation was granted its last lease.
-    at: BTreeMap<NodeLife, Duration>,
+    last_granted_at: BTreeMap<NodeIncarnation, Duration>,
     /// Incarnations whose end was proposed, and how many of these proposals were not refused.
-    ending: BTreeMap<NodeLife, usize>,
+    fences_proposed: BTreeMap<NodeIncarnation, usize>,
     /// Incarnations whose successor has reported that their process has ended.
-    without_process: BTreeSet<NodeLife>,
+    process_exited: BTreeSet<NodeIncarnation>,
     /// The last leader other than this node.
-    leader: Option<Leader>,
+    previous_leader: Option<PreviousLeader>,
 }
 
-impl NodeLeaseExpiry {
+impl GrantedLeases {
     /// Records that another node leads in `term`.
-    pub fn see_leader(&self, term: u64, node: NodeId, now: Duration) {
-        let mut book = self.book.lock();
-        if book.leader.is_none_or(|leader| leader.term < term) {
-            book.leader = Some(Leader { term, node, seen: now });
+    pub fn record_other_leader(&self, term: u64, node: NodeId, now: Duration) {
+        let mut grants = self.grants.lock();
+        if grants.previous_leader.is_none_or(|leader| leader.term < term) {
+            grants.previous_leader = Some(PreviousLeader { term, node, first_seen_at: now });
         }
     }
 
-    /// True if `life` led the term before `term`, as far as this node knows.
-    pub fn led_before(&self, term: u64, life: NodeLife) -> bool {
-        let leader = self.book.lock().leader;
-        leader.is_some_and(|leader| leader.term + 1 == term && leader.node == life.node)
+    /// True if `incarnation` led the term before `term`, as far as this node knows.
+    pub fn led_previous_term(&self, term: u64, incarnation: NodeIncarnation) -> bool {
+        let leader = self.grants.lock().previous_leader;
+        leader.is_some_and(|leader| leader.term + 1 == term && leader.node == incarnation.node)
     }
 
     /// Records that this node leads in `term`.
-    pub fn begin(&self, term: u64, now: Duration) {
-        self.book.lock().turn_to(term, now);
+    pub fn start_term(&self, term: u64, now: Duration) {
+        self.grants.lock().advance_to_term(term, now);
     }
 
-    /// Grants `life` a lease from before `now` on; false if its end was proposed.
-    pub fn grant(&self, term: u64, life: NodeLife, now: Duration) -> bool {
-        let mut book = self.book.lock();
-        book.turn_to(term, now);
+    /// Grants `incarnation` a lease from before `now` on; false if its end was proposed.
+    pub fn try_grant(&self, term: u64, incarnation: NodeIncarnation, now: Duration) -> bool {
+        let mut grants = self.grants.lock();
+        grants.advance_to_term(term, now);
         // A renewal that was checked in an older term than the book's must not be granted in the newer one.
-        if book.term != term || book.ending.contains_key(&life) {
+        if grants.term != term || grants.fences_proposed.contains_key(&incarnation) {
             sometimes!("no_lease_for_whose_end_is_on_its_way");
             return false;
         }
-        book.at.insert(life, now);
+        grants.last_granted_at.insert(incarnation, now);
         true
     }
 
     /// The incarnation that `command` ends, if it gets no lease any more once `command` may be proposed.
-    pub fn marked_by(command: &Command) -> Option<NodeLife> {
-        end_by_word(command).map(|(life, _)| life)
+    pub fn fence_target(command: &Command) -> Option<NodeIncarnation> {
+        lease_dependent_fence(command).map(|(incarnation, _)| incarnation)
     }
 
     /// How long the leader of `term` must wait before it may propose `command`. None: it may propose it now, and from
     /// now on the incarnation gets no lease.
-    pub fn wait_for(&self, term: u64, command: &Command, now: Duration) -> Option<Duration> {
-        if let Command::FenceNode { life, proof: FenceProof::Rejoined, .. } = command {
-            let mut book = self.book.lock();
-            book.turn_to(term, now);
-            book.without_process.insert(*life);
+    pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> Option<Duration> {
+        if let Command::FenceNode { incarnation, proof: FenceProof::Rejoined, .. } = command {
+            let mut grants = self.grants.lock();
+            grants.advance_to_term(term, now);
+            grants.process_exited.insert(*incarnation);
         }
-        let (life, over) = end_by_word(command)?;
+        let (incarnation, extra_delay) = lease_dependent_fence(command)?;
         if planted::is(PlantedBug::ProofBeforeLeaseEnd) {
             return None;
         }
-        let mut book = self.book.lock();
-        book.turn_to(term, now);
+        let mut grants = self.grants.lock();
+        grants.advance_to_term(term, now);
         // Timed fencing also waits for operations that the storage still carries out.
-        let left = match over.is_zero() && book.without_process.contains(&life) {
-            true => Duration::ZERO,
-            false => (book.lease_end(life) + DRIFT + over).saturating_sub(now),
-        };
-        if book.term == term && left.is_zero() {
-            *book.ending.entry(life).or_default() += 1;
+        let remaining =
+            match extra_delay.is_zero() && grants.process_exited.contains(&incarnation) {
+                true => Duration::ZERO,
+                false => (grants.lease_end(incarnation) + CLOCK_DRIFT_MAX + extra_delay)
+                    .saturating_sub(now),
+            };
+        if grants.term == term && remaining.is_zero() {
+            *grants.fences_proposed.entry(incarnation).or_default() += 1;
             return None;
         }
         sometimes!("proof_waits_for_the_end_of_a_lease");
-        Some(left)
+        Some(remaining)
     }
 
     /// Called when an end that was proposed in `term` was refused, or did not get into the log. The incarnation may get
     /// leases again, unless another end is proposed. Ends of a later term are not affected.
-    pub fn go_on(&self, term: u64, life: NodeLife) {
-        let mut book = self.book.lock();
-        if book.term != term {
+    pub fn record_fence_not_applied(&self, term: u64, incarnation: NodeIncarnation) {
+        let mut grants = self.grants.lock();
+        if grants.term != term {
             return;
         }
-        if let Some(proposed) = book.ending.get_mut(&life) {
+        if let Some(proposed) = grants.fences_proposed.get_mut(&incarnation) {
             *proposed -= 1;
             if *proposed == 0 {
-                book.ending.remove(&life);
+                grants.fences_proposed.remove(&incarnation);
             }
         }
     }
 
     /// Forgets incarnations that `keep` does not name and whose leases have expired. An incarnation with a lease may
     /// have joined after the caller read the state.
-    pub fn forget_others(&self, now: Duration, keep: impl Fn(NodeLife) -> bool) {
-        let mut book = self.book.lock();
-        book.at.retain(|life, at| keep(*life) || now < *at + LENGTH + DRIFT);
-        book.ending.retain(|life, _| keep(*life));
-        book.without_process.retain(|life| keep(*life));
+    pub fn retain(&self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
+        let mut grants = self.grants.lock();
+        grants.last_granted_at.retain(|incarnation, granted_at| {
+            keep(*incarnation) || now < *granted_at + LENGTH + CLOCK_DRIFT_MAX
+        });
+        grants.fences_proposed.retain(|incarnation, _| keep(*incarnation));
+        grants.process_exited.retain(|incarnation| keep(*incarnation));
     }
 }
 
-impl Book {
-    fn turn_to(&mut self, term: u64, now: Duration) {
+impl TermGrants {
+    fn advance_to_term(&mut self, term: u64, now: Duration) {
         if self.term < term {
-            *self = Book { term, since: now, leader: self.leader, ..Book::default() };
+            *self = TermGrants {
+                term,
+                term_started_at: now,
+                previous_leader: self.previous_leader,
+                ..TermGrants::default()
+            };
         }
     }
 
     /// When the last lease of a life is over, as this node's clock counts.
-    fn lease_end(&self, life: NodeLife) -> Duration {
-        let of_before = match self.leader {
+    fn lease_end(&self, incarnation: NodeIncarnation) -> Duration {
+        let earlier_terms_end = match self.previous_leader {
             // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
-            Some(leader) if leader.term + 1 == self.term && leader.node == life.node => {
-                (self.since + OWN_LENGTH).max(leader.seen + LENGTH)
+            Some(leader) if leader.term + 1 == self.term && leader.node == incarnation.node => {
+                (self.term_started_at + LEADER_LEASE_LENGTH).max(leader.first_seen_at + LENGTH)
             }
-            _ => self.since + LENGTH,
+            _ => self.term_started_at + LENGTH,
         };
-        self.at.get(&life).map_or(of_before, |at| of_before.max(*at + LENGTH))
+        self.last_granted_at
+            .get(&incarnation)
+            .map_or(earlier_terms_end, |granted_at| earlier_terms_end.max(*granted_at + LENGTH))
     }
 }
 
 /// The incarnation that a command ends or cuts off while its process may run on, and for how long its lease must have
 /// expired before. None: the lease does not matter.
-fn end_by_word(command: &Command) -> Option<(NodeLife, Duration)> {
+fn lease_dependent_fence(command: &Command) -> Option<(NodeIncarnation, Duration)> {
     match command {
         // If it was cut off while its lease holds, it would return errors to clients, and close files that it cannot
         // sync.
-        Command::NoteFencing { life, under_way: true, .. } => Some((*life, Duration::ZERO)),
-        Command::FenceNode { life, proof, .. } => match proof {
-            FenceProof::Command { .. } => Some((*life, Duration::ZERO)),
-            FenceProof::LeaseOver if planted::is(PlantedBug::TimedTakeoverAtOnce) => {
-                Some((*life, Duration::ZERO))
+        Command::RecordFencing { incarnation, in_progress: true, .. } => {
+            Some((*incarnation, Duration::ZERO))
+        }
+        Command::FenceNode { incarnation, proof, .. } => match proof {
+            FenceProof::Command { .. } => Some((*incarnation, Duration::ZERO)),
+            FenceProof::LeaseExpired if planted::is(PlantedBug::TimedTakeoverAtOnce) => {
+                Some((*incarnation, Duration::ZERO))
             }
-            FenceProof::LeaseOver => Some((*life, TIMED)),
+            FenceProof::LeaseExpired => Some((*incarnation, TIMED_FENCING_DELAY)),
             // The process is gone: it neither answers nor writes.
             FenceProof::ProcessEnded { .. } | FenceProof::Rejoined | FenceProof::HostRebooted => {
                 None
@@ -197,14 +210,15 @@ mod tests {
 
     use super::*;
 
-    const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(5) };
+    const INCARNATION: NodeIncarnation =
+        NodeIncarnation { node: NodeId(2), number: Incarnation(5) };
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
     fn fence(proof: FenceProof) -> Command {
-        Command::FenceNode { life: LIFE, proof, volumes: Vec::new() }
+        Command::FenceNode { incarnation: INCARNATION, proof, volumes: Vec::new() }
     }
 
     fn by_command() -> Command {
@@ -213,39 +227,42 @@ mod tests {
 
     #[test]
     fn nothing_but_timed_fencing_waits_for_the_lease_of_an_ended_process() {
-        let granted = NodeLeaseExpiry::default();
-        assert!(granted.grant(3, LIFE, ms(10_000)));
-        assert!(granted.wait_for(3, &by_command(), ms(10_001)).is_some());
-        assert_eq!(granted.wait_for(3, &fence(FenceProof::Rejoined), ms(10_002)), None);
-        assert_eq!(granted.wait_for(3, &by_command(), ms(10_003)), None);
-        assert!(granted.wait_for(3, &fence(FenceProof::LeaseOver), ms(10_004)).is_some());
-        let life = NodeLife { incarnation: Incarnation(6), ..LIFE };
-        let note = Command::NoteFencing { life, fencer: NodeId(1), under_way: true };
-        assert!(granted.wait_for(3, &note, ms(10_005)).is_some(), "the successor has a process");
+        let leases = GrantedLeases::default();
+        assert!(leases.try_grant(3, INCARNATION, ms(10_000)));
+        assert!(leases.admit_proposal(3, &by_command(), ms(10_001)).is_some());
+        assert_eq!(leases.admit_proposal(3, &fence(FenceProof::Rejoined), ms(10_002)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(10_003)), None);
+        assert!(leases.admit_proposal(3, &fence(FenceProof::LeaseExpired), ms(10_004)).is_some());
+        let incarnation = NodeIncarnation { number: Incarnation(6), ..INCARNATION };
+        let note = Command::RecordFencing { incarnation, fencer: NodeId(1), in_progress: true };
+        assert!(
+            leases.admit_proposal(3, &note, ms(10_005)).is_some(),
+            "the successor has a process"
+        );
     }
 
     #[test]
     fn a_fence_command_counts_only_after_the_lease() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(10_000));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(10_000));
         // The lease of an earlier leader may hold for its whole length.
-        assert_eq!(granted.wait_for(3, &by_command(), ms(11_500)), Some(ms(30)));
-        assert!(granted.grant(3, LIFE, ms(11_500)));
-        assert_eq!(granted.wait_for(3, &by_command(), ms(13_000)), Some(ms(30)));
-        assert_eq!(granted.wait_for(3, &by_command(), ms(13_030)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(11_500)), Some(ms(30)));
+        assert!(leases.try_grant(3, INCARNATION, ms(11_500)));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_000)), Some(ms(30)));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_030)), None);
     }
 
     #[test]
     fn the_lease_of_a_former_leader_ends_sooner() {
         let left = |term, seen, led_by| {
-            let granted = NodeLeaseExpiry::default();
-            granted.see_leader(4, NodeId(led_by), ms(seen));
+            let leases = GrantedLeases::default();
+            leases.record_other_leader(4, NodeId(led_by), ms(seen));
             // The leader is seen repeatedly.
-            granted.see_leader(4, NodeId(led_by), ms(8_000));
-            granted.begin(term, ms(10_000));
-            granted.wait_for(term, &by_command(), ms(10_000)).unwrap() - DRIFT
+            leases.record_other_leader(4, NodeId(led_by), ms(8_000));
+            leases.start_term(term, ms(10_000));
+            leases.admit_proposal(term, &by_command(), ms(10_000)).unwrap() - CLOCK_DRIFT_MAX
         };
-        assert_eq!(left(5, 1_000, 2), OWN_LENGTH);
+        assert_eq!(left(5, 1_000, 2), LEADER_LEASE_LENGTH);
         // A leader that had just been elected may have a lease from its predecessor.
         assert_eq!(left(5, 9_500, 2), ms(1_000));
         // Another node may have led between them, and have granted more.
@@ -255,79 +272,83 @@ mod tests {
 
     #[test]
     fn no_lease_is_granted_in_a_term_that_has_proposed_the_end() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert_eq!(granted.wait_for(3, &by_command(), ms(2_000)), None);
-        assert!(!granted.grant(3, LIFE, ms(2_001)));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), None);
+        assert!(!leases.try_grant(3, INCARNATION, ms(2_001)));
         // The new term's leader has the entry, or the entry is lost.
-        assert!(granted.grant(4, LIFE, ms(2_002)));
-        assert!(!granted.grant(3, LIFE, ms(2_003)));
-        assert!(granted.wait_for(3, &by_command(), ms(9_000)).is_some());
+        assert!(leases.try_grant(4, INCARNATION, ms(2_002)));
+        assert!(!leases.try_grant(3, INCARNATION, ms(2_003)));
+        assert!(leases.admit_proposal(3, &by_command(), ms(9_000)).is_some());
     }
 
     #[test]
     fn a_lease_is_remembered_until_it_expires() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert!(granted.grant(3, LIFE, ms(5_000)));
-        granted.forget_others(ms(5_001), |_| false);
-        assert!(granted.wait_for(3, &by_command(), ms(5_001)).is_some());
-        granted.forget_others(ms(6_530), |_| false);
-        assert_eq!(granted.wait_for(3, &by_command(), ms(6_530)), None);
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert!(leases.try_grant(3, INCARNATION, ms(5_000)));
+        leases.retain(ms(5_001), |_| false);
+        assert!(leases.admit_proposal(3, &by_command(), ms(5_001)).is_some());
+        leases.retain(ms(6_530), |_| false);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(6_530)), None);
     }
 
     #[test]
     fn timed_fencing_waits_longer_than_the_lease() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert!(granted.grant(3, LIFE, ms(1_000)));
-        let timed = fence(FenceProof::LeaseOver);
-        assert_eq!(granted.wait_for(3, &timed, ms(2_600)), Some(TIMED - ms(70)));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert!(leases.try_grant(3, INCARNATION, ms(1_000)));
+        let timed = fence(FenceProof::LeaseExpired);
+        assert_eq!(leases.admit_proposal(3, &timed, ms(2_600)), Some(TIMED_FENCING_DELAY - ms(70)));
         // The incarnation has renewed its lease meanwhile.
-        assert!(granted.grant(3, LIFE, ms(2_700)));
-        let over = ms(2_700) + LENGTH + DRIFT + TIMED;
-        assert!(granted.wait_for(3, &timed, over - ms(1)).is_some());
-        assert_eq!(granted.wait_for(3, &timed, over), None);
-        assert_eq!(granted.wait_for(3, &by_command(), over), None);
+        assert!(leases.try_grant(3, INCARNATION, ms(2_700)));
+        let over = ms(2_700) + LENGTH + CLOCK_DRIFT_MAX + TIMED_FENCING_DELAY;
+        assert!(leases.admit_proposal(3, &timed, over - ms(1)).is_some());
+        assert_eq!(leases.admit_proposal(3, &timed, over), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), over), None);
         // Two ends were proposed, and one of them is refused.
-        granted.go_on(3, LIFE);
-        assert!(!granted.grant(3, LIFE, over));
-        granted.go_on(3, LIFE);
-        assert!(granted.grant(3, LIFE, over));
+        leases.record_fence_not_applied(3, INCARNATION);
+        assert!(!leases.try_grant(3, INCARNATION, over));
+        leases.record_fence_not_applied(3, INCARNATION);
+        assert!(leases.try_grant(3, INCARNATION, over));
     }
 
     #[test]
     fn a_refused_end_of_an_older_term_does_not_affect_a_newer_one() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert_eq!(granted.wait_for(3, &by_command(), ms(2_000)), None);
-        granted.begin(5, ms(3_000));
-        assert_eq!(granted.wait_for(5, &by_command(), ms(5_000)), None);
-        granted.go_on(3, LIFE);
-        assert!(!granted.grant(5, LIFE, ms(5_001)));
-        granted.go_on(5, LIFE);
-        assert!(granted.grant(5, LIFE, ms(5_002)));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), None);
+        leases.start_term(5, ms(3_000));
+        assert_eq!(leases.admit_proposal(5, &by_command(), ms(5_000)), None);
+        leases.record_fence_not_applied(3, INCARNATION);
+        assert!(!leases.try_grant(5, INCARNATION, ms(5_001)));
+        leases.record_fence_not_applied(5, INCARNATION);
+        assert!(leases.try_grant(5, INCARNATION, ms(5_002)));
     }
 
     #[test]
     fn a_node_is_cut_off_only_after_its_lease() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert!(granted.grant(3, LIFE, ms(2_000)));
-        let note = |under_way| Command::NoteFencing { life: LIFE, fencer: NodeId(1), under_way };
-        assert_eq!(granted.wait_for(3, &note(false), ms(2_001)), None);
-        assert_eq!(granted.wait_for(3, &note(true), ms(3_500)), Some(ms(30)));
-        assert_eq!(granted.wait_for(3, &note(true), ms(3_530)), None);
-        assert!(!granted.grant(3, LIFE, ms(3_531)));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert!(leases.try_grant(3, INCARNATION, ms(2_000)));
+        let note = |in_progress| Command::RecordFencing {
+            incarnation: INCARNATION,
+            fencer: NodeId(1),
+            in_progress,
+        };
+        assert_eq!(leases.admit_proposal(3, &note(false), ms(2_001)), None);
+        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_500)), Some(ms(30)));
+        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_530)), None);
+        assert!(!leases.try_grant(3, INCARNATION, ms(3_531)));
     }
 
     #[test]
     fn the_lease_of_an_ended_process_is_not_awaited() {
-        let granted = NodeLeaseExpiry::default();
-        granted.begin(3, ms(0));
-        assert!(granted.grant(3, LIFE, ms(1)));
+        let leases = GrantedLeases::default();
+        leases.start_term(3, ms(0));
+        assert!(leases.try_grant(3, INCARNATION, ms(1)));
         let ended = FenceProof::ProcessEnded { pid: 7, lock_dropped: true };
-        assert_eq!(granted.wait_for(3, &fence(ended), ms(2)), None);
-        assert_eq!(granted.wait_for(3, &Command::Tick, ms(2)), None);
+        assert_eq!(leases.admit_proposal(3, &fence(ended), ms(2)), None);
+        assert_eq!(leases.admit_proposal(3, &Command::Tick, ms(2)), None);
     }
 }

@@ -14,197 +14,212 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::command::{Command, FenceProof, NodeIdentity, NodeLife};
+use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
 use crate::ports::{Clock, FenceError, Fencer};
 use crate::raft::node_lease::incarnations;
 use crate::raft::node_lease::incarnations::IncarnationStatus;
-use crate::raft::submit::submitter::Submitter;
+use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
-use crate::state::State;
+use crate::state::ClusterState;
 
 /// How often the state is checked even without a notification.
-const ROUND: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a fencer failed for the first time.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after repeated failures: shorter than the time that a named fencer has.
-const RETRY_MAX: Duration = Duration::from_millis(1600);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1600);
 /// How long a node whose host has booted since may take to prove that, before others cut its earlier life off.
-const OWN_PROOF: Duration = Duration::from_secs(30);
-const SUBMIT_LIMIT: Duration = Duration::from_secs(5);
+const SELF_FENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Watches the other incarnations, and fences them.
-pub struct Fencing {
-    pub submitter: Arc<Submitter>,
+pub struct FencingService {
+    pub submitter: Arc<CommandSubmitter>,
     pub fencer: Arc<dyn Fencer>,
     pub clock: Arc<dyn Clock>,
-    tasks: Mutex<BTreeMap<NodeLife, Watched>>,
+    tasks: Mutex<BTreeMap<NodeIncarnation, IncarnationTasks>>,
     /// The number of attempts to cut a life off that are under way, as recorded in the log. Locked while that record is
     /// written.
-    ways: tokio::sync::Mutex<BTreeMap<NodeLife, usize>>,
+    attempts_in_progress: tokio::sync::Mutex<BTreeMap<NodeIncarnation, usize>>,
     /// The last boot id that each node reported for its host.
-    boots: Mutex<BTreeMap<NodeId, String>>,
+    boot_ids: Mutex<BTreeMap<NodeId, String>>,
 }
 
-struct Watched {
+struct IncarnationTasks {
     /// Waits until the incarnation ends by itself.
-    end: JoinHandle<()>,
+    exit_watcher: JoinHandle<()>,
     /// Fences the incarnation, and submits the proof.
-    proof: Option<JoinHandle<()>>,
+    fence_task: Option<JoinHandle<()>>,
 }
 
-impl Fencing {
+impl FencingService {
     /// Watches no incarnation yet.
     pub fn new(
-        submitter: Arc<Submitter>,
+        submitter: Arc<CommandSubmitter>,
         fencer: Arc<dyn Fencer>,
         clock: Arc<dyn Clock>,
-    ) -> Arc<Fencing> {
+    ) -> Arc<FencingService> {
         let tasks = Mutex::default();
-        let ways = Default::default();
-        let boots = Mutex::default();
-        Arc::new(Fencing { submitter, fencer, clock, tasks, ways, boots })
+        let attempts_in_progress = Default::default();
+        let boot_ids = Mutex::default();
+        Arc::new(FencingService { submitter, fencer, clock, tasks, attempts_in_progress, boot_ids })
     }
 
     /// Records the boot id of the host on which a node runs.
-    pub fn heard_from_boot(&self, node: NodeId, boot_id: String) {
-        self.boots.lock().insert(node, boot_id);
+    pub fn record_boot_id(&self, node: NodeId, boot_id: String) {
+        self.boot_ids.lock().insert(node, boot_id);
     }
 
     /// Runs until the node closes.
     pub async fn run(self: Arc<Self>) {
         loop {
             let state = self.submitter.replica.state();
-            self.look(&state);
+            self.reconcile_tasks(&state);
             tokio::select! {
                 biased;
-                () = self.submitter.replica.lives_changed() => {}
-                () = shared_ticks::sleep(ROUND) => {}
+                () = self.submitter.replica.incarnations_changed() => {}
+                () = shared_ticks::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
     /// Ends all of its tasks.
     pub fn close(&self) {
-        for (_, watched) in std::mem::take(&mut *self.tasks.lock()) {
-            watched.abort();
+        for (_, incarnation_tasks) in std::mem::take(&mut *self.tasks.lock()) {
+            incarnation_tasks.abort();
         }
     }
 
-    fn look(self: &Arc<Self>, state: &State) {
-        let me = self.submitter.node;
+    fn reconcile_tasks(self: &Arc<Self>, state: &ClusterState) {
+        let own_id = self.submitter.node;
         let mut tasks = self.tasks.lock();
-        tasks.retain(|life, watched| {
-            let goes_on = is_standing(state, *life);
-            if !goes_on {
-                watched.abort();
+        tasks.retain(|incarnation, incarnation_tasks| {
+            let is_needed = is_live_or_suspected(state, *incarnation);
+            if !is_needed {
+                incarnation_tasks.abort();
             }
-            goes_on
+            is_needed
         });
-        if let Ok(mut ways) = self.ways.try_lock() {
-            ways.retain(|life, _| is_standing(state, *life));
+        if let Ok(mut attempts_in_progress) = self.attempts_in_progress.try_lock() {
+            attempts_in_progress.retain(|incarnation, _| is_live_or_suspected(state, *incarnation));
         }
-        for (life, standing) in incarnations::all(state) {
-            if life.node == me || standing == IncarnationStatus::Ended {
+        for (incarnation, status) in incarnations::all(state) {
+            if incarnation.node == own_id || status == IncarnationStatus::Ended {
                 continue;
             }
-            let Some(identity) = incarnations::identity(state, life) else { continue };
-            let watched = tasks.entry(life).or_insert_with(|| {
-                self.fencer.prepare(life, identity);
-                let end = self.clone().notice_end(life, identity.clone());
-                Watched { end: tokio::spawn(end), proof: None }
+            let Some(identity) = incarnations::identity(state, incarnation) else { continue };
+            let incarnation_tasks = tasks.entry(incarnation).or_insert_with(|| {
+                self.fencer.prepare(incarnation, identity);
+                let exit_watcher = self.clone().fence_after_exit(incarnation, identity.clone());
+                IncarnationTasks { exit_watcher: tokio::spawn(exit_watcher), fence_task: None }
             });
-            let idle = watched.proof.as_ref().is_none_or(JoinHandle::is_finished);
-            if standing == (IncarnationStatus::Suspected { fencer: me }) && idle {
-                let proof = self.clone().bring_proof(life, identity.clone(), true);
-                watched.proof = Some(tokio::spawn(proof));
+            let is_idle = incarnation_tasks.fence_task.as_ref().is_none_or(JoinHandle::is_finished);
+            if status == (IncarnationStatus::Suspected { fencer: own_id }) && is_idle {
+                let fence_task = self.clone().fence_all_groups(incarnation, identity.clone(), true);
+                incarnation_tasks.fence_task = Some(tokio::spawn(fence_task));
             }
         }
     }
 
-    async fn notice_end(self: Arc<Self>, life: NodeLife, identity: NodeIdentity) {
-        self.fencer.ended(life, &identity).await;
-        tracing::warn!(?life, "the process of a node has ended");
-        self.bring_proof(life, identity, false).await;
+    async fn fence_after_exit(
+        self: Arc<Self>,
+        incarnation: NodeIncarnation,
+        identity: NodeIdentity,
+    ) {
+        self.fencer.wait_for_exit(incarnation, &identity).await;
+        tracing::warn!(life = ?incarnation, "the process of a node has ended");
+        self.fence_all_groups(incarnation, identity, false).await;
     }
 
     /// Fences a life until there is a proof in the log, or none is needed any more. Groups of volumes that have proofs
     /// of their own are fenced at the same time. A fencer that hangs therefore delays only its own volumes.
-    async fn bring_proof(self: Arc<Self>, life: NodeLife, identity: NodeIdentity, named: bool) {
-        let groups = self.fencer.groups(&self.submitter.replica.state().volumes_held_by(life));
+    async fn fence_all_groups(
+        self: Arc<Self>,
+        incarnation: NodeIncarnation,
+        identity: NodeIdentity,
+        is_named_fencer: bool,
+    ) {
+        let groups =
+            self.fencer.volume_groups(&self.submitter.replica.state().volumes_used_by(incarnation));
         let this = &*self;
         let identity = &identity;
-        let proofs: FuturesUnordered<_> = groups
+        let group_fences: FuturesUnordered<_> = groups
             .iter()
             .map(|volumes| async move {
                 tokio::select! {
                     biased;
-                    () = this.given_up(life, volumes) => {}
-                    () = this.prove(life, identity, volumes, named) => {}
+                    () = this.wait_until_fenced(incarnation, volumes) => {}
+                    () = this.fence_group(incarnation, identity, volumes, is_named_fencer) => {}
                 }
             })
             .collect();
-        proofs.collect::<()>().await;
+        group_fences.collect::<()>().await;
     }
 
     /// Returns when the log has a proof that the life can do nothing on these volumes any more.
-    async fn given_up(&self, life: NodeLife, volumes: &[VolumeId]) {
-        let holds = |state: &State| volumes.iter().any(|volume| !state.is_cut_off(life, *volume));
+    async fn wait_until_fenced(&self, incarnation: NodeIncarnation, volumes: &[VolumeId]) {
+        let has_unfenced_volume = |state: &ClusterState| {
+            volumes.iter().any(|volume| !state.is_fenced_on(incarnation, *volume))
+        };
         // Without volumes, everything is fenced at once, and the whole task ends with the life.
-        while volumes.is_empty() || holds(&self.submitter.replica.state()) {
-            sleep(ROUND).await;
+        while volumes.is_empty() || has_unfenced_volume(&self.submitter.replica.state()) {
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn prove(
+    async fn fence_group(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
-        named: bool,
+        is_named_fencer: bool,
     ) {
-        let mut pause = RETRY;
-        let begun = Instant::now();
+        let mut pause = RETRY_PAUSE;
+        let started_at = Instant::now();
         loop {
-            match incarnations::status(&self.submitter.replica.state(), life) {
+            match incarnations::status(&self.submitter.replica.state(), incarnation) {
                 Some(IncarnationStatus::Suspected { fencer })
-                    if named && fencer != self.submitter.node =>
+                    if is_named_fencer && fencer != self.submitter.node =>
                 {
                     return;
                 }
-                Some(IncarnationStatus::Live) if named => return,
+                Some(IncarnationStatus::Live) if is_named_fencer => return,
                 Some(IncarnationStatus::Ended) | None => return,
                 Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. }) => {}
             }
             // If this node is cut off itself, its state may be old, and the other life may have responded since. A node
             // without a lease therefore fences no other.
-            if !self.submitter.lease.holds(self.clock.boot()) {
-                sleep(RETRY).await;
+            if !self.submitter.lease.is_valid_at(self.clock.boot()) {
+                sleep(RETRY_PAUSE).await;
                 continue;
             }
             // A life that is cut off and does not notice it must not get leases again.
-            let noted = self.fencer.may_leave_running(identity, volumes);
-            if noted && begun.elapsed() < OWN_PROOF && self.has_rebooted(life, identity) {
-                sleep(RETRY).await;
+            let must_record_attempt = self.fencer.may_leave_running(identity, volumes);
+            if must_record_attempt
+                && started_at.elapsed() < SELF_FENCE_TIMEOUT
+                && self.has_rebooted(incarnation, identity)
+            {
+                sleep(RETRY_PAUSE).await;
                 continue;
             }
-            if noted && !self.begin_way(life).await {
-                sleep(RETRY).await;
+            if must_record_attempt && !self.record_attempt_started(incarnation).await {
+                sleep(RETRY_PAUSE).await;
                 continue;
             }
-            let tried = self.fencer.fence(life, identity, volumes).await;
-            if noted && tried.is_err() {
-                self.fail_way(life).await;
+            let result = self.fencer.fence(incarnation, identity, volumes).await;
+            if must_record_attempt && result.is_err() {
+                self.record_attempt_failed(incarnation).await;
             }
-            match tried {
+            match result {
                 Ok(proof) => {
-                    if self.propose(life, proof, volumes).await {
+                    if self.submit_proof(incarnation, proof, volumes).await {
                         return;
                     }
                 }
-                Err(error @ FenceError::NotMine(..)) => {
+                Err(error @ FenceError::Unsupported(..)) => {
                     tracing::warn!(%error, "another node has to fence the lost node");
                     return;
                 }
@@ -214,58 +229,63 @@ impl Fencing {
                 ),
             }
             sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 
     /// True if the node has connected from another boot of its host since. It will prove by itself that its earlier
     /// life is over, and a command that turns hosts off would hit the new life.
-    fn has_rebooted(&self, life: NodeLife, identity: &NodeIdentity) -> bool {
-        let boots = self.boots.lock();
-        let heard = boots.get(&life.node).filter(|heard| !heard.is_empty());
-        heard.is_some_and(|heard| *heard != identity.boot_id)
+    fn has_rebooted(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) -> bool {
+        let boot_ids = self.boot_ids.lock();
+        let reported = boot_ids.get(&incarnation.node).filter(|reported| !reported.is_empty());
+        reported.is_some_and(|reported| *reported != identity.boot_id)
     }
 
     /// Records in the log that a life is about to be cut off from some of its volumes. True if that has succeeded.
-    async fn begin_way(&self, life: NodeLife) -> bool {
-        let mut ways = self.ways.lock().await;
-        let is_known = self.note(life, true).await;
-        if is_known {
-            *ways.entry(life).or_default() += 1;
+    async fn record_attempt_started(&self, incarnation: NodeIncarnation) -> bool {
+        let mut attempts_in_progress = self.attempts_in_progress.lock().await;
+        let is_recorded = self.submit_fencing_status(incarnation, true).await;
+        if is_recorded {
+            *attempts_in_progress.entry(incarnation).or_default() += 1;
         }
-        is_known
+        is_recorded
     }
 
     /// Called when an attempt to cut a life off has failed. Records this in the log only if no other attempt is under
     /// way or has succeeded. A life with a lease must be able to use all of its volumes.
-    async fn fail_way(&self, life: NodeLife) {
-        let mut ways = self.ways.lock().await;
-        let left = ways.entry(life).or_default();
-        *left = left.saturating_sub(1);
+    async fn record_attempt_failed(&self, incarnation: NodeIncarnation) {
+        let mut attempts_in_progress = self.attempts_in_progress.lock().await;
+        let remaining = attempts_in_progress.entry(incarnation).or_default();
+        *remaining = remaining.saturating_sub(1);
         // The task ends with the life.
-        let is_last = *left == 0 || planted::is(PlantedBug::FailedFenceForgetsOthers);
-        while is_last && !self.note(life, false).await {
-            sleep(RETRY).await;
+        let is_last = *remaining == 0 || planted::is(PlantedBug::FailedFenceForgetsOthers);
+        while is_last && !self.submit_fencing_status(incarnation, false).await {
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Records in the log that a life is being cut off, or that this has failed. True if that has succeeded.
-    async fn note(&self, life: NodeLife, under_way: bool) -> bool {
+    async fn submit_fencing_status(&self, incarnation: NodeIncarnation, in_progress: bool) -> bool {
         let fencer = self.submitter.node;
-        let command = Command::NoteFencing { life, fencer, under_way };
-        self.submitter.submit(command, SUBMIT_LIMIT).await == Ok(Outcome::Done)
+        let command = Command::RecordFencing { incarnation, fencer, in_progress };
+        self.submitter.submit(command, SUBMIT_TIMEOUT).await == Ok(Outcome::Done)
     }
 
     /// Submits a proof, even if another fencer was named meanwhile. False: it was refused.
-    async fn propose(&self, life: NodeLife, proof: FenceProof, volumes: &[VolumeId]) -> bool {
-        let volumes = proof.about(volumes);
+    async fn submit_proof(
+        &self,
+        incarnation: NodeIncarnation,
+        proof: FenceProof,
+        volumes: &[VolumeId],
+    ) -> bool {
+        let volumes = proof.covered_volumes(volumes);
         loop {
             let proof = proof.clone();
             let volumes = volumes.clone();
-            let command = Command::FenceNode { life, proof, volumes };
-            match self.submitter.submit(command, SUBMIT_LIMIT).await {
+            let command = Command::FenceNode { incarnation, proof, volumes };
+            match self.submitter.submit(command, SUBMIT_TIMEOUT).await {
                 Ok(outcome) => {
-                    tracing::warn!(?life, ?outcome, "submitted the proof that a node is fenced");
+                    tracing::warn!(life = ?incarnation, ?outcome, "submitted the proof that a node is fenced");
                     return outcome == Outcome::Done;
                 }
                 Err(SubmitError::Unknown) => {}
@@ -275,18 +295,18 @@ impl Fencing {
     }
 }
 
-impl Watched {
+impl IncarnationTasks {
     fn abort(&self) {
-        self.end.abort();
-        if let Some(proof) = &self.proof {
+        self.exit_watcher.abort();
+        if let Some(proof) = &self.fence_task {
             proof.abort();
         }
     }
 }
 
-fn is_standing(state: &State, life: NodeLife) -> bool {
+fn is_live_or_suspected(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
     matches!(
-        incarnations::status(state, life),
+        incarnations::status(state, incarnation),
         Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. })
     )
 }

@@ -2,8 +2,8 @@
 
 use holdfast_proto::types::NodeId;
 
-use crate::command::{NodeIdentity, NodeLife};
-use crate::state::{NodeStatus, State};
+use crate::command::{NodeIdentity, NodeIncarnation};
+use crate::state::{ClusterState, NodeStatus};
 
 /// The status of an incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,43 +17,47 @@ pub enum IncarnationStatus {
     Ended,
 }
 
-/// The status of `life`; none if its join is not applied.
-pub fn status(state: &State, life: NodeLife) -> Option<IncarnationStatus> {
-    if state.is_removed(life.node) {
+/// The status of `incarnation`; none if its join is not applied.
+pub fn status(state: &ClusterState, incarnation: NodeIncarnation) -> Option<IncarnationStatus> {
+    if state.is_removed(incarnation.node) {
         return Some(IncarnationStatus::Ended);
     }
-    let record = state.node(life.node)?;
-    if life.incarnation > record.incarnation {
+    let record = state.node(incarnation.node)?;
+    if incarnation.number > record.incarnation {
         return None;
     }
-    if life.incarnation < record.incarnation {
+    if incarnation.number < record.incarnation {
         return Some(IncarnationStatus::Ended);
     }
-    Some(of_record(&record.status))
+    Some(status_of_record(&record.status))
 }
 
 /// Every node's latest incarnation, in the order of the nodes.
-pub fn all(state: &State) -> impl Iterator<Item = (NodeLife, IncarnationStatus)> + '_ {
-    state.nodes().map(|(node, record)| (record.life(node), of_record(&record.status)))
+pub fn all(
+    state: &ClusterState,
+) -> impl Iterator<Item = (NodeIncarnation, IncarnationStatus)> + '_ {
+    state
+        .nodes()
+        .map(|(node, record)| (record.node_incarnation(node), status_of_record(&record.status)))
 }
 
-/// Where and how `life` can be fenced, if it is its node's latest.
-pub fn identity(state: &State, life: NodeLife) -> Option<&NodeIdentity> {
-    let record = state.node(life.node)?;
-    (record.incarnation == life.incarnation).then_some(&record.identity)
+/// Where and how `incarnation` can be fenced, if it is its node's latest.
+pub fn identity(state: &ClusterState, incarnation: NodeIncarnation) -> Option<&NodeIdentity> {
+    let record = state.node(incarnation.node)?;
+    (record.incarnation == incarnation.number).then_some(&record.identity)
 }
 
 /// The identity of a node's latest incarnation.
-pub fn identity_of_node(state: &State, node: NodeId) -> Option<&NodeIdentity> {
+pub fn identity_of_node(state: &ClusterState, node: NodeId) -> Option<&NodeIdentity> {
     state.node(node).map(|record| &record.identity)
 }
 
 /// True once the cluster has its identity.
-pub fn is_founded(state: &State) -> bool {
+pub fn is_bootstrapped(state: &ClusterState) -> bool {
     state.cluster().is_some()
 }
 
-fn of_record(status: &NodeStatus) -> IncarnationStatus {
+fn status_of_record(status: &NodeStatus) -> IncarnationStatus {
     match status {
         NodeStatus::Live => IncarnationStatus::Live,
         NodeStatus::Suspected { fencer } => IncarnationStatus::Suspected { fencer: *fencer },

@@ -15,270 +15,287 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::lessor::Lessor;
-use super::reports::Voters;
-use super::timed::TimedEnds;
-use super::{FENCER_PATIENCE, RENEWAL, SUSPECT_AFTER};
-use crate::command::{Command, NodeLife};
+use super::fence_requests::VoterSummary;
+use super::grantor::LeaseGrantor;
+use super::timed_fencing::TimedFencing;
+use super::{FENCER_TIMEOUT, RENEWAL_INTERVAL, SUSPECT_AFTER};
+use crate::command::{Command, NodeIncarnation};
 use crate::log_time::LogTime;
-use crate::members::Member;
+use crate::members::MemberInfo;
 use crate::outcome::Outcome;
 use crate::ports::Clock;
-use crate::raft::membership::Roster;
+use crate::raft::membership::MemberRoster;
 use crate::raft::network::LinkEvent;
 use crate::raft::node_lease::incarnations;
 use crate::raft::node_lease::incarnations::IncarnationStatus;
-use crate::raft::submit::submitter::Submitter;
+use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
-use crate::state::{NodeStatus, State};
+use crate::state::{ClusterState, NodeStatus};
 
 /// Interval of the leader's rounds.
-const ROUND: Duration = Duration::from_millis(50);
+const LOOP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long Raft may take to say whether a quorum follows the leader.
-const ANSWER: Duration = Duration::from_millis(200);
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Interval of ticks while a deadline is near.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of ticks while the next deadline is too far away for a single entry to reach it.
-const FAR_TICK: Duration = Duration::from_millis(250);
-const FAR_MILLIS: u64 = LogTime::STEP_MAX_NANOS / 1_000_000;
+const FAR_TICK_INTERVAL: Duration = Duration::from_millis(250);
+const FAR_DEADLINE_MILLIS: u64 = LogTime::STEP_MAX_NANOS / 1_000_000;
 // Must hold even if Raft replies late: time beyond the largest step between two entries is lost.
-const _: () =
-    assert!(FAR_TICK.as_millis() + ROUND.as_millis() + ANSWER.as_millis() <= FAR_MILLIS as u128);
+const _: () = assert!(
+    FAR_TICK_INTERVAL.as_millis() + LOOP_INTERVAL.as_millis() + QUORUM_CHECK_TIMEOUT.as_millis()
+        <= FAR_DEADLINE_MILLIS as u128
+);
 /// If a round is this late, this node itself stood still.
-const STOOD_STILL: Duration = Duration::from_millis(200);
-const SUBMIT_LIMIT: Duration = Duration::from_secs(5);
+const STALL_THRESHOLD: Duration = Duration::from_millis(200);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The leader's periodic work. Every node has one instance, which is idle while the node does not lead.
 pub struct LeaderLoop {
-    pub submitter: Arc<Submitter>,
-    pub grants: Arc<Lessor>,
+    pub submitter: Arc<CommandSubmitter>,
+    pub grantor: Arc<LeaseGrantor>,
     pub clock: Arc<dyn Clock>,
     /// The command that founds the cluster.
-    pub founding: Command,
+    pub bootstrap_command: Command,
     /// The newest version of the state machine that this node supports.
-    pub known_version: u32,
-    pub roster: Arc<Roster>,
-    pub under_way: Arc<UnderWay>,
+    pub supported_version: u32,
+    pub roster: Arc<MemberRoster>,
+    pub in_flight: Arc<InFlightCommands>,
 }
 
 /// Commands of the leader's own that have no outcome yet.
 #[derive(Default)]
-pub struct UnderWay {
-    founding: AtomicBool,
-    ticking: AtomicBool,
-    beginning: AtomicBool,
+pub struct InFlightCommands {
+    bootstrap: AtomicBool,
+    tick: AtomicBool,
+    version_upgrade: AtomicBool,
     /// Suspicions: how many fencers were named, and when the last one.
-    suspicions: Mutex<BTreeMap<NodeLife, (usize, Duration)>>,
-    timed: Arc<TimedEnds>,
+    suspicions: Mutex<BTreeMap<NodeIncarnation, (usize, Duration)>>,
+    timed_fencing: Arc<TimedFencing>,
 }
 
 impl LeaderLoop {
     /// Runs until the node closes.
     pub async fn run(self) {
-        let mut before = self.clock.boot();
-        let mut ticked = Duration::ZERO;
-        let mut alone_since = None;
+        let mut previous_iteration_at = self.clock.boot();
+        let mut last_tick_at = Duration::ZERO;
+        let mut without_quorum_since = None;
         loop {
-            shared_ticks::sleep(ROUND).await;
+            shared_ticks::sleep(LOOP_INTERVAL).await;
             let now = self.clock.boot();
-            let late = now.saturating_sub(before + ROUND);
-            before = now;
+            let lateness = now.saturating_sub(previous_iteration_at + LOOP_INTERVAL);
+            previous_iteration_at = now;
             let Ok(leader) = self.submitter.raft.as_leader() else {
-                self.grants.end();
-                self.grants.note_not_leading(now);
-                self.under_way.suspicions.lock().clear();
-                alone_since = None;
+                self.grantor.end_term();
+                self.grantor.record_no_quorum(now);
+                self.in_flight.suspicions.lock().clear();
+                without_quorum_since = None;
                 let (leader, term) = {
                     let metrics = self.submitter.raft.metrics();
                     let metrics = metrics.borrow_watched();
                     (metrics.current_leader, metrics.current_term)
                 };
                 if let Some(leader) = leader.filter(|leader| *leader != self.submitter.node.0) {
-                    self.grants.see_leader(term, NodeId(leader));
+                    self.grantor.record_other_leader(term, NodeId(leader));
                 }
                 continue;
             };
             let state = self.submitter.replica.state();
-            self.submitter.proposer.note_leading(leader.term());
-            self.grants.begin(leader.term(), incarnations::all(&state).map(|(life, _)| life));
-            if late > STOOD_STILL {
-                self.grants.excuse(late);
+            self.submitter.proposer.start_term(leader.term());
+            self.grantor.start_term(
+                leader.term(),
+                incarnations::all(&state).map(|(incarnation, _)| incarnation),
+            );
+            if lateness > STALL_THRESHOLD {
+                self.grantor.postpone_suspicions_by(lateness);
             }
-            self.grants.note_applied(now, self.submitter.replica.applied());
-            self.found(&state);
+            self.grantor.record_applied(now, self.submitter.replica.applied_index());
+            self.bootstrap_if_needed(&state);
             // After all nodes were stopped, this node's own join extends the deadlines. Until then, no time passes.
-            let joined = self.submitter.replica.life().is_some();
-            let pause = state.next_deadline().map(|next| pause_before(next, state.time()));
-            let is_due = pause.is_some_and(|pause| now.saturating_sub(ticked) >= pause);
-            if joined && is_due && self.tick() {
-                ticked = now;
+            let joined = self.submitter.replica.incarnation().is_some();
+            let pause = state.next_deadline().map(|next| tick_interval(next, state.time()));
+            let is_due = pause.is_some_and(|pause| now.saturating_sub(last_tick_at) >= pause);
+            if joined && is_due && self.submit_tick() {
+                last_tick_at = now;
             }
-            if !self.is_followed().await {
-                alone_since.get_or_insert(now);
-                self.grants.note_not_leading(now);
+            if !self.has_quorum().await {
+                without_quorum_since.get_or_insert(now);
+                self.grantor.record_no_quorum(now);
                 continue;
             }
-            if let Some(since) = alone_since.take() {
-                self.is_heard_again(since);
+            if let Some(since) = without_quorum_since.take() {
+                self.on_quorum_regained(since);
             }
-            self.watch(&state, now);
-            self.begin_version(&state);
+            self.check_incarnations(&state, now);
+            self.upgrade_version_if_possible(&state);
         }
     }
 
     /// Whether a quorum has followed this leader lately. Does not wait until committed entries are applied here:
     /// otherwise a busy leader would suspect no node.
-    async fn is_followed(&self) -> bool {
+    async fn has_quorum(&self) -> bool {
         let followed = self.submitter.raft.get_read_linearizer(ReadPolicy::LeaseRead);
-        matches!(timeout(ANSWER, followed).await, Ok(Ok(_)))
+        matches!(timeout(QUORUM_CHECK_TIMEOUT, followed).await, Ok(Ok(_)))
     }
 
     /// Called when a quorum follows this leader again. A leader that could not be reached must not suspect the others
     /// for that. After a short moment, no more than one renewal can have been lost.
-    fn is_heard_again(&self, alone_since: Duration) {
+    fn on_quorum_regained(&self, without_quorum_since: Duration) {
         let now = self.clock.boot();
-        let alone = now.saturating_sub(alone_since);
-        if alone <= RENEWAL {
-            return self.grants.excuse(alone);
+        let without_quorum = now.saturating_sub(without_quorum_since);
+        if without_quorum <= RENEWAL_INTERVAL {
+            return self.grantor.postpone_suspicions_by(without_quorum);
         }
         sometimes!("leader_is_followed_again");
-        tracing::info!(?alone, "a quorum follows this leader again");
-        self.grants.excuse_until(now + SUSPECT_AFTER);
+        tracing::info!(alone = ?without_quorum, "a quorum follows this leader again");
+        self.grantor.postpone_suspicions_until(now + SUSPECT_AFTER);
     }
 
     /// The first leader founds the cluster.
-    fn found(&self, state: &State) {
-        if incarnations::is_founded(state) || self.under_way.founding.swap(true, Ordering::AcqRel) {
+    fn bootstrap_if_needed(&self, state: &ClusterState) {
+        if incarnations::is_bootstrapped(state)
+            || self.in_flight.bootstrap.swap(true, Ordering::AcqRel)
+        {
             return;
         }
         let submitter = self.submitter.clone();
-        let under_way = self.under_way.clone();
-        let founding = self.founding.clone();
+        let in_flight = self.in_flight.clone();
+        let command = self.bootstrap_command.clone();
         tokio::spawn(async move {
-            let outcome = submitter.submit(founding, SUBMIT_LIMIT).await;
+            let outcome = submitter.submit(command, SUBMIT_TIMEOUT).await;
             tracing::info!(?outcome, "founded the cluster");
-            under_way.founding.store(false, Ordering::Release);
+            in_flight.bootstrap.store(false, Ordering::Release);
         });
     }
 
     /// Begins the newest version of the state machine that all members support. All must be connected, because a member
     /// that is away may come back with its old program.
-    fn begin_version(&self, state: &State) {
-        if state.version() >= self.known_version {
+    fn upgrade_version_if_possible(&self, state: &ClusterState) {
+        if state.version() >= self.supported_version {
             return;
         }
-        let known_by = |member: &Member| match member.node == self.submitter.node {
-            true => Some(self.known_version),
+        let version_of = |member: &MemberInfo| match member.node == self.submitter.node {
+            true => Some(self.supported_version),
             false => self.submitter.links.get(member.node.0)?.machine_version(),
         };
         let members = self.roster.members();
-        let all = members.iter().map(known_by).collect::<Option<Vec<u32>>>();
-        let known = all.and_then(|versions| versions.into_iter().min());
-        let of_lives = state.nodes().map(|(_, record)| record.identity.known_version()).min();
-        let Some(version) = known.min(of_lives).filter(|known| *known > state.version()) else {
+        let all = members.iter().map(version_of).collect::<Option<Vec<u32>>>();
+        let of_members = all.and_then(|versions| versions.into_iter().min());
+        let of_incarnations =
+            state.nodes().map(|(_, record)| record.identity.supported_version()).min();
+        let Some(version) =
+            of_members.min(of_incarnations).filter(|of_members| *of_members > state.version())
+        else {
             return;
         };
-        if self.under_way.beginning.swap(true, Ordering::AcqRel) {
+        if self.in_flight.version_upgrade.swap(true, Ordering::AcqRel) {
             return;
         }
         let submitter = self.submitter.clone();
-        let under_way = self.under_way.clone();
+        let in_flight = self.in_flight.clone();
         tokio::spawn(async move {
-            let outcome = submitter.submit(Command::BeginVersion { version }, SUBMIT_LIMIT).await;
+            let outcome =
+                submitter.submit(Command::ActivateVersion { version }, SUBMIT_TIMEOUT).await;
             sometimes!("another_version_begins", matches!(outcome, Ok(Outcome::Done)));
             tracing::info!(
                 version,
                 ?outcome,
                 "submitted the switch to a version of the state machine that all members support"
             );
-            under_way.beginning.store(false, Ordering::Release);
+            in_flight.version_upgrade.store(false, Ordering::Release);
         });
     }
 
     /// Proposes a tick. False while an earlier one is under way.
-    fn tick(&self) -> bool {
-        if self.under_way.ticking.swap(true, Ordering::AcqRel) {
+    fn submit_tick(&self) -> bool {
+        if self.in_flight.tick.swap(true, Ordering::AcqRel) {
             return false;
         }
         let submitter = self.submitter.clone();
-        let under_way = self.under_way.clone();
+        let in_flight = self.in_flight.clone();
         tokio::spawn(async move {
-            if let Err(error) = submitter.submit(Command::Tick, SUBMIT_LIMIT).await {
+            if let Err(error) = submitter.submit(Command::Tick, SUBMIT_TIMEOUT).await {
                 tracing::debug!(%error, "cannot submit the leader's time to the log");
             }
-            under_way.ticking.store(false, Ordering::Release);
+            in_flight.tick.store(false, Ordering::Release);
         });
         true
     }
 
     /// The voters, and those of them that a majority can rely on.
-    fn voters(&self, state: &State) -> Voters {
+    fn voters(&self, state: &ClusterState) -> VoterSummary {
         let is_connected = |node: NodeId| {
             let link = self.submitter.links.get(node.0);
             node == self.submitter.node || link.is_some_and(|link| link.machine_version().is_some())
         };
-        let works = |member: &&Member| match state.node(member.node) {
+        let is_working = |member: &&MemberInfo| match state.node(member.node) {
             // A node that waits for its storage votes without a life.
             Some(record) if record.has_ended() => {
                 !record.volume_troubles.is_empty() && is_connected(member.node)
             }
             Some(record) => record.status == NodeStatus::Live && is_connected(member.node),
-            None => member.arbiter && is_connected(member.node),
+            None => member.is_arbiter && is_connected(member.node),
         };
         let mut members = self.roster.members();
-        members.retain(|member| member.votes);
-        let working = members.iter().filter(works).map(|member| member.node).collect();
-        Voters { total: members.len(), working }
+        members.retain(|member| member.is_voter);
+        let working = members.iter().filter(is_working).map(|member| member.node).collect();
+        VoterSummary { total: members.len(), working }
     }
 
-    fn watch(&self, state: &State, now: Duration) {
-        self.grants.decide_requests(|| self.voters(state));
-        for (life, standing) in incarnations::all(state) {
-            match standing {
+    fn check_incarnations(&self, state: &ClusterState, now: Duration) {
+        self.grantor.decide_fence_requests(|| self.voters(state));
+        for (incarnation, status) in incarnations::all(state) {
+            match status {
                 // This node renews its lease at itself, so only a report counts against it. An earlier life of this
                 // node is watched like any other.
-                IncarnationStatus::Live if Some(life) == self.submitter.replica.life() => {
-                    if self.grants.is_stuck(life) {
-                        self.suspect(state, life, now);
+                IncarnationStatus::Live
+                    if Some(incarnation) == self.submitter.replica.incarnation() =>
+                {
+                    if self.grantor.has_accepted_fence_request(incarnation) {
+                        self.suspect(state, incarnation, now);
                     }
                 }
-                IncarnationStatus::Live if self.grants.is_overdue(life, now) => {
-                    self.suspect(state, life, now);
+                IncarnationStatus::Live if self.grantor.is_overdue(incarnation, now) => {
+                    self.suspect(state, incarnation, now);
                 }
                 IncarnationStatus::Suspected { .. } => {
-                    self.suspect(state, life, now);
-                    self.under_way.timed.propose(&self.submitter, state, life);
+                    self.suspect(state, incarnation, now);
+                    self.in_flight.timed_fencing.propose(&self.submitter, state, incarnation);
                 }
                 IncarnationStatus::Live => {
-                    self.under_way.suspicions.lock().remove(&life);
+                    self.in_flight.suspicions.lock().remove(&incarnation);
                 }
                 IncarnationStatus::Ended => {}
             }
         }
-        let known = |life| {
+        let is_live_or_suspected = |incarnation| {
             matches!(
-                incarnations::status(state, life),
+                incarnations::status(state, incarnation),
                 Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. })
             )
         };
-        self.grants.forget_others(now, known);
-        self.under_way.suspicions.lock().retain(|life, _| known(*life));
+        self.grantor.retain(now, is_live_or_suspected);
+        self.in_flight
+            .suspicions
+            .lock()
+            .retain(|incarnation, _| is_live_or_suspected(*incarnation));
     }
 
     /// Suspects a life and names a fencer: each time another one, if the last has brought no proof.
-    fn suspect(&self, state: &State, life: NodeLife, now: Duration) {
+    fn suspect(&self, state: &ClusterState, incarnation: NodeIncarnation, now: Duration) {
         let attempt = {
-            let mut suspicions = self.under_way.suspicions.lock();
-            let (attempts, at) = suspicions.entry(life).or_insert((0, Duration::ZERO));
-            if *attempts > 0 && now.saturating_sub(*at) < FENCER_PATIENCE {
+            let mut suspicions = self.in_flight.suspicions.lock();
+            let (attempts, named_at) = suspicions.entry(incarnation).or_insert((0, Duration::ZERO));
+            if *attempts > 0 && now.saturating_sub(*named_at) < FENCER_TIMEOUT {
                 return;
             }
             *attempts += 1;
-            *at = now;
+            *named_at = now;
             *attempts - 1
         };
-        let fencers = fencers(state, life, self.submitter.node, self.submitter.replica.life());
+        let fencers =
+            fencers(state, incarnation, self.submitter.node, self.submitter.replica.incarnation());
         if fencers.is_empty() {
             return;
         }
@@ -286,53 +303,62 @@ impl LeaderLoop {
         let fencer = fencers[attempt % fencers.len()];
         let submitter = self.submitter.clone();
         tokio::spawn(async move {
-            let command = Command::SuspectNode { life, fencer };
-            let outcome = submitter.submit(command, FENCER_PATIENCE).await;
-            tracing::warn!(?life, %fencer, ?outcome, "suspecting a node: it has to be fenced");
+            let command = Command::SuspectNode { incarnation, fencer };
+            let outcome = submitter.submit(command, FENCER_TIMEOUT).await;
+            tracing::warn!(life = ?incarnation, %fencer, ?outcome, "suspecting a node: it has to be fenced");
         });
     }
 }
 
 /// How long after a tick the next one is due. Rare ticks never reach the deadline, so it is met as precisely as with
 /// frequent ticks alone.
-fn pause_before(deadline: LogTime, now: LogTime) -> Duration {
-    match deadline.millis_since(now) > FAR_MILLIS {
-        true => FAR_TICK,
-        false => TICK,
+fn tick_interval(deadline: LogTime, now: LogTime) -> Duration {
+    match deadline.millis_since(now) > FAR_DEADLINE_MILLIS {
+        true => FAR_TICK_INTERVAL,
+        false => TICK_INTERVAL,
     }
 }
 
 /// The nodes that may bring the proof, best first: those on the same host, then the other live ones. Among equals, this
 /// node is first.
-fn fencers(state: &State, victim: NodeLife, me: NodeId, own_life: Option<NodeLife>) -> Vec<NodeId> {
+fn fencers(
+    state: &ClusterState,
+    target: NodeIncarnation,
+    own_id: NodeId,
+    own_incarnation: Option<NodeIncarnation>,
+) -> Vec<NodeId> {
     let host =
         |node: NodeId| incarnations::identity_of_node(state, node).map(|id| id.boot_id.clone());
-    let victims_host = host(victim.node);
+    let target_host = host(target.node);
     let mut fencers: Vec<NodeId> = incarnations::all(state)
-        .filter(|(life, standing)| {
-            *standing == IncarnationStatus::Live && life.node != victim.node && life.node != me
+        .filter(|(incarnation, status)| {
+            *status == IncarnationStatus::Live
+                && incarnation.node != target.node
+                && incarnation.node != own_id
         })
-        .map(|(life, _)| life.node)
+        .map(|(incarnation, _)| incarnation.node)
         .collect();
     // An arbiter has no life, nor has a node that has not joined yet. They fence no other node.
-    if victim.node != me && own_life.is_some() {
-        fencers.insert(0, me);
+    if target.node != own_id && own_incarnation.is_some() {
+        fencers.insert(0, own_id);
     }
     // A stable sort: this node stays first among its equals.
-    fencers.sort_by_key(|node| host(*node) != victims_host);
+    fencers.sort_by_key(|node| host(*node) != target_host);
     fencers
 }
 
 /// Shortens the time until a node is suspected if its stream broke: it must renew soon.
-pub async fn doubt_the_lost(
-    grants: Arc<Lessor>,
-    submitter: Arc<Submitter>,
+pub async fn watch_lost_links(
+    grantor: Arc<LeaseGrantor>,
+    submitter: Arc<CommandSubmitter>,
     mut events: tokio::sync::mpsc::UnboundedReceiver<LinkEvent>,
 ) {
     while let Some(LinkEvent::Lost { peer }) = events.recv().await {
         let state = submitter.replica.state();
-        for (life, _) in incarnations::all(&state).filter(|(life, _)| life.node == NodeId(peer)) {
-            grants.doubt(life, RENEWAL * 2);
+        for (incarnation, _) in
+            incarnations::all(&state).filter(|(incarnation, _)| incarnation.node == NodeId(peer))
+        {
+            grantor.require_renewal_within(incarnation, RENEWAL_INTERVAL * 2);
         }
     }
 }
@@ -348,10 +374,13 @@ mod tests {
             let mut now = LogTime::ZERO;
             let mut ticks = 0;
             while now < deadline {
-                now = now.plus_millis(pause_before(deadline, now).as_millis() as u64);
+                now = now.plus_millis(tick_interval(deadline, now).as_millis() as u64);
                 ticks += 1;
             }
-            assert!(now.millis_since(deadline) < TICK.as_millis() as u64, "{wait}: {now:?}");
+            assert!(
+                now.millis_since(deadline) < TICK_INTERVAL.as_millis() as u64,
+                "{wait}: {now:?}"
+            );
             assert!(ticks <= wait / 250 + 5, "{wait}: {ticks} ticks");
         }
     }

@@ -13,32 +13,32 @@ pub const LAG_MAX: Duration = Duration::from_secs(3);
 
 /// The leader's own progress over the last [`LAG_MAX`].
 #[derive(Default)]
-pub struct Progress {
+pub struct ApplyRequirement {
     /// When this node had applied how much, oldest first. Recorded in each of the leader's rounds.
-    seen: VecDeque<(Duration, u64)>,
-    demanded: u64,
+    history: VecDeque<(Duration, u64)>,
+    required_index: u64,
 }
 
-impl Progress {
+impl ApplyRequirement {
     /// Records that this leader has applied the log up to `applied`.
-    pub fn note(&mut self, now: Duration, applied: u64) {
-        self.seen.push_back((now, applied));
-        while let Some((at, applied)) = self.seen.front().copied()
+    pub fn record(&mut self, now: Duration, applied: u64) {
+        self.history.push_back((now, applied));
+        while let Some((at, applied)) = self.history.front().copied()
             && at + LAG_MAX <= now
         {
-            self.demanded = applied;
-            self.seen.pop_front();
+            self.required_index = applied;
+            self.history.pop_front();
         }
     }
 
     /// Whether a node that has applied the log up to `applied` lags too far.
     pub fn is_behind(&self, applied: u64) -> bool {
-        applied < self.demanded
+        applied < self.required_index
     }
 
     /// Leaves that time out, because this node itself was not running.
-    pub fn excuse(&mut self, by: Duration) {
-        self.seen.iter_mut().for_each(|(at, _)| *at += by);
+    pub fn postpone_by(&mut self, delay: Duration) {
+        self.history.iter_mut().for_each(|(at, _)| *at += delay);
     }
 }
 
@@ -49,20 +49,20 @@ mod tests {
     #[test]
     fn a_node_must_have_applied_what_the_leader_applied_earlier() {
         let secs = Duration::from_secs;
-        let mut progress = Progress::default();
+        let mut requirement = ApplyRequirement::default();
         for (now, applied) in [(100, 10), (101, 20), (102, 30)] {
-            progress.note(secs(now), applied);
-            assert!(!progress.is_behind(0), "a new leader demands nothing");
+            requirement.record(secs(now), applied);
+            assert!(!requirement.is_behind(0), "a new leader demands nothing");
         }
-        progress.note(secs(103), 40);
-        assert!(progress.is_behind(9) && !progress.is_behind(10));
+        requirement.record(secs(103), 40);
+        assert!(requirement.is_behind(9) && !requirement.is_behind(10));
         // The leader stood still for a while, so that the others could not receive anything.
-        progress.excuse(secs(60));
-        progress.note(secs(163), 40);
-        assert!(!progress.is_behind(10));
-        progress.note(secs(164), 40);
-        assert!(progress.is_behind(19) && !progress.is_behind(20));
-        progress.note(secs(170), 40);
-        assert!(progress.is_behind(39) && !progress.is_behind(40));
+        requirement.postpone_by(secs(60));
+        requirement.record(secs(163), 40);
+        assert!(!requirement.is_behind(10));
+        requirement.record(secs(164), 40);
+        assert!(requirement.is_behind(19) && !requirement.is_behind(20));
+        requirement.record(secs(170), 40);
+        assert!(requirement.is_behind(39) && !requirement.is_behind(40));
     }
 }

@@ -5,44 +5,44 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::lessor::{Condition, Lessor, Verdict};
-use super::{CUT_OFF, LENGTH, OWN_LENGTH, RENEWAL};
-use crate::command::NodeLife;
+use super::grantor::{LeaseGrantor, RenewalHealth, RenewalVerdict};
+use super::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, LENGTH, RENEWAL_INTERVAL};
+use crate::command::NodeIncarnation;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
-use crate::raft::network::{Body, pb};
-use crate::raft::submit::submitter::{Answer, Submitter};
+use crate::raft::network::{FrameBody, pb};
+use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::sometimes;
 
 /// How long one renewal may be under way.
-const ANSWER_LIMIT: Duration = Duration::from_millis(700);
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Renews one incarnation's lease.
-pub struct Renewal {
-    pub life: NodeLife,
-    pub submitter: Arc<Submitter>,
-    pub grants: Arc<Lessor>,
-    pub log: Arc<LogHealth>,
+pub struct LeaseRenewer {
+    pub incarnation: NodeIncarnation,
+    pub submitter: Arc<CommandSubmitter>,
+    pub grantor: Arc<LeaseGrantor>,
+    pub log_health: Arc<LogHealth>,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Renewal {
+impl LeaseRenewer {
     /// Renews until the incarnation is fenced.
     pub async fn run(self) {
-        let renewal = Arc::new(self);
-        let lease = renewal.submitter.lease.clone();
-        let begun = renewal.clock.boot();
+        let renewer = Arc::new(self);
+        let lease = renewer.submitter.lease.clone();
+        let started_at = renewer.clock.boot();
         while !lease.is_fenced() {
             lease.set_takeover_needs_proof(
-                renewal.submitter.replica.state().timed_volumes().is_empty(),
+                renewer.submitter.replica.state().timed_volumes().is_empty(),
             );
             // A renewal that is slow must not hold up the next one: each counts from its own
             // sending.
-            tokio::spawn(renewal.clone().renew());
-            shared_ticks::sleep(RENEWAL).await;
-            if renewal.clock.boot() > lease.deadline().max(begun) + CUT_OFF {
+            tokio::spawn(renewer.clone().renew());
+            shared_ticks::sleep(RENEWAL_INTERVAL).await;
+            if renewer.clock.boot() > lease.deadline().max(started_at) + DISCONNECTED_AFTER {
                 lease.set_connected(false);
             }
         }
@@ -51,22 +51,23 @@ impl Renewal {
 
     async fn renew(self: Arc<Self>) {
         let lease = &self.submitter.lease;
-        let sent = self.clock.boot();
-        let answer = self.ask().await;
-        let leads = matches!(answer, Some((_, true))) && !planted::is(PlantedBug::LeaderLeaseWhole);
-        let length = if leads { OWN_LENGTH } else { LENGTH };
-        match answer.map(|(verdict, _)| verdict) {
-            Some(Verdict::Granted) => {
-                let from = match planted::is(PlantedBug::LeaseFromReply) {
+        let sent_at = self.clock.boot();
+        let reply = self.request_renewal().await;
+        let is_own_grant =
+            matches!(reply, Some((_, true))) && !planted::is(PlantedBug::LeaderLeaseWhole);
+        let length = if is_own_grant { LEADER_LEASE_LENGTH } else { LENGTH };
+        match reply.map(|(verdict, _)| verdict) {
+            Some(RenewalVerdict::Granted) => {
+                let valid_from = match planted::is(PlantedBug::LeaseFromReply) {
                     true => self.clock.boot(),
-                    false => sent,
+                    false => sent_at,
                 };
-                lease.renew(from, length);
+                lease.renew(valid_from, length);
                 lease.set_connected(true);
             }
-            Some(Verdict::Ended) => {
+            Some(RenewalVerdict::Ended) => {
                 tracing::error!(
-                    life = ?self.life,
+                    life = ?self.incarnation,
                     "this incarnation was fenced, or its fencer is gone: the node has to restart"
                 );
                 lease.set_fenced();
@@ -74,39 +75,45 @@ impl Renewal {
             }
             // The leader has missed this node for longer than this node's own clock shows. A host that paused the
             // machine has stopped its clock as well. What others were granted meanwhile is unknown here.
-            Some(Verdict::Suspected) if sent < lease.renewed() + 2 * RENEWAL => {
+            Some(RenewalVerdict::Suspected)
+                if sent_at < lease.last_renewal_sent_at() + 2 * RENEWAL_INTERVAL =>
+            {
                 sometimes!("node_hears_that_it_was_away");
-                lease.lapse(self.clock.boot());
+                lease.expire_at(self.clock.boot());
             }
-            Some(Verdict::Suspected | Verdict::Behind | Verdict::NotLeading) | None => {}
+            Some(
+                RenewalVerdict::Suspected | RenewalVerdict::Behind | RenewalVerdict::NotLeading,
+            )
+            | None => {}
         }
     }
 
     /// The leader's verdict, and whether this node is the leader.
-    async fn ask(&self) -> Option<(Verdict, bool)> {
-        let troubled = self.log.trouble().is_some();
-        let applied = self.submitter.replica.applied();
-        let condition = Condition { fit: !troubled, applied: Some(applied) };
-        let life = pb::Life { node: self.life.node.0, incarnation: self.life.incarnation.0 };
-        let asked = self
+    async fn request_renewal(&self) -> Option<(RenewalVerdict, bool)> {
+        let is_unfit = self.log_health.unfit_reason().is_some();
+        let applied = self.submitter.replica.applied_index();
+        let health = RenewalHealth { fit_to_lead: !is_unfit, applied_index: Some(applied) };
+        let incarnation =
+            pb::Life { node: self.incarnation.node.0, incarnation: self.incarnation.number.0 };
+        let reply = self
             .submitter
-            .ask_leader(
-                Instant::now() + ANSWER_LIMIT,
-                async |life| self.grants.renew(life, condition).await,
-                self.life,
-                Body::Renew(pb::Renew {
-                    life: Some(life),
-                    log_troubled: troubled,
+            .call_leader(
+                Instant::now() + RENEWAL_TIMEOUT,
+                async |incarnation| self.grantor.renew(incarnation, health).await,
+                self.incarnation,
+                FrameBody::Renew(pb::Renew {
+                    life: Some(incarnation),
+                    log_troubled: is_unfit,
                     applied: Some(applied),
                 }),
             )
             .await;
-        match asked? {
-            Answer::Own(verdict) => Some((verdict, true)),
-            Answer::Peer(Body::Renewed(renewed)) => {
-                Some((Verdict::from_wire(renewed.verdict()), false))
+        match reply? {
+            LeaderReply::Local(verdict) => Some((verdict, true)),
+            LeaderReply::Remote(FrameBody::Renewed(renewed)) => {
+                Some((RenewalVerdict::from_wire(renewed.verdict()), false))
             }
-            Answer::Peer(_) => None,
+            LeaderReply::Remote(_) => None,
         }
     }
 }

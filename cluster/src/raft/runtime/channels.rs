@@ -10,49 +10,49 @@ use tokio::sync::{mpsc, oneshot};
 pub struct TokioMpsc;
 
 /// The sending end of a bounded queue.
-pub struct Sender<T>(mpsc::Sender<T>);
+pub struct TokioMpscSender<T>(mpsc::Sender<T>);
 /// The receiving end of a bounded queue.
-pub struct Receiver<T>(mpsc::Receiver<T>);
+pub struct TokioMpscReceiver<T>(mpsc::Receiver<T>);
 /// A sending end that does not keep the queue open.
-pub struct WeakSender<T>(mpsc::WeakSender<T>);
+pub struct TokioMpscWeakSender<T>(mpsc::WeakSender<T>);
 
-impl<T> Clone for Sender<T> {
+impl<T> Clone for TokioMpscSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Clone for WeakSender<T> {
+impl<T> Clone for TokioMpscWeakSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
 impl Mpsc for TokioMpsc {
-    type Sender<T: OptionalSend> = Sender<T>;
-    type Receiver<T: OptionalSend> = Receiver<T>;
-    type WeakSender<T: OptionalSend> = WeakSender<T>;
+    type Sender<T: OptionalSend> = TokioMpscSender<T>;
+    type Receiver<T: OptionalSend> = TokioMpscReceiver<T>;
+    type WeakSender<T: OptionalSend> = TokioMpscWeakSender<T>;
 
-    fn channel<T: OptionalSend>(buffer: usize) -> (Sender<T>, Receiver<T>) {
+    fn channel<T: OptionalSend>(buffer: usize) -> (TokioMpscSender<T>, TokioMpscReceiver<T>) {
         let (tx, rx) = mpsc::channel(buffer);
-        (Sender(tx), Receiver(rx))
+        (TokioMpscSender(tx), TokioMpscReceiver(rx))
     }
 }
 
-impl<T: OptionalSend> MpscSender<TokioMpsc, T> for Sender<T> {
+impl<T: OptionalSend> MpscSender<TokioMpsc, T> for TokioMpscSender<T> {
     async fn send(&self, msg: T) -> Result<(), SendErrorOf<T>> {
         self.0.send(msg).await.map_err(|e| openraft::async_runtime::mpsc::SendError(e.0))
     }
 
-    fn downgrade(&self) -> WeakSender<T> {
-        WeakSender(self.0.downgrade())
+    fn downgrade(&self) -> TokioMpscWeakSender<T> {
+        TokioMpscWeakSender(self.0.downgrade())
     }
 }
 
 /// Returns the message if there is no receiver any more.
 type SendErrorOf<T> = SendError<T>;
 
-impl<T: OptionalSend> MpscReceiver<T> for Receiver<T> {
+impl<T: OptionalSend> MpscReceiver<T> for TokioMpscReceiver<T> {
     async fn recv(&mut self) -> Option<T> {
         self.0.recv().await
     }
@@ -65,9 +65,9 @@ impl<T: OptionalSend> MpscReceiver<T> for Receiver<T> {
     }
 }
 
-impl<T: OptionalSend> MpscWeakSender<TokioMpsc, T> for WeakSender<T> {
-    fn upgrade(&self) -> Option<Sender<T>> {
-        self.0.upgrade().map(Sender)
+impl<T: OptionalSend> MpscWeakSender<TokioMpsc, T> for TokioMpscWeakSender<T> {
+    fn upgrade(&self) -> Option<TokioMpscSender<T>> {
+        self.0.upgrade().map(TokioMpscSender)
     }
 }
 
@@ -75,20 +75,20 @@ impl<T: OptionalSend> MpscWeakSender<TokioMpsc, T> for WeakSender<T> {
 pub struct TokioOneshot;
 
 /// The sending end of a one-shot channel.
-pub struct AnswerSender<T>(oneshot::Sender<T>);
+pub struct TokioOneshotSender<T>(oneshot::Sender<T>);
 
 impl Oneshot for TokioOneshot {
-    type Sender<T: OptionalSend> = AnswerSender<T>;
+    type Sender<T: OptionalSend> = TokioOneshotSender<T>;
     type Receiver<T: OptionalSend> = oneshot::Receiver<T>;
     type ReceiverError = oneshot::error::RecvError;
 
-    fn channel<T: OptionalSend>() -> (AnswerSender<T>, oneshot::Receiver<T>) {
+    fn channel<T: OptionalSend>() -> (TokioOneshotSender<T>, oneshot::Receiver<T>) {
         let (tx, rx) = oneshot::channel();
-        (AnswerSender(tx), rx)
+        (TokioOneshotSender(tx), rx)
     }
 }
 
-impl<T: OptionalSend> OneshotSender<T> for AnswerSender<T> {
+impl<T: OptionalSend> OneshotSender<T> for TokioOneshotSender<T> {
     fn send(self, t: T) -> Result<(), T> {
         self.0.send(t)
     }

@@ -88,10 +88,10 @@ mod skew {
 
     const MILLION: u128 = 1_000_000;
     /// The largest skew in parts per million: clocks run at 0.5 to 1.5 times the world's speed.
-    const LIMIT: i64 = 500_000;
+    const SKEW_PPM_MAX: i64 = 500_000;
 
     #[derive(Default)]
-    struct Skews {
+    struct ClockSkews {
         /// When the first skew was set; all clocks agree there.
         origin: Option<Instant>,
         /// Parts per million that a node's clock gains; nodes not named here keep the world's time.
@@ -100,7 +100,7 @@ mod skew {
 
     thread_local! {
         // A simulated world lives on one thread.
-        static SKEWS: RefCell<Skews> = RefCell::default();
+        static SKEWS: RefCell<ClockSkews> = RefCell::default();
     }
 
     /// Lets `node`'s clock gain `ppm` parts per million (lose, if negative) from the first call in
@@ -108,7 +108,7 @@ mod skew {
     pub fn set_clock_skew(node: NodeId, ppm: i64) {
         SKEWS.with_borrow_mut(|skews| {
             skews.origin.get_or_insert_with(Instant::now);
-            skews.ppm.insert(node, ppm.clamp(-LIMIT, LIMIT));
+            skews.ppm.insert(node, ppm.clamp(-SKEW_PPM_MAX, SKEW_PPM_MAX));
         });
     }
 

@@ -34,7 +34,7 @@ pub use instant::{clear_clock_skews, set_clock_skew};
 pub use mutex::TokioMutex;
 pub use ordered_watch::OrderedWatch;
 pub use random::RuntimeRng;
-pub use timeout::{Elapsed, Timeout};
+pub use timeout::{Timeout, TimeoutError};
 #[cfg(not(madsim))]
 pub use tokio_watch::TokioWatch;
 
@@ -65,7 +65,7 @@ impl AsyncRuntime for ClusterRuntime {
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
     type Sleep = tokio::time::Sleep;
     type Instant = ClusterInstant;
-    type TimeoutError = Elapsed;
+    type TimeoutError = TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = RuntimeRng;
     type Mpsc = TokioMpsc;
@@ -97,10 +97,14 @@ impl AsyncRuntime for ClusterRuntime {
     #[track_caller]
     #[cfg(not(madsim))]
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        const ALMOST: Duration = Duration::from_millis(1);
-        let left = instant::until(deadline);
-        let due = tokio::time::Instant::now() + left;
-        tokio::time::sleep_until(if left < ALMOST { due } else { shared_ticks::after(due) })
+        const TICK_ALIGNMENT_MIN: Duration = Duration::from_millis(1);
+        let remaining = instant::until(deadline);
+        let due = tokio::time::Instant::now() + remaining;
+        tokio::time::sleep_until(if remaining < TICK_ALIGNMENT_MIN {
+            due
+        } else {
+            shared_ticks::tick_at_or_after(due)
+        })
     }
 
     #[track_caller]

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 /// A value that many may watch, with a deterministic order of waking.
 pub struct OrderedWatch;
 
-struct Shared<T> {
+struct WatchState<T> {
     value: RwLock<T>,
     /// Raised by each change that is to be noticed; written under `value`'s write lock.
     version: AtomicU64,
@@ -30,33 +30,33 @@ struct Shared<T> {
 }
 
 /// The end that changes the value.
-pub struct Sender<T>(Arc<Shared<T>>);
+pub struct OrderedWatchSender<T>(Arc<WatchState<T>>);
 
 /// An end that sees changes.
-pub struct Receiver<T> {
-    shared: Arc<Shared<T>>,
+pub struct OrderedWatchReceiver<T> {
+    shared: Arc<WatchState<T>>,
     /// The newest version that this receiver has seen.
     seen: u64,
 }
 
 /// The watched value, read-locked while this lives.
-pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
+pub struct OrderedWatchRef<'a, T>(RwLockReadGuard<'a, T>);
 
-impl<T> Deref for Ref<'_, T> {
+impl<T> Deref for OrderedWatchRef<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
         &self.0
     }
 }
 
-impl<T> Clone for Sender<T> {
+impl<T> Clone for OrderedWatchSender<T> {
     fn clone(&self) -> Self {
         self.0.senders.fetch_add(1, Ordering::SeqCst);
         Self(self.0.clone())
     }
 }
 
-impl<T> Drop for Sender<T> {
+impl<T> Drop for OrderedWatchSender<T> {
     fn drop(&mut self) {
         if self.0.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.changed.notify_waiters();
@@ -64,43 +64,45 @@ impl<T> Drop for Sender<T> {
     }
 }
 
-impl<T> Receiver<T> {
-    fn new(shared: Arc<Shared<T>>, seen: u64) -> Self {
+impl<T> OrderedWatchReceiver<T> {
+    fn new(shared: Arc<WatchState<T>>, seen: u64) -> Self {
         shared.receivers.fetch_add(1, Ordering::SeqCst);
         Self { shared, seen }
     }
 }
 
-impl<T> Clone for Receiver<T> {
+impl<T> Clone for OrderedWatchReceiver<T> {
     fn clone(&self) -> Self {
         Self::new(self.shared.clone(), self.seen)
     }
 }
 
-impl<T> Drop for Receiver<T> {
+impl<T> Drop for OrderedWatchReceiver<T> {
     fn drop(&mut self) {
         self.shared.receivers.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 impl Watch for OrderedWatch {
-    type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
-    type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = Ref<'a, T>;
+    type Sender<T: OptionalSend + OptionalSync> = OrderedWatchSender<T>;
+    type Receiver<T: OptionalSend + OptionalSync> = OrderedWatchReceiver<T>;
+    type Ref<'a, T: OptionalSend + 'a> = OrderedWatchRef<'a, T>;
 
-    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
-        let shared = Arc::new(Shared {
+    fn channel<T: OptionalSend + OptionalSync>(
+        init: T,
+    ) -> (OrderedWatchSender<T>, OrderedWatchReceiver<T>) {
+        let shared = Arc::new(WatchState {
             value: RwLock::new(init),
             version: AtomicU64::new(0),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
             changed: Notify::new(),
         });
-        (Sender(shared.clone()), Receiver::new(shared, 0))
+        (OrderedWatchSender(shared.clone()), OrderedWatchReceiver::new(shared, 0))
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for OrderedWatchSender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         if self.0.receivers.load(Ordering::SeqCst) == 0 {
             return Err(SendError(value));
@@ -126,17 +128,17 @@ impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> 
         true
     }
 
-    fn borrow_watched(&self) -> Ref<'_, T> {
-        Ref(self.0.value.read())
+    fn borrow_watched(&self) -> OrderedWatchRef<'_, T> {
+        OrderedWatchRef(self.0.value.read())
     }
 
-    fn subscribe(&self) -> Receiver<T> {
+    fn subscribe(&self) -> OrderedWatchReceiver<T> {
         let seen = self.0.version.load(Ordering::SeqCst);
-        Receiver::new(self.0.clone(), seen)
+        OrderedWatchReceiver::new(self.0.clone(), seen)
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for OrderedWatchReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         let shared = self.shared.clone();
         loop {
@@ -156,14 +158,14 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver
         }
     }
 
-    fn borrow_watched(&self) -> Ref<'_, T> {
-        Ref(self.shared.value.read())
+    fn borrow_watched(&self) -> OrderedWatchRef<'_, T> {
+        OrderedWatchRef(self.shared.value.read())
     }
 
-    fn borrow_and_update(&mut self) -> Ref<'_, T> {
+    fn borrow_and_update(&mut self) -> OrderedWatchRef<'_, T> {
         let value = self.shared.value.read();
         self.seen = self.shared.version.load(Ordering::SeqCst);
-        Ref(value)
+        OrderedWatchRef(value)
     }
 }
 

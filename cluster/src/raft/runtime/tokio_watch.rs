@@ -9,34 +9,36 @@ use tokio::sync::watch;
 pub struct TokioWatch;
 
 /// The end that changes the value.
-pub struct Sender<T>(watch::Sender<T>);
+pub struct TokioWatchSender<T>(watch::Sender<T>);
 /// An end that sees changes.
-pub struct Receiver<T>(watch::Receiver<T>);
+pub struct TokioWatchReceiver<T>(watch::Receiver<T>);
 
-impl<T> Clone for Sender<T> {
+impl<T> Clone for TokioWatchSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Clone for Receiver<T> {
+impl<T> Clone for TokioWatchReceiver<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
 impl Watch for TokioWatch {
-    type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
-    type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
+    type Sender<T: OptionalSend + OptionalSync> = TokioWatchSender<T>;
+    type Receiver<T: OptionalSend + OptionalSync> = TokioWatchReceiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = watch::Ref<'a, T>;
 
-    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
+    fn channel<T: OptionalSend + OptionalSync>(
+        init: T,
+    ) -> (TokioWatchSender<T>, TokioWatchReceiver<T>) {
         let (tx, rx) = watch::channel(init);
-        (Sender(tx), Receiver(rx))
+        (TokioWatchSender(tx), TokioWatchReceiver(rx))
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<TokioWatch, T> for Sender<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<TokioWatch, T> for TokioWatchSender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         self.0.send(value).map_err(|e| SendError(e.0))
     }
@@ -52,12 +54,12 @@ impl<T: OptionalSend + OptionalSync> WatchSender<TokioWatch, T> for Sender<T> {
         self.0.borrow()
     }
 
-    fn subscribe(&self) -> Receiver<T> {
-        Receiver(self.0.subscribe())
+    fn subscribe(&self) -> TokioWatchReceiver<T> {
+        TokioWatchReceiver(self.0.subscribe())
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<TokioWatch, T> for Receiver<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<TokioWatch, T> for TokioWatchReceiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         self.0.changed().await.map_err(|_| RecvError(()))
     }

@@ -19,45 +19,45 @@ use holdfast_proto::types::NodeId;
 use openraft::errors::{InitializeError, RaftError};
 use tokio::time::sleep;
 
-use super::folder::Folder;
-use super::start::{StartError, Starting};
-use crate::members::Member;
+use super::data_directory::DataDirectoryRecord;
+use super::start::{MemberStartup, StartError};
+use crate::members::MemberInfo;
 use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::membership::folder_identity::FolderIdentities;
-use crate::raft::network::{HandshakeIdentity, Links, pb};
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::network::{HandshakeIdentity, PeerLinks, pb};
 use crate::raft::storage::type_config::PeerNode;
 
 /// How long a single founder waits for others to contact it: longer than a node pauses between two attempts.
-const KNOCK: Duration = Duration::from_millis(600);
+const SINGLE_FOUNDER_WAIT: Duration = Duration::from_millis(600);
 
 /// The founding members, as this node's data directory lists them.
-pub struct Founders {
+pub struct FoundingMembers {
     node: u64,
     /// Ordered by id; none if the node joins an existing cluster.
     pub members: Vec<pb::Member>,
-    begun: AtomicBool,
+    bootstrapped: AtomicBool,
 }
 
-impl Founders {
+impl FoundingMembers {
     /// The founders that a data directory lists.
-    pub fn of(folder: &Folder) -> Arc<Founders> {
+    pub fn of(data_directory: &DataDirectoryRecord) -> Arc<FoundingMembers> {
         let member = |(node, address): (&NodeId, &String)| pb::Member {
             node: node.0,
             address: address.clone(),
-            arbiter: folder.arbiters().contains(node),
+            arbiter: data_directory.arbiters().contains(node),
         };
-        let members = match folder.joins() {
+        let members = match data_directory.joins_existing_cluster() {
             true => Vec::new(),
-            false => folder.members().iter().map(member).collect(),
+            false => data_directory.members().iter().map(member).collect(),
         };
-        let begun = AtomicBool::new(folder.is_initialized());
-        Arc::new(Founders { node: folder.node().0, members, begun })
+        let bootstrapped = AtomicBool::new(data_directory.is_initialized());
+        Arc::new(FoundingMembers { node: data_directory.node().0, members, bootstrapped })
     }
 
     /// Whether this node has begun the log, or has received it.
-    pub fn have_begun(&self) -> bool {
-        self.begun.load(Ordering::Acquire)
+    pub fn is_bootstrapped(&self) -> bool {
+        self.bootstrapped.load(Ordering::Acquire)
     }
 
     /// Why this node and the sender of `hello` cannot begin one cluster: their data directories list different
@@ -76,13 +76,13 @@ impl Founders {
              directory for the node whose list was wrong («holdfast cluster init»)",
             self.node,
             hello.from,
-            listed(own),
-            listed(others)
+            format_members(own),
+            format_members(others)
         ))
     }
 }
 
-fn listed(members: &[pb::Member]) -> String {
+fn format_members(members: &[pb::Member]) -> String {
     let one = |member: &pb::Member| {
         let role = if member.arbiter { " (arbiter)" } else { "" };
         format!("{} at {}{role}", member.node, member.address)
@@ -90,34 +90,34 @@ fn listed(members: &[pb::Member]) -> String {
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-impl Starting {
+impl MemberStartup {
     /// Begins the log with the members at the first start of a data directory, and never again. A node that joins waits
     /// for the leader's log.
     pub(super) async fn initialize(
         &mut self,
         raft: &Raft,
         log: &LogHealth,
-        speaker: &HandshakeIdentity,
-        (links, known): (&Links, &FolderIdentities),
+        identity: &HandshakeIdentity,
+        (links, identities): (&PeerLinks, &PeerIdentities),
     ) -> Result<(), StartError> {
         let fatal = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
         let has_log = raft.is_initialized().await.map_err(|e| fatal(&e))?;
-        if self.folder.is_initialized() {
+        if self.data_directory.is_initialized() {
             return match has_log {
                 true => Ok(()),
-                false => Err(StartError::LogMissing(self.folder.cluster_id())),
+                false => Err(StartError::LogMissing(self.data_directory.cluster_id())),
             };
         }
-        if self.folder.joins() {
+        if self.data_directory.joins_existing_cluster() {
             return Ok(());
         }
         if !has_log {
-            hear_the_others(&speaker.roster.members(), links, known).await?;
+            check_for_conflicting_founders(&identity.roster.members(), links, identities).await?;
             let peer = |member: &pb::Member| {
                 (member.node, PeerNode { addr: member.address.clone(), arbiter: member.arbiter })
             };
             let members: BTreeMap<u64, PeerNode> =
-                speaker.founders.members.iter().map(peer).collect();
+                identity.founders.members.iter().map(peer).collect();
             match raft.initialize(members).await {
                 Ok(()) => {}
                 // Another founder was faster: its log has reached this node.
@@ -127,8 +127,8 @@ impl Starting {
         }
         // Raft returns before the log is durable. From here on, a data directory without a log is refused.
         log.flush().await.map_err(|error| fatal(&error))?;
-        self.folder.set_initialized().await?;
-        speaker.founders.begun.store(true, Ordering::Release);
+        self.data_directory.set_initialized().await?;
+        identity.founders.bootstrapped.store(true, Ordering::Release);
         Ok(())
     }
 }
@@ -137,18 +137,18 @@ impl Starting {
 ///
 /// # Errors
 /// Another node lists different founders.
-async fn hear_the_others(
-    members: &[Member],
-    links: &Links,
-    known: &FolderIdentities,
+async fn check_for_conflicting_founders(
+    members: &[MemberInfo],
+    links: &PeerLinks,
+    identities: &PeerIdentities,
 ) -> Result<(), StartError> {
     // Nodes that cannot be reached are not waited for: the others are enough to begin.
-    links.unreached(members).await;
+    links.unreachable_members(members).await;
     if members.len() == 1 {
-        sleep(KNOCK).await;
+        sleep(SINGLE_FOUNDER_WAIT).await;
     }
-    match known.turned_away().now_or_never() {
-        Some(why) => Err(StartError::TurnedAway(why)),
+    match identities.turned_away().now_or_never() {
+        Some(reason) => Err(StartError::Rejected(reason)),
         None => Ok(()),
     }
 }
@@ -169,8 +169,8 @@ mod tests {
     #[test]
     fn founders_conflict_only_if_their_lists_differ() {
         let conflict = |own: &[pb::Member], others: &[pb::Member]| {
-            let begun = AtomicBool::new(false);
-            let founders = Founders { node: 1, members: own.to_vec(), begun };
+            let bootstrapped = AtomicBool::new(false);
+            let founders = FoundingMembers { node: 1, members: own.to_vec(), bootstrapped };
             let founders_of_2 = others.to_vec();
             let hello = pb::Hello { from: 2, founders: founders_of_2, ..pb::Hello::default() };
             founders.conflict(&hello)
@@ -179,12 +179,12 @@ mod tests {
         assert_eq!(conflict(&three, &three), None);
         assert_eq!(conflict(&three, &[]), None, "it joins, or is of an older version");
         assert_eq!(conflict(&[], &three), None, "this one joins");
-        let why = conflict(&three[..1], &three).expect("they disagree");
+        let reason = conflict(&three[..1], &three).expect("they disagree");
         assert!(
-            why.contains("(node 1: 1 at 10.0.0.1:7000; node 2: 1 at 10.0.0.1:7000, 2 at"),
-            "{why}"
+            reason.contains("(node 1: 1 at 10.0.0.1:7000; node 2: 1 at 10.0.0.1:7000, 2 at"),
+            "{reason}"
         );
-        let why = conflict(&three, &members(3)).expect("they disagree about a role");
-        assert!(why.contains("3 at 10.0.0.3:7000 (arbiter)), and"), "{why}");
+        let reason = conflict(&three, &members(3)).expect("they disagree about a role");
+        assert!(reason.contains("3 at 10.0.0.3:7000 (arbiter)), and"), "{reason}");
     }
 }

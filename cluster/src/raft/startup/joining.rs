@@ -9,50 +9,50 @@ use futures::stream::FuturesUnordered;
 use holdfast_proto::types::{FileKey, Incarnation, NodeId, VolumeId};
 use tokio::time::{Instant, sleep};
 
-use super::start::{Parts, StartError, Starting};
-use crate::command::{Command, FenceProof, NodeIdentity, NodeLife, SubmitId};
+use super::start::{MemberStartup, StartError, StartupServices};
+use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId};
 use crate::handle::SubmitError;
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::membership::Roster;
-use crate::raft::membership::folder_identity::{forgot, removed};
-use crate::raft::network::{Links, question_to, reply_from};
-use crate::raft::node_lease::{TIMED, incarnations};
-use crate::raft::submit::questions;
+use crate::raft::membership::MemberRoster;
+use crate::raft::membership::peer_identities::{lost_directory_message, removed};
+use crate::raft::network::peer_requests;
+use crate::raft::network::{PeerLinks, decode_reply, encode_request};
+use crate::raft::node_lease::{TIMED_FENCING_DELAY, incarnations};
 use crate::state::limits;
 use crate::version;
 
 /// How long one attempt to join may take; attempts go on until there is a quorum.
-const JOIN_LIMIT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the others have to fence this node's earlier life, if the end of its process is no proof. They need a
 /// second or two. After all nodes were stopped, no other node can do it.
-const OTHERS_FENCE: Duration = Duration::from_secs(5);
+const FENCE_BY_PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node may join if it reaches the end of the log within this time, so that it renews before it is missed.
-const CLOSE: Duration = Duration::from_millis(250);
+const CAUGHT_UP_READ_TIME_MAX: Duration = Duration::from_millis(250);
 /// How often the state is checked for the end of the earlier life.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a fencer of this node's own brought no proof.
-const FENCE_AGAIN: Duration = Duration::from_secs(1);
+const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long another node may take to show that it serves.
-const PEER_ANSWER: Duration = Duration::from_secs(1);
+const PEER_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node waits for its storage before it reports that, and the pause between two reports.
-const REPORT_PAUSE: Duration = Duration::from_secs(1);
+const VOLUME_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node without a quorum logs which members are missing.
-const SAY_AGAIN: Duration = Duration::from_secs(5);
+const MISSING_MEMBERS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a node that waits to be made a member checks whether it is one.
-const WAIT_ROUND: Duration = Duration::from_millis(50);
+const ADMISSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Starting {
+impl MemberStartup {
     /// Waits until the node is a member and has a log, which from then on must be there.
-    pub(super) async fn be_brought_in(
+    pub(super) async fn wait_for_admission(
         &mut self,
         raft: &Raft,
         log: &LogHealth,
     ) -> Result<(), StartError> {
         let fatal = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
-        if self.folder.is_initialized() {
+        if self.data_directory.is_initialized() {
             return Ok(());
         }
         let node = self.config.node.0;
@@ -62,57 +62,60 @@ impl Starting {
              {address}» on one of its nodes"
         );
         while !raft.is_initialized().await.map_err(|error| fatal(&error))? {
-            sleep(WAIT_ROUND).await;
+            sleep(ADMISSION_POLL_INTERVAL).await;
         }
         log.flush().await.map_err(|error| fatal(&error))?;
-        self.folder.set_initialized().await?;
+        self.data_directory.set_initialized().await?;
         Ok(())
     }
 
     /// Joins the cluster, and repeats that until the join is applied here.
-    pub(super) async fn join(&self, parts: &Parts) -> Result<(NodeLife, u32), StartError> {
-        let replica = &parts.submitter.replica;
-        while !incarnations::is_founded(&replica.state()) {
+    pub(super) async fn join(
+        &self,
+        services: &StartupServices,
+    ) -> Result<(NodeIncarnation, u32), StartError> {
+        let replica = &services.submitter.replica;
+        while !incarnations::is_bootstrapped(&replica.state()) {
             sleep(Duration::from_millis(20)).await;
         }
         let node = self.config.node;
         if self.is_arbiter() {
             tracing::info!(%node, "this node votes as an arbiter");
-            return Ok((NodeLife { node, incarnation: Incarnation(0) }, 0));
+            return Ok((NodeIncarnation { node, number: Incarnation(0) }, 0));
         }
         if replica.state().is_removed(node) {
-            return Err(StartError::TurnedAway(removed(node.0)));
+            return Err(StartError::Rejected(removed(node.0)));
         }
         if let Some(max_delay) = self.ports.storage.max_rejoin_delay() {
-            self.readmit(parts, max_delay).await?;
+            self.readmit(services, max_delay).await?;
         }
-        self.wait_for_storage(parts).await;
-        self.catch_up(parts).await?;
+        self.wait_for_storage(services).await;
+        self.catch_up(services).await?;
         let mut id = self.join_id();
         let identity = self.identity();
         let mut command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
         loop {
-            match parts.submitter.submit_as(id, command.clone(), JOIN_LIMIT).await {
-                Ok(Outcome::Joined { incarnation, session_prefix }) => {
-                    tracing::info!(%node, %incarnation, "this node has joined the cluster");
-                    return Ok((NodeLife { node, incarnation }, session_prefix));
+            match services.submitter.submit_as(id, command.clone(), JOIN_TIMEOUT).await {
+                Ok(Outcome::Joined { incarnation: number, session_prefix }) => {
+                    tracing::info!(%node, incarnation = %number, "this node has joined the cluster");
+                    return Ok((NodeIncarnation { node, number }, session_prefix));
                 }
                 // This process holds the data directory. That does not show what the storage still has to carry out for
                 // the earlier process.
-                Ok(Outcome::Refused(Refusal::NodeLives)) => {
-                    let proof = self.await_end_of_earlier_life(parts).await;
+                Ok(Outcome::Refused(CommandRefusal::NodeLives)) => {
+                    let proof = self.wait_for_previous_incarnation_end(services).await;
                     let identity = self.identity();
                     command = Command::JoinNode { node, identity, proof };
                     id = self.join_id();
                 }
-                Ok(Outcome::Refused(Refusal::OtherFolder)) => {
-                    return Err(StartError::TurnedAway(forgot(node.0)));
+                Ok(Outcome::Refused(CommandRefusal::OtherDirectory)) => {
+                    return Err(StartError::Rejected(lost_directory_message(node.0)));
                 }
-                Ok(Outcome::Refused(Refusal::Removed)) => {
-                    return Err(StartError::TurnedAway(removed(node.0)));
+                Ok(Outcome::Refused(CommandRefusal::Removed)) => {
+                    return Err(StartError::Rejected(removed(node.0)));
                 }
-                Ok(Outcome::Refused(Refusal::OldVersion)) => {
-                    return Err(StartError::TurnedAway(too_old(node)));
+                Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {
+                    return Err(StartError::Rejected(version_too_old_message(node)));
                 }
                 Ok(Outcome::Refused(refusal)) => return Err(StartError::JoinRefused(refusal)),
                 Ok(other) => {
@@ -131,28 +134,30 @@ impl Starting {
 
     /// Waits until the node has all of its volumes, because any life may be given storage steps of other nodes. Meanwhile
     /// the node votes, and the log records what it waits for.
-    async fn wait_for_storage(&self, parts: &Parts) {
-        let mut next_report = Instant::now() + REPORT_PAUSE;
+    async fn wait_for_storage(&self, services: &StartupServices) {
+        let mut next_report = Instant::now() + VOLUME_REPORT_INTERVAL;
         loop {
-            let mut troubles = self.ports.storage.troubles();
+            let mut troubles = self.ports.storage.volume_troubles();
             if troubles.is_empty() {
-                parts.waits_for_storage.store(false, Ordering::Release);
+                services.waits_for_storage.store(false, Ordering::Release);
                 return;
             }
             if Instant::now() >= next_report {
-                parts.waits_for_storage.store(true, Ordering::Release);
-                limits::fit_volume_troubles(&mut troubles);
-                let state = parts.submitter.replica.state();
-                let is_news = state
+                services.waits_for_storage.store(true, Ordering::Release);
+                limits::truncate_volume_troubles(&mut troubles);
+                let state = services.submitter.replica.state();
+                let has_changed = state
                     .node(self.config.node)
                     .is_some_and(|record| record.has_ended() && record.volume_troubles != troubles);
-                if is_news && state.version() >= version::VOLUME_HEALTH {
+                if has_changed && state.version() >= version::VOLUME_HEALTH {
                     let command = Command::ReportVolumes { troubles };
-                    let outcome =
-                        parts.submitter.submit_as(self.join_id(), command, REPORT_PAUSE).await;
+                    let outcome = services
+                        .submitter
+                        .submit_as(self.join_id(), command, VOLUME_REPORT_INTERVAL)
+                        .await;
                     tracing::debug!(?outcome, "reported the volumes that this node waits for");
                 }
-                next_report = Instant::now() + REPORT_PAUSE;
+                next_report = Instant::now() + VOLUME_REPORT_INTERVAL;
             }
             sleep(STATE_POLL_INTERVAL).await;
         }
@@ -161,17 +166,17 @@ impl Starting {
     /// Follows the log until it lags only a little. For the others, a life begins when its join is committed. For the
     /// node itself, it begins when the node has applied the join. A node that lags far behind would be suspected before
     /// it could renew.
-    async fn catch_up(&self, parts: &Parts) -> Result<(), StartError> {
+    async fn catch_up(&self, services: &StartupServices) -> Result<(), StartError> {
         loop {
-            let begun = Instant::now();
-            match parts.submitter.read_index(JOIN_LIMIT).await {
-                Ok(()) if begun.elapsed() < CLOSE => return Ok(()),
+            let started_at = Instant::now();
+            match services.submitter.read_index(JOIN_TIMEOUT).await {
+                Ok(()) if started_at.elapsed() < CAUGHT_UP_READ_TIME_MAX => return Ok(()),
                 Ok(()) => tracing::info!(
-                    took = ?begun.elapsed(),
+                    took = ?started_at.elapsed(),
                     "this node has caught up with the log"
                 ),
                 Err(SubmitError::Unknown) => {
-                    let applied = parts.submitter.replica.applied();
+                    let applied = services.submitter.replica.applied_index();
                     tracing::info!(
                         applied,
                         "no quorum yet, or this node is still far behind the log"
@@ -183,12 +188,16 @@ impl Starting {
     }
 
     /// Logs repeatedly which members are missing for a quorum.
-    pub(super) async fn say_who_is_missing(&self, roster: &Roster, links: &Links) -> Infallible {
+    pub(super) async fn log_missing_members(
+        &self,
+        roster: &MemberRoster,
+        links: &PeerLinks,
+    ) -> Infallible {
         loop {
-            sleep(SAY_AGAIN).await;
-            for (member, why) in links.unreached(&roster.members()).await {
+            sleep(MISSING_MEMBERS_LOG_INTERVAL).await;
+            for (member, reason) in links.unreachable_members(&roster.members()).await {
                 tracing::warn!(
-                    "waiting for a quorum: node {} at {} does not answer: {why}. Start it, or \
+                    "waiting for a quorum: node {} at {} does not answer: {reason}. Start it, or \
                      repair the network to it",
                     member.node,
                     member.address
@@ -199,7 +208,7 @@ impl Starting {
 
     fn identity(&self) -> NodeIdentity {
         NodeIdentity {
-            storage_clients: self.ports.storage.clients(),
+            storage_clients: self.ports.storage.storage_clients(),
             ..self.config.identity.clone()
         }
     }
@@ -212,67 +221,74 @@ impl Starting {
 
     /// Waits until another node has fenced this node's earlier life. This one does so only if that cannot hit itself, or
     /// no other node runs that could. Returns the proof for the join.
-    pub(super) async fn await_end_of_earlier_life(&self, parts: &Parts) -> FenceProof {
+    pub(super) async fn wait_for_previous_incarnation_end(
+        &self,
+        services: &StartupServices,
+    ) -> FenceProof {
         let node = self.config.node;
-        let replica = &parts.submitter.replica;
+        let replica = &services.submitter.replica;
         tracing::info!(%node, "waiting until this node's earlier incarnation is fenced");
-        let others = match parts.changes.roster.members().len() {
+        let peers_timeout = match services.member_changes.roster.members().len() {
             0 | 1 => Duration::ZERO,
-            _ => OTHERS_FENCE,
+            _ => FENCE_BY_PEERS_TIMEOUT,
         };
-        let mut told = None;
-        let begun = Instant::now();
-        let others_until = begun + others;
+        let mut exit_reported_for = None;
+        let started_at = Instant::now();
+        let peers_deadline = started_at + peers_timeout;
         loop {
             let state = replica.state();
-            let Some((life, record)) = state.node(node).map(|record| (record.life(node), record))
+            let Some((incarnation, record)) =
+                state.node(node).map(|record| (record.node_incarnation(node), record))
             else {
                 return FenceProof::Rejoined;
             };
             if record.has_ended() {
                 return FenceProof::Rejoined;
             }
-            if told.replace(life) != Some(life) {
+            if exit_reported_for.replace(incarnation) != Some(incarnation) {
                 // Enough for volumes where the end of the process is a proof.
-                self.note_proof(parts, life, FenceProof::Rejoined, Vec::new()).await;
+                self.submit_proof(services, incarnation, FenceProof::Rejoined, Vec::new()).await;
                 continue;
             }
             // The earlier process has been gone for as long as this one runs.
-            if begun.elapsed() >= TIMED && state.is_over_by_time(life) {
-                return FenceProof::LeaseOver;
+            if started_at.elapsed() >= TIMED_FENCING_DELAY
+                && state.can_be_fenced_by_time(incarnation)
+            {
+                return FenceProof::LeaseExpired;
             }
             // A command that cuts the host off, or turns it off, would hit this life, too.
             let fencer = &self.ports.fencer;
-            let is_harmless = fencer.has_rebooted_since(&record.identity)
+            let spares_this_node = fencer.has_rebooted_since(&record.identity)
                 || fencer.spares_successor(&record.identity);
-            if !is_harmless && Instant::now() < others_until {
+            if !spares_this_node && Instant::now() < peers_deadline {
                 sleep(STATE_POLL_INTERVAL).await;
                 continue;
             }
-            if !is_harmless && self.is_another_node_serving(parts).await {
+            if !spares_this_node && self.is_another_node_serving(services).await {
                 sleep(STATE_POLL_INTERVAL).await;
                 continue;
             }
-            match self.fence_earlier_life(parts, life, &record.identity).await {
+            match self.fence_previous_incarnation(services, incarnation, &record.identity).await {
                 Some(proof) => return proof,
-                None => sleep(FENCE_AGAIN).await,
+                None => sleep(FENCE_RETRY_INTERVAL).await,
             }
         }
     }
 
     /// True if the life of another node answers. After all nodes were stopped, the log still shows their lives as live.
-    async fn is_another_node_serving(&self, parts: &Parts) -> bool {
+    async fn is_another_node_serving(&self, services: &StartupServices) -> bool {
         // Every version passes an empty barrier at once, but only while it serves.
         let request = PeerRequest::Barrier { file: FileKey::default(), index: 0 };
-        let state = parts.submitter.replica.state();
+        let state = services.submitter.replica.state();
         for (node, record) in state.nodes() {
             if node == self.config.node || record.has_ended() {
                 continue;
             }
-            let question = question_to(0, PEER_ANSWER, &request);
-            let answer =
-                questions::ask(&parts.submitter.links, node.0, question, PEER_ANSWER).await;
-            if answer.is_ok_and(|answer| reply_from(answer) == PeerReply::Done) {
+            let message = encode_request(0, PEER_REPLY_TIMEOUT, &request);
+            let reply =
+                peer_requests::send(&services.submitter.links, node.0, message, PEER_REPLY_TIMEOUT)
+                    .await;
+            if reply.is_ok_and(|reply| decode_reply(reply) == PeerReply::Done) {
                 return true;
             }
         }
@@ -281,27 +297,30 @@ impl Starting {
 
     /// Fences each group of volumes. The last proof is returned for the join, so that both are one entry. Those before
     /// it are submitted as they come. None: a proof is missing.
-    async fn fence_earlier_life(
+    async fn fence_previous_incarnation(
         &self,
-        parts: &Parts,
-        life: NodeLife,
+        services: &StartupServices,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
     ) -> Option<FenceProof> {
-        let held = parts.submitter.replica.state().volumes_held_by(life);
+        let held_volumes = services.submitter.replica.state().volumes_used_by(incarnation);
         let fencer = &self.ports.fencer;
-        let groups = fencer.groups(&held);
-        let mut missing = groups.len();
-        let mut proofs: FuturesUnordered<_> = groups
-            .iter()
-            .map(|volumes| async move { (volumes, fencer.fence(life, identity, volumes).await) })
-            .collect();
+        let groups = fencer.volume_groups(&held_volumes);
+        let mut missing_proofs = groups.len();
+        let mut proofs: FuturesUnordered<_> =
+            groups
+                .iter()
+                .map(|volumes| async move {
+                    (volumes, fencer.fence(incarnation, identity, volumes).await)
+                })
+                .collect();
         while let Some((volumes, proof)) = proofs.next().await {
             match proof {
-                Ok(proof) if missing == 1 => return Some(proof),
+                Ok(proof) if missing_proofs == 1 => return Some(proof),
                 Ok(proof) => {
-                    missing -= 1;
-                    let volumes = proof.about(volumes);
-                    self.note_proof(parts, life, proof, volumes).await;
+                    missing_proofs -= 1;
+                    let volumes = proof.covered_volumes(volumes);
+                    self.submit_proof(services, incarnation, proof, volumes).await;
                 }
                 Err(error) => {
                     tracing::warn!(
@@ -315,17 +334,17 @@ impl Starting {
         None
     }
 
-    pub(super) async fn note_proof(
+    pub(super) async fn submit_proof(
         &self,
-        parts: &Parts,
-        life: NodeLife,
+        services: &StartupServices,
+        incarnation: NodeIncarnation,
         proof: FenceProof,
         volumes: Vec<VolumeId>,
     ) {
-        let command = Command::FenceNode { life, proof, volumes };
-        let outcome = parts.submitter.submit_as(self.join_id(), command, JOIN_LIMIT).await;
+        let command = Command::FenceNode { incarnation, proof, volumes };
+        let outcome = services.submitter.submit_as(self.join_id(), command, JOIN_TIMEOUT).await;
         tracing::info!(
-            ?life,
+            life = ?incarnation,
             ?outcome,
             "submitted a proof that this node's earlier incarnation has ended"
         );
@@ -333,7 +352,7 @@ impl Starting {
 }
 
 /// The message about a node whose program is older than the others'.
-fn too_old(node: NodeId) -> String {
+fn version_too_old_message(node: NodeId) -> String {
     format!(
         "the other nodes run a newer Holdfast, and use functions that node {node} does not have: \
          update its program, too"

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use holdfast_proto::types::Incarnation;
 use tokio::time::sleep;
 
-use super::start::{Parts, StartError, Starting};
+use super::start::{MemberStartup, StartError, StartupServices};
 use crate::handle::SubmitError;
 use crate::planted::{self, PlantedBug};
-use crate::raft::membership::folder_identity::forgot;
-use crate::state::{NodeEnd, NodeRecord, NodeStatus};
+use crate::raft::membership::peer_identities::lost_directory_message;
+use crate::state::{IncarnationEnd, NodeRecord, NodeStatus};
 
 /// Where the node's store keeps its [`FenceHistory`].
 const HISTORY_KEY: &[u8] = b"node/fence-history";
@@ -22,63 +22,65 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// How long a node must have run without a fence for earlier ones to be forgotten.
 const STABLE_TIME: Duration = Duration::from_secs(600);
 /// How long one attempt to read the current state may take.
-const READ_LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a proof that the log has not taken.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-impl Starting {
+impl MemberStartup {
     /// Ends the earlier life, waits if the node flaps, and lets the host restore its storage.
     pub(super) async fn readmit(
         &self,
-        parts: &Parts,
+        services: &StartupServices,
         max_delay: Duration,
     ) -> Result<(), StartError> {
         // A state that is current once is enough. Clients wait for what follows.
-        while let Err(error) = parts.submitter.read_index(READ_LIMIT).await {
+        while let Err(error) = services.submitter.read_index(READ_TIMEOUT).await {
             match error {
                 SubmitError::Unknown => tracing::info!("no quorum yet"),
                 SubmitError::Ended => return Err(StartError::Closed),
             }
         }
-        let earlier = self.end_earlier_life(parts).await?;
-        let fenced = earlier.filter(|record| record.status != NodeStatus::Ended(NodeEnd::Left));
+        let earlier = self.end_previous_incarnation(services).await?;
+        let fenced =
+            earlier.filter(|record| record.status != NodeStatus::Ended(IncarnationEnd::Left));
         if let Some(record) = &fenced {
             if planted::is(PlantedBug::FenceIsPermanent) {
                 return Ok(());
             }
-            self.delay_return(record.incarnation, max_delay).await;
+            self.delay_rejoin(record.incarnation, max_delay).await;
         }
         self.ports.storage.restore(fenced.map(|record| record.identity));
         Ok(())
     }
 
     /// Returns the record of the earlier life when the log has its end. `None` if there was no such life.
-    async fn end_earlier_life(&self, parts: &Parts) -> Result<Option<NodeRecord>, StartError> {
+    async fn end_previous_incarnation(
+        &self,
+        services: &StartupServices,
+    ) -> Result<Option<NodeRecord>, StartError> {
         let node = self.config.node;
-        let latest = || parts.submitter.replica.state().node(node).cloned();
-        let standing = || latest().filter(|record| !record.has_ended());
-        while let Some(record) = standing() {
+        let latest = || services.submitter.replica.state().node(node).cloned();
+        let unfenced = || latest().filter(|record| !record.has_ended());
+        while let Some(record) = unfenced() {
             // Only the holder of the same data directory knows that the earlier process has ended.
-            if record
-                .identity
-                .folder
-                .is_some_and(|folder| Some(folder) != self.config.identity.folder)
-            {
-                return Err(StartError::TurnedAway(forgot(node.0)));
+            if record.identity.data_directory_id.is_some_and(|directory_id| {
+                Some(directory_id) != self.config.identity.data_directory_id
+            }) {
+                return Err(StartError::Rejected(lost_directory_message(node.0)));
             }
-            let proof = self.await_end_of_earlier_life(parts).await;
-            if standing().is_some() {
-                self.note_proof(parts, record.life(node), proof, Vec::new()).await;
+            let proof = self.wait_for_previous_incarnation_end(services).await;
+            if unfenced().is_some() {
+                self.submit_proof(services, record.node_incarnation(node), proof, Vec::new()).await;
             }
-            if standing().is_some() {
-                sleep(RETRY).await;
+            if unfenced().is_some() {
+                sleep(RETRY_PAUSE).await;
             }
         }
         Ok(latest())
     }
 
     /// The history only damps flapping. A store that fails does not keep the node out.
-    async fn delay_return(&self, fenced: Incarnation, max_delay: Duration) {
+    async fn delay_rejoin(&self, fenced: Incarnation, max_delay: Duration) {
         let kv = &self.ports.kv;
         let stored = kv.get(HISTORY_KEY).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read how often this node was fenced");
@@ -114,7 +116,7 @@ struct FenceHistory {
     /// The last life that was counted.
     incarnation: u64,
     /// When the node may join after that life, in milliseconds since 1970.
-    return_millis: u64,
+    rejoin_at_millis: u64,
 }
 
 impl FenceHistory {
@@ -122,23 +124,23 @@ impl FenceHistory {
         if self.incarnation == fenced.0 {
             return self;
         }
-        let was_stable = now >= Duration::from_millis(self.return_millis) + STABLE_TIME;
+        let was_stable = now >= Duration::from_millis(self.rejoin_at_millis) + STABLE_TIME;
         let earlier = if was_stable { 0 } else { self.fences };
         let delay = match earlier.checked_sub(1) {
             None => Duration::ZERO,
             Some(doublings) => (FIRST_DELAY * (1 << doublings.min(20))).min(max_delay),
         };
-        let return_millis = u64::try_from((now + delay).as_millis()).unwrap_or(u64::MAX);
-        FenceHistory { fences: earlier.saturating_add(1), incarnation: fenced.0, return_millis }
+        let rejoin_at_millis = u64::try_from((now + delay).as_millis()).unwrap_or(u64::MAX);
+        FenceHistory { fences: earlier.saturating_add(1), incarnation: fenced.0, rejoin_at_millis }
     }
 
     /// At most `max_delay`, even if the clock was set back.
     fn remaining_delay(&self, now: Duration, max_delay: Duration) -> Duration {
-        Duration::from_millis(self.return_millis).saturating_sub(now).min(max_delay)
+        Duration::from_millis(self.rejoin_at_millis).saturating_sub(now).min(max_delay)
     }
 
     fn encode(&self) -> Bytes {
-        [self.fences, self.incarnation, self.return_millis]
+        [self.fences, self.incarnation, self.rejoin_at_millis]
             .into_iter()
             .flat_map(u64::to_le_bytes)
             .collect()
@@ -146,8 +148,8 @@ impl FenceHistory {
 
     fn decode(bytes: &[u8]) -> Option<FenceHistory> {
         let fields: [[u8; 8]; 3] = bytes.as_chunks().0.try_into().ok()?;
-        let [fences, incarnation, return_millis] = fields.map(u64::from_le_bytes);
-        Some(FenceHistory { fences, incarnation, return_millis })
+        let [fences, incarnation, rejoin_at_millis] = fields.map(u64::from_le_bytes);
+        Some(FenceHistory { fences, incarnation, rejoin_at_millis })
     }
 }
 
@@ -163,9 +165,9 @@ mod tests {
         let mut history = FenceHistory::default();
         let mut now = BEGIN;
         let mut delays = Vec::new();
-        for (life, uptime) in (1..).zip([60, 60, 60, 60, 60, 60, 60, 599, 600, 60]) {
+        for (incarnation, uptime) in (1..).zip([60, 60, 60, 60, 60, 60, 60, 599, 600, 60]) {
             now += Duration::from_secs(uptime);
-            let stored = history.after_fence(Incarnation(life), now, MAX).encode();
+            let stored = history.after_fence(Incarnation(incarnation), now, MAX).encode();
             history = FenceHistory::decode(&stored).unwrap();
             let delay = history.remaining_delay(now, MAX);
             now += delay;
@@ -177,7 +179,7 @@ mod tests {
     #[test]
     fn a_restart_during_the_delay_does_not_prolong_it() {
         let flapping =
-            FenceHistory { fences: 4, incarnation: 1, return_millis: BEGIN.as_secs() * 1000 };
+            FenceHistory { fences: 4, incarnation: 1, rejoin_at_millis: BEGIN.as_secs() * 1000 };
         let history = flapping.after_fence(Incarnation(2), BEGIN, MAX);
         let later = BEGIN + Duration::from_secs(3);
         let again = history.after_fence(Incarnation(2), later, MAX);

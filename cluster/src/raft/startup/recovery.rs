@@ -12,29 +12,29 @@ use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
-use super::folder::{Folder, FolderError};
+use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
 use crate::command::{Command, FenceProof, SubmitId};
 use crate::disk::Disk;
 use crate::encoding::{self, EncodingError};
-use crate::kv::Kv;
+use crate::kv::KeyValueStore;
 use crate::outcome::Outcome;
-use crate::ports::Random;
+use crate::ports::RandomSource;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::storage::snapshot_store::SnapshotStore;
 use crate::raft::storage::type_config::{
     CommandBytes, CommittedLeaderId, Entry, LogId, Membership, PeerNode, Vote,
 };
-use crate::state::{Entry as StateEntry, State};
-use crate::wal::{Position, WalConfig, WalError};
+use crate::state::{ClusterState, CommandEntry as StateEntry};
+use crate::wal::{LogPosition, WalConfig, WalError};
 
 /// The version since which the state records the marks of volumes.
-const MARKS_VERSION: u32 = 4;
+const VOLUME_IDS_VERSION: u32 = 4;
 
 /// Why a data directory cannot be read, or not become a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    DataDirectory(#[from] DirectoryRecordError),
     #[error("the log cannot be used: {0}")]
     Log(#[from] WalError),
     #[error("the data directory cannot be used: {0}")]
@@ -42,52 +42,55 @@ pub enum RecoveryError {
     #[error("the state cannot be read: {0}. If a newer Holdfast ran here, use that one")]
     State(#[from] EncodingError),
     #[error("entries of the log are missing before entry {0}: the data directory is damaged")]
-    Gap(u64),
+    MissingEntries(u64),
     #[error("node {0} has no part in the files of its cluster: it is an arbiter, or never joined")]
     NoServer(NodeId),
     #[error("node {0} is the only member already: there is nothing to recover. Start it")]
-    Alone(NodeId),
+    OnlyMember(NodeId),
     #[error("the state refuses to go on without the other nodes: {0}")]
     Refused(String),
 }
 
 /// A data directory whose node does not run, with the state in it.
-pub struct Survivor {
-    folder: Folder,
+pub struct SurvivingNode {
+    data_directory: DataDirectoryRecord,
     log: LogStore,
-    state: State,
-    last: Position,
+    state: ClusterState,
+    last: LogPosition,
     members: BTreeMap<u64, PeerNode>,
 }
 
-impl Survivor {
+impl SurvivingNode {
     /// Reads a data directory. The caller holds its lock.
     ///
     /// # Errors
     /// See [`RecoveryError`].
-    pub async fn open(kv: Arc<dyn Kv>, disk: Arc<dyn Disk>) -> Result<Survivor, RecoveryError> {
-        let folder = Folder::open(kv.clone()).await?;
-        let log = LogStore::open(disk, folder.log_identity(), WalConfig::default()).await?;
-        let mut survivor = Survivor {
-            folder,
+    pub async fn open(
+        kv: Arc<dyn KeyValueStore>,
+        disk: Arc<dyn Disk>,
+    ) -> Result<SurvivingNode, RecoveryError> {
+        let data_directory = DataDirectoryRecord::open(kv.clone()).await?;
+        let log = LogStore::open(disk, data_directory.log_identity(), WalConfig::default()).await?;
+        let mut survivor = SurvivingNode {
+            data_directory,
             log,
-            state: State::default(),
-            last: Position { term: 0, index: 0 },
+            state: ClusterState::default(),
+            last: LogPosition { term: 0, index: 0 },
             members: BTreeMap::new(),
         };
         let mut next = 0;
         if let Some(saved) = SnapshotStore::new(kv).load().await? {
             survivor.state = encoding::decode_snapshot(&saved.snapshot)?;
-            survivor.note_members(saved.meta.last_membership.membership());
+            survivor.set_members(saved.meta.last_membership.membership());
             if let Some(last) = saved.meta.last_log_id {
-                survivor.last = Position { term: last.leader_id.term, index: last.index };
+                survivor.last = LogPosition { term: last.leader_id.term, index: last.index };
                 next = last.index + 1;
             }
         }
         if let Some(purged) = survivor.log.wal().state().purged
             && purged.index >= next
         {
-            return Err(RecoveryError::Gap(purged.index));
+            return Err(RecoveryError::MissingEntries(purged.index));
         }
         survivor.replay(next).await?;
         Ok(survivor)
@@ -98,10 +101,10 @@ impl Survivor {
         let mut entries = reader.entries_stream(next..).await;
         while let Some(entry) = entries.next().await {
             let Entry { log_id, payload } = entry?;
-            self.last = Position { term: log_id.leader_id.term, index: log_id.index };
+            self.last = LogPosition { term: log_id.leader_id.term, index: log_id.index };
             match payload {
                 EntryPayload::Blank => {}
-                EntryPayload::Membership(membership) => self.note_members(&membership),
+                EntryPayload::Membership(membership) => self.set_members(&membership),
                 EntryPayload::Normal(CommandBytes(bytes)) => {
                     self.state.apply(log_id.index, &encoding::decode_entry(&bytes)?);
                 }
@@ -110,17 +113,17 @@ impl Survivor {
         Ok(())
     }
 
-    fn note_members(&mut self, membership: &Membership) {
+    fn set_members(&mut self, membership: &Membership) {
         self.members = membership.nodes().map(|(node, peer)| (*node, peer.clone())).collect();
     }
 
     /// The node to which the data directory belongs.
     pub fn node(&self) -> NodeId {
-        self.folder.node()
+        self.data_directory.node()
     }
 
     /// The state after the last entry in the log, decided or not.
-    pub fn state(&self) -> &State {
+    pub fn state(&self) -> &ClusterState {
         &self.state
     }
 
@@ -130,7 +133,7 @@ impl Survivor {
     }
 
     /// The other nodes of the cluster, and their addresses if they are members.
-    pub fn others(&self) -> BTreeMap<NodeId, Option<String>> {
+    pub fn other_nodes(&self) -> BTreeMap<NodeId, Option<String>> {
         let members = self.members.iter();
         let members = members.map(|(node, peer)| (NodeId(*node), Some(peer.addr.clone())));
         let mut others: BTreeMap<_, _> = self.state.nodes().map(|(node, _)| (node, None)).collect();
@@ -146,16 +149,16 @@ impl Survivor {
     /// See [`RecoveryError`]. Nothing is changed then, unless the log fails.
     pub async fn take_over(
         mut self,
-        marks: &BTreeMap<VolumeId, Guid>,
-        random: &dyn Random,
+        volume_ids: &BTreeMap<VolumeId, Guid>,
+        random: &dyn RandomSource,
     ) -> Result<(), RecoveryError> {
         let node = self.node();
-        if self.others().is_empty() {
-            return Err(RecoveryError::Alone(node));
+        if self.other_nodes().is_empty() {
+            return Err(RecoveryError::OnlyMember(node));
         }
         let peer = self.members.get(&node.0).filter(|peer| !peer.arbiter).cloned();
         let peer = peer.ok_or(RecoveryError::NoServer(node))?;
-        let commands = self.commands(marks, random)?;
+        let commands = self.recovery_entries(volume_ids, random)?;
         let members =
             Membership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, peer)]));
         let members = members.map_err(|error| RecoveryError::Refused(error.to_string()))?;
@@ -189,20 +192,23 @@ impl Survivor {
     }
 
     /// The commands that end and remove the other nodes, and mark the volumes anew. They are tried on the state.
-    fn commands(
+    fn recovery_entries(
         &self,
-        marks: &BTreeMap<VolumeId, Guid>,
-        random: &dyn Random,
+        volume_ids: &BTreeMap<VolumeId, Guid>,
+        random: &dyn RandomSource,
     ) -> Result<Vec<StateEntry>, RecoveryError> {
         let node = self.node();
         let own = self.state.node(node).ok_or(RecoveryError::NoServer(node))?;
         let identity = own.identity.clone();
         let proof = FenceProof::Command { exit_status: 0 };
-        let mut trial =
-            Trial { state: self.state.clone(), next: self.last.index + 2, done: Vec::new() };
+        let mut dry_run = DryRun {
+            state: self.state.clone(),
+            next_index: self.last.index + 2,
+            entries: Vec::new(),
+        };
         let mut submit = |command| {
             let sequence = random.next_u64() >> 1;
-            trial.submit(SubmitId { node, incarnation: Incarnation(0), sequence }, command)
+            dry_run.submit(SubmitId { node, incarnation: Incarnation(0), sequence }, command)
         };
         if own.has_ended() {
             // The state removes a node only if another one can inherit from it. This life ends when the node starts.
@@ -212,45 +218,54 @@ impl Survivor {
                 proof: FenceProof::Rejoined,
             })?;
         }
-        for other in self.others().into_keys() {
+        for other in self.other_nodes().into_keys() {
             if let Some(record) = self.state.node(other).filter(|record| !record.has_ended()) {
-                let life = record.life(other);
-                submit(Command::FenceNode { life, proof: proof.clone(), volumes: Vec::new() })?;
+                let incarnation = record.node_incarnation(other);
+                submit(Command::FenceNode {
+                    incarnation,
+                    proof: proof.clone(),
+                    volumes: Vec::new(),
+                })?;
             }
             submit(Command::RemoveNode { node: other })?;
         }
-        if self.state.version() >= MARKS_VERSION {
-            for (volume, mark) in marks {
-                submit(Command::MarkVolume { volume: *volume, mark: *mark, replace: true })?;
+        if self.state.version() >= VOLUME_IDS_VERSION {
+            for (volume, volume_id) in volume_ids {
+                submit(Command::RecordVolumeGuid {
+                    volume: *volume,
+                    guid: *volume_id,
+                    replace: true,
+                })?;
             }
         }
         // Nobody else is left to run a fence command, and the node must not run it against its own host.
-        if identity.fenced_by_command || !identity.volumes_by_command.is_empty() {
-            let life = trial.state.node(node).map(|record| record.life(node));
-            let life = life.ok_or(RecoveryError::NoServer(node))?;
+        if identity.requires_fence_command || !identity.fence_command_volumes.is_empty() {
+            let incarnation = dry_run.state.node(node).map(|record| record.node_incarnation(node));
+            let incarnation = incarnation.ok_or(RecoveryError::NoServer(node))?;
             let submit =
                 SubmitId { node, incarnation: Incarnation(0), sequence: random.next_u64() >> 1 };
-            trial.submit(submit, Command::FenceNode { life, proof, volumes: Vec::new() })?;
+            dry_run
+                .submit(submit, Command::FenceNode { incarnation, proof, volumes: Vec::new() })?;
         }
-        Ok(trial.done)
+        Ok(dry_run.entries)
     }
 }
 
 /// Applies entries to a copy of the state.
-struct Trial {
-    state: State,
-    next: u64,
-    done: Vec<StateEntry>,
+struct DryRun {
+    state: ClusterState,
+    next_index: u64,
+    entries: Vec<StateEntry>,
 }
 
-impl Trial {
+impl DryRun {
     fn submit(&mut self, submit: SubmitId, command: Command) -> Result<(), RecoveryError> {
         let entry = StateEntry { elapsed_nanos: 0, submit, command };
-        if let Outcome::Refused(refusal) = self.state.apply(self.next, &entry).outcome {
+        if let Outcome::Refused(refusal) = self.state.apply(self.next_index, &entry).outcome {
             return Err(RecoveryError::Refused(format!("{refusal:?} for {:?}", entry.command)));
         }
-        self.next += 1;
-        self.done.push(entry);
+        self.next_index += 1;
+        self.entries.push(entry);
         Ok(())
     }
 }

@@ -12,56 +12,59 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::folder::{Folder, FolderError};
-use super::founders::Founders;
-use super::starting_view::StartingView;
-use crate::command::NodeLife;
+use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
+use super::founders::FoundingMembers;
+use super::view::StartupView;
+use crate::command::NodeIncarnation;
 use crate::disk::Disk;
 use crate::handle::NodeLease;
-use crate::kv::Kv;
-use crate::outcome::Refusal;
+use crate::kv::KeyValueStore;
+use crate::outcome::CommandRefusal;
 use crate::peer::PeerHandler;
-use crate::ports::{Clock, Fencer, Random, StorageCheck};
+use crate::ports::{Clock, Fencer, RandomSource, StorageCheck};
 use crate::raft::Raft;
-use crate::raft::config::NodeConfig;
-use crate::raft::deciding::tick_alone;
+use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
-use crate::raft::log_health::{LogHealth, LogWatch};
-use crate::raft::membership::folder_identity::FolderIdentities;
-use crate::raft::membership::log_ends::OwnLog;
-use crate::raft::membership::{MemberChanges, Roster, finish_unfinished_changes, follow};
-use crate::raft::network::acceptor::{Acceptor, serve};
-use crate::raft::network::{
-    AddressRefused, HandshakeIdentity, Links, Listener, Network, describe, peer_socket,
+use crate::raft::log_health::{LogHealth, LogMonitor};
+use crate::raft::member::{ClusterMember, MemberServices};
+use crate::raft::membership::log_ends::OwnLogEnd;
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::membership::{
+    MemberChangeExecutor, MemberRoster, finish_unfinished_changes, track_membership,
 };
-use crate::raft::node::{Node, PeerServices};
-use crate::raft::node_lease::expiry::NodeLeaseExpiry;
-use crate::raft::node_lease::fencing::Fencing;
-use crate::raft::node_lease::leader_loop::{LeaderLoop, UnderWay, doubt_the_lost};
-use crate::raft::node_lease::lessor::Lessor;
-use crate::raft::node_lease::renewal::Renewal;
-use crate::raft::replica::{Effects, Replica};
-use crate::raft::shutdown::Shutdown;
+use crate::raft::network::acceptor::{PeerAcceptor, serve};
+use crate::raft::network::{
+    HandshakeIdentity, PeerAddressError, PeerLinks, PeerListener, RaftClientFactory,
+    format_error_chain, parse_peer_address,
+};
+use crate::raft::node_lease::expiry::GrantedLeases;
+use crate::raft::node_lease::fencing::FencingService;
+use crate::raft::node_lease::grantor::LeaseGrantor;
+use crate::raft::node_lease::leader_loop::{InFlightCommands, LeaderLoop, watch_lost_links};
+use crate::raft::node_lease::renewal::LeaseRenewer;
+use crate::raft::replica::{EffectReceiver, LocalReplica};
+use crate::raft::router::run_maintenance;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::storage::snapshot_store::SnapshotStore;
 use crate::raft::storage::state_machine::StateMachine;
-use crate::raft::submit::proposer::Proposer;
+use crate::raft::submit::proposer::EntryProposer;
 use crate::raft::submit::reconnect_limiter;
 use crate::raft::submit::submit_limiter::SubmitLimiter;
-use crate::raft::submit::submitter::Submitter;
-use crate::wal::{Position, WalConfig, WalError};
+use crate::raft::submit::submitter::CommandSubmitter;
+use crate::raft::task_scope::TaskScope;
+use crate::wal::{LogPosition, WalConfig, WalError};
 
 /// How long this host may take to get the address at which the other nodes find this one.
-const ADDRESS_WAIT: Duration = Duration::from_secs(30);
-const ADDRESS_LOOK: Duration = Duration::from_secs(1);
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
-    Folder(#[from] FolderError),
-    #[error("the data directory belongs to node {folder}, not to node {configured}")]
-    OtherNode { folder: NodeId, configured: NodeId },
+    DataDirectory(#[from] DirectoryRecordError),
+    #[error("the data directory belongs to node {stored}, not to node {configured}")]
+    OtherNode { stored: NodeId, configured: NodeId },
     #[error(
         "the data directory belongs to cluster {0}, but its log is gone. The node has lost its \
          votes and must not take part again: replace it («holdfast node replace»)"
@@ -74,7 +77,7 @@ pub enum StartError {
     )]
     SnapshotMissing { purged: u64, covered: u64 },
     #[error(transparent)]
-    Address(#[from] AddressRefused),
+    Address(#[from] PeerAddressError),
     #[error("node {0} is not among the members that its data directory names")]
     NotAMember(NodeId),
     #[error(
@@ -97,18 +100,23 @@ pub enum StartError {
     #[error("Raft does not run: {0}")]
     Raft(String),
     #[error("the cluster refuses this node: {0}")]
-    TurnedAway(String),
+    Rejected(String),
     #[error("the cluster refuses the join: {0:?}")]
-    JoinRefused(Refusal),
+    JoinRefused(CommandRefusal),
     #[error("the node was shut down before it had joined the cluster")]
     Closed,
 }
 
 /// Checks that the snapshot holds all purged entries. Entries are purged only once a durable snapshot holds them, so
 /// otherwise that snapshot is lost.
-fn check_covered(covered: Option<u64>, purged: Option<Position>) -> Result<(), StartError> {
+fn check_snapshot_covers_purged(
+    covered: Option<u64>,
+    purged: Option<LogPosition>,
+) -> Result<(), StartError> {
     match purged {
-        Some(Position { index: purged, .. }) if covered.is_none_or(|covered| covered < purged) => {
+        Some(LogPosition { index: purged, .. })
+            if covered.is_none_or(|covered| covered < purged) =>
+        {
             Err(StartError::SnapshotMissing { purged, covered: covered.unwrap_or(0) })
         }
         _ => Ok(()),
@@ -116,96 +124,111 @@ fn check_covered(covered: Option<u64>, purged: Option<Position>) -> Result<(), S
 }
 
 /// Checks the address of every member in the data directory, and returns this node's own.
-fn check_addresses(config: &NodeConfig, folder: &Folder) -> Result<SocketAddr, StartError> {
-    for address in folder.members().values() {
-        peer_socket(address, &config.security)?;
+fn check_addresses(
+    config: &MemberConfig,
+    data_directory: &DataDirectoryRecord,
+) -> Result<SocketAddr, StartError> {
+    for address in data_directory.members().values() {
+        parse_peer_address(address, &config.security)?;
     }
-    if !folder.members().contains_key(&config.node) {
+    if !data_directory.members().contains_key(&config.node) {
         return Err(StartError::NotAMember(config.node));
     }
-    Ok(peer_socket(&config.identity.peer_address, &config.security)?)
+    Ok(parse_peer_address(&config.identity.peer_address, &config.security)?)
 }
 
 /// The ports that a node needs.
-pub struct Ports {
+pub struct MemberPorts {
     /// The directory of the log.
     pub disk: Arc<dyn Disk>,
     /// The key-value store of the data directory.
-    pub kv: Arc<dyn Kv>,
+    pub kv: Arc<dyn KeyValueStore>,
     pub clock: Arc<dyn Clock>,
-    pub random: Arc<dyn Random>,
+    pub random: Arc<dyn RandomSource>,
     pub fencer: Arc<dyn Fencer>,
     pub storage: Arc<dyn StorageCheck>,
     pub peer_handler: Arc<dyn PeerHandler>,
 }
 
 /// A node that has joined.
-pub struct Started {
-    pub node: Arc<Node>,
+pub struct StartedMember {
+    pub node: Arc<ClusterMember>,
     /// The effects for this node, from the join on. Earlier ones are derived from the state.
-    pub effects: Effects,
+    pub effects: EffectReceiver,
 }
 
-impl Node {
+impl ClusterMember {
     /// Starts the node and joins the cluster. Returns once the join is applied here, which needs a quorum. The caller
     /// holds the exclusive lock of the data directory, which proves that earlier processes of this node have ended.
     ///
     /// # Errors
     /// See [`StartError`]. A missing quorum or missing storage is no error: the node waits for it.
-    pub async fn start(config: NodeConfig, ports: Ports) -> Result<Started, StartError> {
-        Node::start_visibly(config, ports, Arc::default()).await
+    pub async fn start(
+        config: MemberConfig,
+        ports: MemberPorts,
+    ) -> Result<StartedMember, StartError> {
+        ClusterMember::start_with_view(config, ports, Arc::default()).await
     }
 
-    /// Starts the node as [`Node::start`] does. Meanwhile, `view` shows what is in the data directory.
+    /// Starts the node as [`ClusterMember::start`] does. Meanwhile, `view` shows what is in the data directory.
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start_visibly(
-        config: NodeConfig,
-        ports: Ports,
-        view: Arc<StartingView>,
-    ) -> Result<Started, StartError> {
-        let folder = Folder::open(ports.kv.clone()).await?;
-        if folder.node() != config.node {
-            return Err(StartError::OtherNode { folder: folder.node(), configured: config.node });
+    pub async fn start_with_view(
+        config: MemberConfig,
+        ports: MemberPorts,
+        view: Arc<StartupView>,
+    ) -> Result<StartedMember, StartError> {
+        let data_directory = DataDirectoryRecord::open(ports.kv.clone()).await?;
+        if data_directory.node() != config.node {
+            return Err(StartError::OtherNode {
+                stored: data_directory.node(),
+                configured: config.node,
+            });
         }
-        let own_address = check_addresses(&config, &folder)?;
-        let closing = Arc::new(Shutdown::default());
-        let started =
-            Starting { config, ports, folder, closing: closing.clone(), own_address, view };
-        let result = started.run().await;
+        let own_address = check_addresses(&config, &data_directory)?;
+        let tasks = Arc::new(TaskScope::default());
+        let startup = MemberStartup {
+            config,
+            ports,
+            data_directory,
+            tasks: tasks.clone(),
+            own_address,
+            view,
+        };
+        let result = startup.run().await;
         if result.is_err() {
-            closing.close();
+            tasks.close();
         }
         result
     }
 }
 
 /// A node that is starting.
-pub(super) struct Starting {
-    pub(super) config: NodeConfig,
-    pub(super) ports: Ports,
-    pub(super) folder: Folder,
-    closing: Arc<Shutdown>,
+pub(super) struct MemberStartup {
+    pub(super) config: MemberConfig,
+    pub(super) ports: MemberPorts,
+    pub(super) data_directory: DataDirectoryRecord,
+    tasks: Arc<TaskScope>,
     own_address: SocketAddr,
-    view: Arc<StartingView>,
+    view: Arc<StartupView>,
 }
 
-impl Starting {
+impl MemberStartup {
     /// Binds this node's address. After a boot, the network may come up later than this node.
-    async fn listen(&self) -> Result<Listener, StartError> {
-        let begun = Instant::now();
+    async fn listen(&self) -> Result<PeerListener, StartError> {
+        let started_at = Instant::now();
         loop {
-            match Listener::bind(self.own_address).await {
+            match PeerListener::bind(self.own_address).await {
                 Err(error)
                     if error.kind() == io::ErrorKind::AddrNotAvailable
-                        && begun.elapsed() < ADDRESS_WAIT =>
+                        && started_at.elapsed() < ADDRESS_TIMEOUT =>
                 {
                     tracing::warn!(
                         address = %self.own_address,
                         "waiting until this host has the address of this node"
                     );
-                    sleep(ADDRESS_LOOK).await;
+                    sleep(ADDRESS_POLL_INTERVAL).await;
                 }
                 bound => {
                     let failed =
@@ -216,105 +239,121 @@ impl Starting {
         }
     }
 
-    async fn run(mut self) -> Result<Started, StartError> {
-        let folder = self.folder.identity(self.ports.random.as_ref()).await?;
-        self.config.identity.folder = Some(folder);
-        let waits = self.folder.joins() && !self.folder.is_initialized();
-        let roster =
-            Roster::new(self.config.node, self.folder.members(), self.folder.arbiters(), waits);
-        let speaker = self.handshake_identity(folder, &roster);
-        let (replica, effects) = Replica::new(self.config.node);
-        self.view.show(replica.clone());
-        let known = FolderIdentities::new(self.ports.kv.clone(), replica.clone());
+    async fn run(mut self) -> Result<StartedMember, StartError> {
+        let directory_id = self.data_directory.directory_id(self.ports.random.as_ref()).await?;
+        self.config.identity.data_directory_id = Some(directory_id);
+        let awaits_admission =
+            self.data_directory.joins_existing_cluster() && !self.data_directory.is_initialized();
+        let roster = MemberRoster::new(
+            self.config.node,
+            self.data_directory.members(),
+            self.data_directory.arbiters(),
+            awaits_admission,
+        );
+        let handshake = self.handshake_identity(directory_id, &roster);
+        let (replica, effects) = LocalReplica::new(self.config.node);
+        self.view.set_replica(replica.clone());
+        let identities = PeerIdentities::new(self.ports.kv.clone(), replica.clone());
         let (events_tx, events) = mpsc::unbounded_channel();
         let security = self.config.security.clone();
-        let closing = self.closing.clone();
-        let links = Links::new(speaker.clone(), security, events_tx, known.clone(), closing);
-        let (raft, log, led_term) = self.raft(&replica, &links, &speaker.log).await?;
+        let tasks = self.tasks.clone();
+        let links =
+            PeerLinks::new(handshake.clone(), security, events_tx, identities.clone(), tasks);
+        let (raft, log_health, led_term) =
+            self.start_raft(&replica, &links, &handshake.log_end).await?;
         // Before any contact with other nodes. They would tell a copy of a running node that it has lost its data
         // directory, which would mislead the administrator.
         let listener = self.listen().await?;
-        self.find_members(&raft, &roster, &links).await?;
-        let parts = self.assemble(&raft, &log, &replica, &links, (&speaker, &known));
-        let served = self.serve(listener, &speaker, &raft, &known, &parts);
-        self.initialize(&raft, &log, &speaker, (&links, &known)).await?;
+        self.load_members(&raft, &roster, &links).await?;
+        let services =
+            self.start_services(&raft, &log_health, &replica, &links, (&handshake, &identities));
+        let served = self.serve(listener, &handshake, &raft, &identities, &services);
+        self.initialize(&raft, &log_health, &handshake, (&links, &identities)).await?;
         if let Some(term) = led_term {
             let own = self.config.node.0;
-            self.closing.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
+            self.tasks.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
         }
-        self.closing.spawn(doubt_the_lost(parts.grants.clone(), parts.submitter.clone(), events));
+        self.tasks.spawn(watch_lost_links(
+            services.grantor.clone(),
+            services.submitter.clone(),
+            events,
+        ));
         let joined = async {
-            self.be_brought_in(&raft, &log).await?;
+            self.wait_for_admission(&raft, &log_health).await?;
             tokio::select! {
                 biased;
-                joined = self.join(&parts) => joined,
-                never = self.say_who_is_missing(&roster, &links) => match never {},
+                joined = self.join(&services) => joined,
+                never = self.log_missing_members(&roster, &links) => match never {},
             }
         };
-        let (life, session_prefix) = tokio::select! {
+        let (incarnation, session_prefix) = tokio::select! {
             biased;
-            why = served => {
-                let why = why.unwrap_or_else(|_| "stopped".to_owned());
-                return Err(StartError::Serve(self.own_address, why));
+            reason = served => {
+                let reason = reason.unwrap_or_else(|_| "stopped".to_owned());
+                return Err(StartError::Serve(self.own_address, reason));
             }
-            fatal = crate::raft::node::halted(raft.clone(), log.clone()) => {
+            fatal = crate::raft::member::halted(raft.clone(), log_health.clone()) => {
                 return Err(StartError::Raft(fatal));
             }
-            why = known.turned_away() => return Err(StartError::TurnedAway(why)),
+            reason = identities.turned_away() => return Err(StartError::Rejected(reason)),
             joined = joined => joined?,
         };
-        speaker.incarnation.store(life.incarnation.0, Ordering::Release);
+        handshake.incarnation.store(incarnation.number.0, Ordering::Release);
         if !self.is_arbiter() {
-            self.begin_life(life, &replica, &parts);
+            self.start_incarnation(incarnation, &replica, &services);
         }
-        let node = Node {
-            life,
+        let node = ClusterMember {
+            incarnation,
             session_prefix,
             raft,
             replica,
-            submitter: parts.submitter,
-            reads: Default::default(),
-            log,
+            submitter: services.submitter,
+            read_batcher: Default::default(),
+            log_health,
             links,
             roster,
-            changes: parts.changes,
-            known,
+            member_changes: services.member_changes,
+            identities,
             peer_handler: self.ports.peer_handler.clone(),
-            grants: parts.grants,
-            fencing: parts.fencing,
-            closing: self.closing.clone(),
+            grantor: services.grantor,
+            fencing: services.fencing,
+            tasks: self.tasks.clone(),
         };
         let node = Arc::new(node);
-        self.closing.spawn(node.clone().watch_raft());
-        self.closing.spawn(node.clone().watch_turned_away());
-        Ok(Started { node, effects })
+        self.tasks.spawn(node.clone().watch_raft());
+        self.tasks.spawn(node.clone().watch_rejection());
+        Ok(StartedMember { node, effects })
     }
 
-    fn handshake_identity(&self, folder: Guid, roster: &Arc<Roster>) -> HandshakeIdentity {
+    fn handshake_identity(
+        &self,
+        directory_id: Guid,
+        roster: &Arc<MemberRoster>,
+    ) -> HandshakeIdentity {
         HandshakeIdentity {
-            cluster_id: self.folder.cluster_id(),
+            cluster_id: self.data_directory.cluster_id(),
             node: self.config.node.0,
             incarnation: Arc::new(AtomicU64::new(0)),
-            folder,
-            machine_version: self.config.identity.known_version(),
+            directory_id,
+            machine_version: self.config.identity.supported_version(),
             boot_id: self.config.identity.boot_id.as_str().into(),
             roster: roster.clone(),
-            founders: Founders::of(&self.folder),
-            log: Arc::new(OwnLog::new(&self.config.identity)),
+            founders: FoundingMembers::of(&self.data_directory),
+            log_end: Arc::new(OwnLogEnd::new(&self.config.identity)),
         }
     }
 
     /// Reads the members from the log, and follows their changes from now on.
-    async fn find_members(
+    async fn load_members(
         &self,
         raft: &Raft,
-        roster: &Arc<Roster>,
-        links: &Arc<Links>,
+        roster: &Arc<MemberRoster>,
+        links: &Arc<PeerLinks>,
     ) -> Result<(), StartError> {
         // Once Raft replies, its metrics show the membership in the log.
-        let answers = raft.is_initialized().await;
-        answers.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
-        roster.learn(&raft.server_metrics().borrow_watched().membership_config);
+        let initialized = raft.is_initialized().await;
+        initialized.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
+        roster.update(&raft.server_metrics().borrow_watched().membership_config);
         let configured = &self.config.identity.peer_address;
         if let Some(logged) = roster.own_address().filter(|logged| logged != configured) {
             let node = self.config.node;
@@ -322,78 +361,83 @@ impl Starting {
             return Err(StartError::OtherAddress { node, logged, configured });
         }
         // A node that waits to be made a member has no members to contact.
-        if !roster.is_waiting() {
-            links.follow(&roster.members());
+        if !roster.awaits_admission() {
+            links.update_members(&roster.members());
         }
-        self.closing.spawn(follow(raft.clone(), roster.clone(), links.clone()));
+        self.tasks.spawn(track_membership(raft.clone(), roster.clone(), links.clone()));
         Ok(())
     }
 
     pub(super) fn is_arbiter(&self) -> bool {
-        self.folder.arbiters().contains(&self.config.node)
+        self.data_directory.arbiters().contains(&self.config.node)
     }
 
     /// Starts Raft. Also returns the term in which the node's previous process led, if it ended as the leader.
-    async fn raft(
+    async fn start_raft(
         &self,
-        replica: &Arc<Replica>,
-        links: &Arc<Links>,
-        own_log: &OwnLog,
+        replica: &Arc<LocalReplica>,
+        links: &Arc<PeerLinks>,
+        own_log: &OwnLogEnd,
     ) -> Result<(Raft, Arc<LogHealth>, Option<u64>), StartError> {
-        let identity = self.folder.log_identity();
+        let identity = self.data_directory.log_identity();
         let segment_bytes = self.config.snapshots.segment_bytes;
         let sizes = WalConfig { segment_bytes, ..WalConfig::default() };
         let log = LogStore::open(self.ports.disk.clone(), identity, sizes).await?;
         let health = LogHealth::new(log.wal().clone());
         let snapshots = Arc::new(SnapshotStore::new(self.ports.kv.clone()));
-        let cluster_id = self.folder.cluster_id();
-        let known = self.config.identity.known_version();
-        let machine =
-            StateMachine::open(known, cluster_id, replica.clone(), snapshots, health.clone())
-                .await?;
-        check_covered(machine.covered(), log.wal().state().purged)?;
-        own_log.opened(log.wal(), machine.position());
+        let cluster_id = self.data_directory.cluster_id();
+        let supported_version = self.config.identity.supported_version();
+        let machine = StateMachine::open(
+            supported_version,
+            cluster_id,
+            replica.clone(),
+            snapshots,
+            health.clone(),
+        )
+        .await?;
+        check_snapshot_covers_purged(machine.applied_index(), log.wal().state().purged)?;
+        own_log.set_log(log.wal(), machine.applied_position());
         let vote = log.wal().state().vote;
         let won = vote.filter(|vote| vote.committed && vote.node == self.config.node.0);
-        let config = Arc::new(self.config.raft(self.is_arbiter())?);
-        let network = Network::new(self.config.node.0, links.clone());
+        let config = Arc::new(self.config.to_raft_config(self.is_arbiter())?);
+        let network = RaftClientFactory::new(self.config.node.0, links.clone());
         let raft = Raft::new(self.config.node.0, config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft(fatal.to_string()))?;
         Ok((raft, health, won.map(|vote| vote.term)))
     }
 
-    fn assemble(
+    fn start_services(
         &self,
         raft: &Raft,
         log: &Arc<LogHealth>,
-        replica: &Arc<Replica>,
-        links: &Arc<Links>,
-        (speaker, known): (&HandshakeIdentity, &Arc<FolderIdentities>),
-    ) -> Parts {
-        let roster = &speaker.roster;
+        replica: &Arc<LocalReplica>,
+        links: &Arc<PeerLinks>,
+        (handshake, identities): (&HandshakeIdentity, &Arc<PeerIdentities>),
+    ) -> StartupServices {
+        let roster = &handshake.roster;
         let clock = self.ports.clock.clone();
-        let granted = Arc::new(NodeLeaseExpiry::default());
-        let (proposer, stamping) = Proposer::new(
+        let granted_leases = Arc::new(GrantedLeases::default());
+        let (proposer, proposer_task) = EntryProposer::new(
             raft.clone(),
             log.clone(),
-            granted.clone(),
+            granted_leases.clone(),
             replica.clone(),
             clock.clone(),
         );
-        self.closing.spawn(stamping.run());
-        let submitter = Arc::new(Submitter {
+        self.tasks.spawn(proposer_task.run());
+        let submitter = Arc::new(CommandSubmitter {
             node: self.config.node,
             raft: raft.clone(),
             replica: replica.clone(),
             proposer,
             links: links.clone(),
             lease: Arc::new(NodeLease::default()),
-            closing: self.closing.clone(),
+            tasks: self.tasks.clone(),
             // Before the join, ids belong to no incarnation, and must differ from those of an earlier boot.
             sequence: AtomicU64::new(self.ports.random.next_u64() >> 1),
-            delegating: Default::default(),
-            turns: SubmitLimiter::new({
+            delegation_request_lock: Default::default(),
+            limiter: SubmitLimiter::new({
                 let log = log.clone();
                 let raft = raft.clone();
                 move || match raft.as_leader() {
@@ -402,103 +446,117 @@ impl Starting {
                 }
             }),
             clock: clock.clone(),
-            commits: Arc::default(),
+            commit_latencies: Arc::default(),
         });
-        let grants = Lessor::new(submitter.clone(), clock.clone(), granted);
-        let fencing = Fencing::new(submitter.clone(), self.ports.fencer.clone(), clock.clone());
-        let duties = LeaderLoop {
+        let grantor = LeaseGrantor::new(submitter.clone(), clock.clone(), granted_leases);
+        let fencing =
+            FencingService::new(submitter.clone(), self.ports.fencer.clone(), clock.clone());
+        let leader_loop = LeaderLoop {
             submitter: submitter.clone(),
-            grants: grants.clone(),
+            grantor: grantor.clone(),
             clock,
-            founding: self.folder.founding().clone(),
-            known_version: self.config.identity.known_version(),
+            bootstrap_command: self.data_directory.bootstrap_command().clone(),
+            supported_version: self.config.identity.supported_version(),
             roster: roster.clone(),
-            under_way: Arc::new(UnderWay::default()),
+            in_flight: Arc::new(InFlightCommands::default()),
         };
-        self.closing.spawn(duties.run());
+        self.tasks.spawn(leader_loop.run());
         let waits_for_storage = Arc::<AtomicBool>::default();
-        let watch = LogWatch {
+        let log_monitor = LogMonitor {
             waits_for_storage: waits_for_storage.clone(),
-            known: known.clone(),
-            own: (speaker.node, speaker.log.life()),
+            identities: identities.clone(),
+            own_process: (handshake.node, handshake.log_end.process_id()),
             health: log.clone(),
             submitter: submitter.clone(),
-            grants: grants.clone(),
+            grantor: grantor.clone(),
             roster: roster.clone(),
-            patience: self.config.timing.election_max,
+            slow_write_threshold: self.config.timing.election_max,
             arbiter: self.is_arbiter(),
             log_bytes: self.config.snapshots.log_bytes,
         };
-        self.closing.spawn(watch.run());
-        let changes = MemberChanges::new(submitter.clone(), roster.clone(), links.clone());
-        self.closing.spawn(finish_unfinished_changes(changes.clone()));
-        Parts { submitter, grants, fencing, changes, log: log.clone(), waits_for_storage }
+        self.tasks.spawn(log_monitor.run());
+        let member_changes =
+            MemberChangeExecutor::new(submitter.clone(), roster.clone(), links.clone());
+        self.tasks.spawn(finish_unfinished_changes(member_changes.clone()));
+        StartupServices {
+            submitter,
+            grantor,
+            fencing,
+            member_changes,
+            log_health: log.clone(),
+            waits_for_storage,
+        }
     }
 
     /// Serves the other nodes; resolves only if that fails.
     fn serve(
         &self,
-        listener: Listener,
-        speaker: &HandshakeIdentity,
+        listener: PeerListener,
+        handshake: &HandshakeIdentity,
         raft: &Raft,
-        known: &Arc<FolderIdentities>,
-        parts: &Parts,
+        identities: &Arc<PeerIdentities>,
+        services: &StartupServices,
     ) -> oneshot::Receiver<String> {
-        let services = PeerServices {
-            submitter: parts.submitter.clone(),
-            grants: parts.grants.clone(),
-            fencing: parts.fencing.clone(),
-            changes: parts.changes.clone(),
+        let peer_services = MemberServices {
+            submitter: services.submitter.clone(),
+            grantor: services.grantor.clone(),
+            fencing: services.fencing.clone(),
+            member_changes: services.member_changes.clone(),
             peer_handler: self.ports.peer_handler.clone(),
         };
-        let acceptor = Acceptor {
-            me: speaker.clone(),
+        let acceptor = PeerAcceptor {
+            identity: handshake.clone(),
             raft: raft.clone(),
-            log: parts.log.clone(),
-            known: known.clone(),
-            services: Arc::new(services),
-            closing: self.closing.clone(),
+            log: services.log_health.clone(),
+            identities: identities.clone(),
+            services: Arc::new(peer_services),
+            tasks: self.tasks.clone(),
         };
         let (failed_tx, failed) = oneshot::channel();
         let address = self.own_address;
         let security = self.config.security.clone();
-        self.closing.spawn(async move {
-            let why = match serve(acceptor, listener, security).await {
+        self.tasks.spawn(async move {
+            let reason = match serve(acceptor, listener, security).await {
                 Ok(()) => "closed".to_owned(),
-                Err(error) => describe(&error),
+                Err(error) => format_error_chain(&error),
             };
-            tracing::warn!(%address, why, "no longer listening for the other nodes");
+            tracing::warn!(%address, why = reason, "no longer listening for the other nodes");
             // After the start there is no receiver. The node then counts as cut off.
-            let _ = failed_tx.send(why);
+            let _ = failed_tx.send(reason);
         });
         failed
     }
 
-    fn begin_life(&self, life: NodeLife, replica: &Replica, parts: &Parts) {
-        replica.begin_life(life);
-        parts.submitter.sequence.store(1, Ordering::Release);
-        self.closing.spawn(parts.fencing.clone().run());
-        let renewal = Renewal {
-            life,
-            submitter: parts.submitter.clone(),
-            grants: parts.grants.clone(),
-            log: parts.log.clone(),
+    fn start_incarnation(
+        &self,
+        incarnation: NodeIncarnation,
+        replica: &LocalReplica,
+        services: &StartupServices,
+    ) {
+        replica.set_incarnation(incarnation);
+        services.submitter.sequence.store(1, Ordering::Release);
+        self.tasks.spawn(services.fencing.clone().run());
+        let renewer = LeaseRenewer {
+            incarnation,
+            submitter: services.submitter.clone(),
+            grantor: services.grantor.clone(),
+            log_health: services.log_health.clone(),
             clock: self.ports.clock.clone(),
         };
-        self.closing.spawn(renewal.run());
-        if let Some(rest) = self.config.delegation {
-            replica.decide_alone(life, rest);
-            self.closing.spawn(tick_alone(parts.submitter.clone()));
+        self.tasks.spawn(renewer.run());
+        if let Some(backoff) = self.config.delegation_backoff {
+            replica.enable_delegation(incarnation, backoff);
+            self.tasks.spawn(run_maintenance(services.submitter.clone()));
         }
     }
 }
 
 /// What several tasks of the node share.
-pub(super) struct Parts {
-    pub(super) submitter: Arc<Submitter>,
-    grants: Arc<Lessor>,
-    fencing: Arc<Fencing>,
-    pub(super) changes: Arc<MemberChanges>,
-    log: Arc<LogHealth>,
+pub(super) struct StartupServices {
+    pub(super) submitter: Arc<CommandSubmitter>,
+    grantor: Arc<LeaseGrantor>,
+    fencing: Arc<FencingService>,
+    pub(super) member_changes: Arc<MemberChangeExecutor>,
+    log_health: Arc<LogHealth>,
     pub(super) waits_for_storage: Arc<AtomicBool>,
 }

@@ -13,12 +13,12 @@ use async_trait::async_trait;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-use super::start::{Ports, StartError, Started};
-use super::starting_view::StartingView;
-use crate::command::NodeLife;
+use super::start::{MemberPorts, StartError, StartedMember};
+use super::view::StartupView;
+use crate::command::NodeIncarnation;
 use crate::peer::{PeerHandler, PeerReply, PeerRequest};
-use crate::raft::config::NodeConfig;
-use crate::raft::node::Node;
+use crate::raft::config::MemberConfig;
+use crate::raft::member::ClusterMember;
 
 /// How far the thread's nice value is below that of the process. It then gets nine times the share of another thread.
 const NICE_DECREMENT: i32 = 10;
@@ -34,7 +34,7 @@ impl ClusterThread {
     ///
     /// # Errors
     /// The operating system gives no thread, or no file descriptors.
-    pub fn begin() -> io::Result<ClusterThread> {
+    pub fn spawn() -> io::Result<ClusterThread> {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("cluster").enable_all().build()?;
         runtime.spawn(async { raise_priority() });
@@ -46,21 +46,21 @@ impl ClusterThread {
         self.runtime.as_ref().map(|runtime| runtime.handle().clone())
     }
 
-    /// Starts a node on the thread: see [`Node::start_visibly`]. Requests of other nodes are answered on the caller's runtime.
+    /// Starts a node on the thread: see [`ClusterMember::start_with_view`]. Requests of other nodes are answered on the caller's runtime.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start_node(
         &self,
-        config: NodeConfig,
-        mut ports: Ports,
-        view: Arc<StartingView>,
-    ) -> Result<Started, StartError> {
+        config: MemberConfig,
+        mut ports: MemberPorts,
+        view: Arc<StartupView>,
+    ) -> Result<StartedMember, StartError> {
         let runtime = self.runtime.as_ref().ok_or(StartError::Closed)?;
         let handler = ports.peer_handler;
-        let callers = Handle::current();
-        ports.peer_handler = Arc::new(AnsweredElsewhere { handler, runtime: callers });
-        let starting = runtime.spawn(Node::start_visibly(config, ports, view));
+        let caller_runtime = Handle::current();
+        ports.peer_handler = Arc::new(OffloadedPeerHandler { handler, runtime: caller_runtime });
+        let starting = runtime.spawn(ClusterMember::start_with_view(config, ports, view));
         starting.await.map_err(|_| StartError::Closed)?
     }
 }
@@ -86,18 +86,18 @@ fn raise_priority() {
 }
 
 /// Answers the requests of other nodes on another runtime, because some take long.
-struct AnsweredElsewhere {
+struct OffloadedPeerHandler {
     handler: Arc<dyn PeerHandler>,
     runtime: Handle,
 }
 
 #[async_trait]
-impl PeerHandler for AnsweredElsewhere {
-    async fn handle(&self, from: NodeLife, request: PeerRequest) -> PeerReply {
+impl PeerHandler for OffloadedPeerHandler {
+    async fn handle(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply {
         let handler = Arc::clone(&self.handler);
-        let answer = async move { handler.handle(from, request).await };
-        let mut answering = AbortOnDrop(self.runtime.spawn(answer));
-        (&mut answering.0).await.unwrap_or(PeerReply::NotNow)
+        let reply = async move { handler.handle(from, request).await };
+        let mut task = AbortOnDrop(self.runtime.spawn(reply));
+        (&mut task.0).await.unwrap_or(PeerReply::NotNow)
     }
 }
 

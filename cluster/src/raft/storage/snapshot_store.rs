@@ -14,26 +14,26 @@ use prost::Message;
 use tokio::sync::Mutex;
 
 use super::type_config::TypeConfig;
-use crate::kv::Kv;
-use crate::raft::network::{pb, snapshot_meta_from, snapshot_meta_to};
+use crate::kv::KeyValueStore;
+use crate::raft::network::{decode_snapshot_meta, encode_snapshot_meta, pb};
 
-const RECORD: &[u8] = b"snapshot/current";
+const RECORD_KEY: &[u8] = b"snapshot/current";
 /// Bytes of one piece: a file in the store of a real node.
-const PIECE: usize = 8 << 20;
+const PIECE_BYTES: usize = 8 << 20;
 /// Bytes of a piece if the record does not say.
-const FIRST_PIECE: u32 = 256 << 10;
+const LEGACY_PIECE_BYTES: u32 = 256 << 10;
 
 /// Where snapshots are saved.
 pub struct SnapshotStore {
-    kv: Arc<dyn Kv>,
+    kv: Arc<dyn KeyValueStore>,
     /// One save at a time; building and installing may meet.
-    saving: Mutex<()>,
+    save_lock: Mutex<()>,
 }
 
 impl SnapshotStore {
     /// Saves snapshots in this store.
-    pub fn new(kv: Arc<dyn Kv>) -> SnapshotStore {
-        SnapshotStore { kv, saving: Mutex::new(()) }
+    pub fn new(kv: Arc<dyn KeyValueStore>) -> SnapshotStore {
+        SnapshotStore { kv, save_lock: Mutex::new(()) }
     }
 
     /// Saves a snapshot; it is durable on return. An older one than the saved one is not kept.
@@ -41,34 +41,34 @@ impl SnapshotStore {
     /// # Errors
     /// Errors of the store.
     pub async fn save(&self, meta: &SnapshotMetaOf<TypeConfig>, data: &Bytes) -> io::Result<()> {
-        let _one_at_a_time = self.saving.lock().await;
+        let _guard = self.save_lock.lock().await;
         let current = self.record().await?;
         if let Some(current) = &current
             && index_of(current) > meta.last_log_id.map_or(0, |id| id.index())
         {
             return Ok(());
         }
-        let place = match current.as_ref().map(|current| current.place) {
+        let slot = match current.as_ref().map(|current| current.place) {
             Some(0) => 1,
             _ => 0,
         };
-        for (number, start) in (0..data.len()).step_by(PIECE).enumerate() {
-            let piece = data.slice(start..data.len().min(start + PIECE));
-            self.kv.write(vec![(piece_key(place, number as u64), Some(piece))]).await?;
+        for (number, start) in (0..data.len()).step_by(PIECE_BYTES).enumerate() {
+            let piece = data.slice(start..data.len().min(start + PIECE_BYTES));
+            self.kv.write(vec![(piece_key(slot, number as u64), Some(piece))]).await?;
         }
         self.kv.flush().await?;
         let record = pb::SavedSnapshot {
-            place,
+            place: slot,
             length: data.len() as u64,
             crc32c: crc32c::crc32c(data),
-            meta: Some(snapshot_meta_to(meta)),
-            piece_bytes: PIECE as u32,
+            meta: Some(encode_snapshot_meta(meta)),
+            piece_bytes: PIECE_BYTES as u32,
         };
         let record = Bytes::from(record.encode_to_vec());
-        self.kv.write(vec![(RECORD.to_vec(), Some(record))]).await?;
+        self.kv.write(vec![(RECORD_KEY.to_vec(), Some(record))]).await?;
         self.kv.flush().await?;
         if let Some(old) = current {
-            let keys = (0..pieces(&old)).map(|number| (piece_key(old.place, number), None));
+            let keys = (0..piece_count(&old)).map(|number| (piece_key(old.place, number), None));
             self.kv.write(keys.collect()).await?;
         }
         Ok(())
@@ -93,7 +93,7 @@ impl SnapshotStore {
 
     async fn read(&self, record: &pb::SavedSnapshot) -> io::Result<SnapshotOf<TypeConfig, Bytes>> {
         let mut data = BytesMut::new();
-        for number in 0..pieces(record) {
+        for number in 0..piece_count(record) {
             let piece = self.kv.get(&piece_key(record.place, number)).await?;
             data.extend_from_slice(&piece.ok_or_else(|| damaged("a piece is missing"))?);
         }
@@ -101,12 +101,12 @@ impl SnapshotStore {
             return Err(damaged("length or checksum differ"));
         }
         let meta = record.meta.clone().ok_or_else(|| damaged("no metadata"))?;
-        let meta = snapshot_meta_from(meta).map_err(|bad| damaged(&bad.to_string()))?;
+        let meta = decode_snapshot_meta(meta).map_err(|error| damaged(&error.to_string()))?;
         Ok(SnapshotOf::<TypeConfig, Bytes> { meta, snapshot: data.freeze() })
     }
 
     async fn record(&self) -> io::Result<Option<pb::SavedSnapshot>> {
-        let bytes = self.kv.get(RECORD).await?;
+        let bytes = self.kv.get(RECORD_KEY).await?;
         bytes
             .map(|bytes| pb::SavedSnapshot::decode(&bytes[..]))
             .transpose()
@@ -118,15 +118,15 @@ fn index_of(record: &pb::SavedSnapshot) -> u64 {
     record.meta.as_ref().and_then(|meta| meta.last_log.as_ref()).map_or(0, |id| id.index)
 }
 
-fn pieces(record: &pb::SavedSnapshot) -> u64 {
-    let piece = if record.piece_bytes == 0 { FIRST_PIECE } else { record.piece_bytes };
+fn piece_count(record: &pb::SavedSnapshot) -> u64 {
+    let piece = if record.piece_bytes == 0 { LEGACY_PIECE_BYTES } else { record.piece_bytes };
     record.length.div_ceil(piece.into())
 }
 
-fn piece_key(place: u32, number: u64) -> Vec<u8> {
-    format!("snapshot/{place}/{number:08}").into_bytes()
+fn piece_key(slot: u32, number: u64) -> Vec<u8> {
+    format!("snapshot/{slot}/{number:08}").into_bytes()
 }
 
-fn damaged(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the saved snapshot is damaged: {why}"))
+fn damaged(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the saved snapshot is damaged: {reason}"))
 }

@@ -15,20 +15,20 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::snapshot_store::SnapshotStore;
-use super::type_config::{Applied, Entry, LogId, StoredMembership, TypeConfig};
-use crate::blocking::in_place;
+use super::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
+use crate::blocking::block_in_place;
 use crate::command::Command;
 use crate::effect::EffectId;
 use crate::gap::{self, Gap};
-use crate::observe::{self, Observed};
+use crate::observe::{self, NodeEvent};
 use crate::raft::log_health::LogHealth;
-use crate::raft::replica::{Batch, Replica};
-use crate::state::State;
-use crate::wal::Position;
+use crate::raft::replica::{AppliedBatch, LocalReplica};
+use crate::state::ClusterState;
+use crate::wal::LogPosition;
 use crate::{encoding, sometimes};
 
 /// Advice for administrators, if something cannot be read.
-const NEWER: &str = ". If other nodes run a newer Holdfast, this one has to be updated, too";
+const UPGRADE_HINT: &str = ". If other nodes run a newer Holdfast, this one has to be updated, too";
 
 /// Approximate size of an open in a snapshot, with its session and lease, in bytes.
 const BYTES_PER_OPEN: u64 = 512;
@@ -36,16 +36,16 @@ const BYTES_PER_OPEN: u64 = 512;
 /// The machine, its position in the log, and where its snapshots are kept.
 pub struct StateMachine {
     /// The newest version that this program supports. The simulation may set an older one.
-    known: u32,
+    supported_version: u32,
     cluster_id: Guid,
-    state: State,
+    state: ClusterState,
     applied: Option<LogId>,
     membership: StoredMembership,
-    replica: Arc<Replica>,
+    replica: Arc<LocalReplica>,
     snapshots: Arc<SnapshotStore>,
     /// The last entry in the last snapshot that was begun.
     last_snapshot: u64,
-    log: Arc<LogHealth>,
+    log_health: Arc<LogHealth>,
 }
 
 impl StateMachine {
@@ -54,22 +54,22 @@ impl StateMachine {
     /// # Errors
     /// The snapshot cannot be read, or is of another cluster.
     pub async fn open(
-        known: u32,
+        supported_version: u32,
         cluster_id: Guid,
-        replica: Arc<Replica>,
+        replica: Arc<LocalReplica>,
         snapshots: Arc<SnapshotStore>,
-        log: Arc<LogHealth>,
+        log_health: Arc<LogHealth>,
     ) -> io::Result<StateMachine> {
         let mut machine = StateMachine {
-            known,
+            supported_version,
             cluster_id,
-            state: State::default(),
+            state: ClusterState::default(),
             applied: None,
             membership: StoredMembership::default(),
             replica,
             snapshots,
             last_snapshot: 0,
-            log,
+            log_health,
         };
         if let Some(saved) = machine.snapshots.load().await? {
             sometimes!("begins_with_a_snapshot");
@@ -80,52 +80,53 @@ impl StateMachine {
     }
 
     /// Decodes the state in a snapshot. A large one takes seconds, during which renewals and heartbeats must go on.
-    async fn decode(&self, snapshot: Bytes) -> io::Result<State> {
+    async fn decode(&self, snapshot: Bytes) -> io::Result<ClusterState> {
         let decoded =
             crate::blocking::blocking(move || encoding::decode_snapshot(&snapshot)).await?;
-        let read = decoded.map_err(unusable).and_then(|state| {
+        let read = decoded.map_err(invalid_data).and_then(|state| {
             self.check_version(state.version())?;
             Ok(state)
         });
-        let state = read.map_err(|error| unusable(format!("the snapshot: {error}{NEWER}")))?;
+        let state =
+            read.map_err(|error| invalid_data(format!("the snapshot: {error}{UPGRADE_HINT}")))?;
         self.check_cluster(&state)?;
         Ok(state)
     }
 
-    fn restore(&mut self, meta: &SnapshotMetaOf<TypeConfig>, state: State) {
+    fn restore(&mut self, meta: &SnapshotMetaOf<TypeConfig>, state: ClusterState) {
         self.state = state;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let index = self.applied.map_or(0, |id| id.index());
         self.last_snapshot = index;
-        self.replica.passed_over(Arc::new(self.state.clone()), index);
+        self.replica.publish_snapshot(Arc::new(self.state.clone()), index);
     }
 
     /// The index of the last entry that is applied. Before any entry is applied: the last one in the saved snapshot.
-    pub fn covered(&self) -> Option<u64> {
+    pub fn applied_index(&self) -> Option<u64> {
         self.applied.map(|id| id.index())
     }
 
-    /// The position of the last entry that is applied, as [`covered`](Self::covered).
-    pub fn position(&self) -> Option<Position> {
-        self.applied.map(|id| Position { term: id.leader_id.term, index: id.index })
+    /// The position of the last entry that is applied, as [`applied_index`](Self::covered).
+    pub fn applied_position(&self) -> Option<LogPosition> {
+        self.applied.map(|id| LogPosition { term: id.leader_id.term, index: id.index })
     }
 
     /// Refuses versions that this program does not support. In reality, an older program could not even decode them.
     fn check_version(&self, version: u32) -> io::Result<()> {
-        match version <= self.known {
+        match version <= self.supported_version {
             true => Ok(()),
-            false => Err(unusable(format!(
+            false => Err(invalid_data(format!(
                 "it needs version {version} of the state machine, but this program supports \
                  version {}",
-                self.known
+                self.supported_version
             ))),
         }
     }
 
-    fn check_cluster(&self, state: &State) -> io::Result<()> {
+    fn check_cluster(&self, state: &ClusterState) -> io::Result<()> {
         match state.cluster() {
-            Some(cluster) if cluster.cluster_id != self.cluster_id => Err(unusable(format!(
+            Some(cluster) if cluster.cluster_id != self.cluster_id => Err(invalid_data(format!(
                 "the log belongs to cluster {}, but the data directory belongs to cluster {}",
                 cluster.cluster_id, self.cluster_id
             ))),
@@ -133,7 +134,7 @@ impl StateMachine {
         }
     }
 
-    fn apply_one(&mut self, entry: &Entry, batch: &mut Batch) -> io::Result<()> {
+    fn apply_one(&mut self, entry: &Entry, batch: &mut AppliedBatch) -> io::Result<()> {
         let index = entry.log_id.index();
         let term = entry.log_id.committed_leader_id().term;
         match &entry.payload {
@@ -142,26 +143,26 @@ impl StateMachine {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
             EntryPayload::Normal(bytes) => {
-                let decoded = encoding::decode_entry(&bytes.0).map_err(unusable);
+                let decoded = encoding::decode_entry(&bytes.0).map_err(invalid_data);
                 let read = decoded.and_then(|entry| {
-                    self.check_version(entry.command.version())?;
+                    self.check_version(entry.command.required_version())?;
                     Ok(entry)
                 });
                 let entry = read.map_err(|error| {
-                    observe::tell(Observed::Unreadable { index });
-                    unusable(format!("log entry {index} cannot be read: {error}{NEWER}"))
+                    observe::report(NodeEvent::EntryUnreadable { index });
+                    invalid_data(format!("log entry {index} cannot be read: {error}{UPGRADE_HINT}"))
                 })?;
                 let submit = entry.submit;
-                let founds = matches!(entry.command, Command::FoundCluster { .. });
-                let applied = match changes_lives(&entry.command) {
+                let is_bootstrap = matches!(entry.command, Command::BootstrapCluster { .. });
+                let applied = match changes_incarnations(&entry.command) {
                     // The end of a node with very many opens must not hold up heartbeats.
                     true => {
-                        batch.lives_changed = true;
-                        in_place(|| self.state.apply(index, &entry))
+                        batch.incarnations_changed = true;
+                        block_in_place(|| self.state.apply(index, &entry))
                     }
                     false => self.state.apply(index, &entry),
                 };
-                observe::tell(Observed::Applied {
+                observe::report(NodeEvent::EntryApplied {
                     index,
                     term,
                     content: &bytes.0,
@@ -169,7 +170,7 @@ impl StateMachine {
                     applied: &applied,
                     state: &self.state,
                 });
-                if founds {
+                if is_bootstrap {
                     self.check_cluster(&self.state)?;
                 }
                 batch.outcomes.push((submit, applied.outcome));
@@ -187,7 +188,7 @@ impl StateMachine {
 
 /// Whether a snapshot is worth its cost. With very many opens, it takes every node a second, in which requests take
 /// longer. It must therefore replace at least half as many entries as there are opens.
-fn is_worth_it(entries: u64, opens: usize) -> bool {
+fn is_snapshot_worthwhile(entries: u64, opens: usize) -> bool {
     entries >= opens as u64 / 2
 }
 
@@ -204,7 +205,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
         gap::pass(Gap::LogToState).await;
-        let mut batch = Batch::default();
+        let mut batch = AppliedBatch::default();
         let mut responders = Vec::new();
         let members = *self.membership.log_id();
         while let Some(next) = entries.next().await {
@@ -223,17 +224,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             gap::pass(Gap::JointToUniform).await;
         }
         for responder in responders {
-            responder.send(Applied);
+            responder.send(EmptyResponse);
         }
         Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let entries = self.covered().unwrap_or(0).saturating_sub(self.last_snapshot);
+        let entries = self.applied_index().unwrap_or(0).saturating_sub(self.last_snapshot);
         // The log that it would replace can stay until there is room.
         let opens = self.state.open_count();
-        let is_due = is_worth_it(entries, opens)
-            && self.log.has_room_for_snapshot(opens as u64 * BYTES_PER_OPEN);
+        let is_due = is_snapshot_worthwhile(entries, opens)
+            && self.log_health.has_space_for_snapshot(opens as u64 * BYTES_PER_OPEN);
         match force || is_due {
             true => Some(self.get_snapshot_builder().await),
             false => None,
@@ -241,7 +242,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        self.last_snapshot = self.covered().unwrap_or(0);
+        self.last_snapshot = self.applied_index().unwrap_or(0);
         SnapshotBuilder {
             state: self.state.clone(),
             meta: SnapshotMetaOf::<TypeConfig> {
@@ -249,7 +250,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 last_membership: self.membership.clone(),
             },
             snapshots: self.snapshots.clone(),
-            log: self.log.clone(),
+            log_health: self.log_health.clone(),
         }
     }
 
@@ -260,7 +261,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         // Decoded first, so that nothing changes if the bytes cannot be used. Saved before it is published.
         let state = self.decode(snapshot.clone()).await?;
-        save(&self.log, &self.snapshots, meta, &snapshot).await?;
+        save(&self.log_health, &self.snapshots, meta, &snapshot).await?;
         sometimes!("snapshot_takes_the_place_of_entries");
         self.restore(meta, state);
         Ok(())
@@ -275,10 +276,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 /// A view of the machine at one moment, to be saved while the machine goes on.
 pub struct SnapshotBuilder {
-    state: State,
+    state: ClusterState,
     meta: SnapshotMetaOf<TypeConfig>,
     snapshots: Arc<SnapshotStore>,
-    log: Arc<LogHealth>,
+    log_health: Arc<LogHealth>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -288,7 +289,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let state = self.state.clone();
         let encode = move || encoding::encode_snapshot(&state);
         let snapshot = crate::blocking::background(encode).await?;
-        save(&self.log, &self.snapshots, &self.meta, &snapshot).await?;
+        save(&self.log_health, &self.snapshots, &self.meta, &snapshot).await?;
         Ok(SnapshotOf::<TypeConfig, Bytes> { meta: self.meta.clone(), snapshot })
     }
 }
@@ -306,21 +307,21 @@ async fn save(
     snapshots.save(meta, snapshot).await
 }
 
-fn changes_lives(command: &Command) -> bool {
+fn changes_incarnations(command: &Command) -> bool {
     matches!(
         command,
         Command::JoinNode { .. }
             | Command::LeaveNode { .. }
             | Command::RemoveNode { .. }
             | Command::SuspectNode { .. }
-            | Command::NoteFencing { .. }
+            | Command::RecordFencing { .. }
             | Command::ClearSuspicion { .. }
             | Command::FenceNode { .. }
     )
 }
 
-fn unusable(why: impl ToString) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+fn invalid_data(reason: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
 #[cfg(test)]
@@ -345,7 +346,7 @@ mod tests {
         let wal = Wal::open(disk.boot(), identity, config).await.unwrap();
         let kv = DiskStore::open(SimDisk::new(2, SimLatency::NONE).boot()).await.unwrap();
         let snapshots = Arc::new(SnapshotStore::new(Arc::new(kv)));
-        let (replica, _effects) = Replica::new(NodeId(7));
+        let (replica, _effects) = LocalReplica::new(NodeId(7));
         let cluster = Guid([1; 16]);
         let log = LogHealth::new(wal.clone());
         let mut machine =
@@ -356,7 +357,7 @@ mod tests {
             last_log_id: Some(LogId::new_term_index(3, 50)),
             last_membership: StoredMembership::default(),
         };
-        let snapshot = encoding::encode_snapshot(&State::default());
+        let snapshot = encoding::encode_snapshot(&ClusterState::default());
 
         disk.stall(true);
         wal.truncate_from(40).await.unwrap();

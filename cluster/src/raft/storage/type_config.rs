@@ -21,7 +21,7 @@ openraft::declare_raft_types!(
     /// What Raft is instantiated with.
     pub TypeConfig:
         D = CommandBytes,
-        R = Applied,
+        R = EmptyResponse,
         NodeId = NodeId,
         Node = PeerNode,
         Term = u64,
@@ -92,4 +92,4 @@ impl<'de> Deserialize<'de> for CommandBytes {
 
 /// Raft's response to an entry: it was applied. The submitter gets the outcome from its local replica instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied;
+pub struct EmptyResponse;

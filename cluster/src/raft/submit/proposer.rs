@@ -16,16 +16,16 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::command::NodeLife;
+use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
 use crate::ports::Clock;
 use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::MAX_COMMAND_BYTES;
-use crate::raft::node_lease::expiry::NodeLeaseExpiry;
-use crate::raft::replica::Replica;
+use crate::raft::node_lease::expiry::GrantedLeases;
+use crate::raft::replica::LocalReplica;
 use crate::raft::storage::type_config::{CommandBytes, TypeConfig};
-use crate::state::Entry;
+use crate::state::CommandEntry;
 use crate::{encoding, sometimes};
 
 /// Entries proposed at one time.
@@ -34,127 +34,133 @@ const BATCH_MAX: usize = 256;
 const QUEUE_MAX: usize = 16 * 1024;
 
 /// How long entries are gathered at most while others are under way.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(10);
 
 /// The result of a proposal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Proposed {
+pub enum ProposalResult {
     /// Committed, and applied on the leader, at this index.
     Committed(u64),
     /// The entry did not get into the log. `leader`: the node that seems to lead.
-    NotTaken { leader: Option<u64> },
+    Rejected { leader: Option<u64> },
     /// The result is unknown: the entry may be in the log, and may still be committed.
-    Lost,
+    Unknown,
 }
 
 /// Proposes entries while this node leads.
-pub struct Proposer {
-    queue: mpsc::Sender<Proposal>,
-    stopwatch: Arc<Mutex<Stopwatch>>,
+pub struct EntryProposer {
+    queue: mpsc::Sender<QueuedProposal>,
+    stopwatch: Arc<Mutex<LeaderStopwatch>>,
     clock: Arc<dyn Clock>,
 }
 
-struct Proposal {
-    entry: Entry,
-    answer: oneshot::Sender<Proposed>,
+struct QueuedProposal {
+    entry: CommandEntry,
+    result_sender: oneshot::Sender<ProposalResult>,
 }
 
 /// The proposer's task.
-pub struct Stamping {
+pub struct ProposerTask {
     raft: Raft,
-    log: Arc<LogHealth>,
-    granted: Arc<NodeLeaseExpiry>,
-    replica: Arc<Replica>,
-    proposals: mpsc::Receiver<Proposal>,
-    stopwatch: Arc<Mutex<Stopwatch>>,
+    log_health: Arc<LogHealth>,
+    granted_leases: Arc<GrantedLeases>,
+    replica: Arc<LocalReplica>,
+    proposals: mpsc::Receiver<QueuedProposal>,
+    stopwatch: Arc<Mutex<LeaderStopwatch>>,
     clock: Arc<dyn Clock>,
 }
 
-impl Proposer {
+impl EntryProposer {
     /// A proposer, and the task that must be driven.
     pub fn new(
         raft: Raft,
-        log: Arc<LogHealth>,
-        granted: Arc<NodeLeaseExpiry>,
-        replica: Arc<Replica>,
+        log_health: Arc<LogHealth>,
+        granted_leases: Arc<GrantedLeases>,
+        replica: Arc<LocalReplica>,
         clock: Arc<dyn Clock>,
-    ) -> (Proposer, Stamping) {
+    ) -> (EntryProposer, ProposerTask) {
         let (queue, proposals) = mpsc::channel(QUEUE_MAX);
-        let stopwatch = Arc::new(Mutex::new(Stopwatch::default()));
-        let stamping = Stamping {
+        let stopwatch = Arc::new(Mutex::new(LeaderStopwatch::default()));
+        let task = ProposerTask {
             raft,
-            log,
-            granted,
+            log_health,
+            granted_leases,
             replica,
             proposals,
             stopwatch: stopwatch.clone(),
             clock: clock.clone(),
         };
-        (Proposer { queue, stopwatch, clock }, stamping)
+        (EntryProposer { queue, stopwatch, clock }, task)
     }
 
     /// Records that this node leads in `term`: the new leader's time begins.
-    pub fn note_leading(&self, term: u64) {
-        self.stopwatch.lock().begin(term, self.clock.boot());
+    pub fn start_term(&self, term: u64) {
+        self.stopwatch.lock().start_term(term, self.clock.boot());
     }
 
     /// Proposes an encoded entry, if this node leads. An entry that cannot be decoded is refused, because it would halt
     /// every node.
-    pub async fn propose_encoded(&self, bytes: &[u8]) -> Proposed {
+    pub async fn propose_encoded(&self, bytes: &[u8]) -> ProposalResult {
         if bytes.len() > MAX_COMMAND_BYTES {
-            return Proposed::NotTaken { leader: None };
+            return ProposalResult::Rejected { leader: None };
         }
         match encoding::decode_entry(bytes) {
             Ok(entry) => self.propose(entry).await,
             Err(error) => {
                 tracing::warn!(%error, "refused a command that cannot be decoded");
-                Proposed::NotTaken { leader: None }
+                ProposalResult::Rejected { leader: None }
             }
         }
     }
 
     /// Proposes an entry, if this node leads.
-    pub async fn propose(&self, entry: Entry) -> Proposed {
-        let (answer, proposed) = oneshot::channel();
-        if self.queue.try_send(Proposal { entry, answer }).is_err() {
-            return Proposed::NotTaken { leader: None };
+    pub async fn propose(&self, entry: CommandEntry) -> ProposalResult {
+        let (result_sender, result) = oneshot::channel();
+        if self.queue.try_send(QueuedProposal { entry, result_sender }).is_err() {
+            return ProposalResult::Rejected { leader: None };
         }
-        proposed.await.unwrap_or(Proposed::Lost)
+        result.await.unwrap_or(ProposalResult::Unknown)
     }
 }
 
-impl Stamping {
+impl ProposerTask {
     /// Proposes queued entries until the node closes.
     pub async fn run(mut self) {
         let mut batch = Vec::with_capacity(BATCH_MAX);
-        let under_way = Arc::new(Semaphore::new(1));
+        let batch_in_flight = Arc::new(Semaphore::new(1));
         loop {
             // Entries that come while the log is busy are proposed together, which costs all nodes much less.
-            let room = under_way.clone().acquire_owned();
-            let turn = timeout(GATHER, room).await.ok().and_then(Result::ok);
+            let acquire = batch_in_flight.clone().acquire_owned();
+            let permit = timeout(BATCH_DELAY_MAX, acquire).await.ok().and_then(Result::ok);
             if self.proposals.recv_many(&mut batch, BATCH_MAX).await == 0 {
                 return;
             }
-            let (proposals, too_much): (Vec<_>, Vec<_>) =
-                batch.drain(..).partition(|proposal| self.log.lets_pass(&proposal.entry.command));
+            let (proposals, without_space): (Vec<_>, Vec<_>) =
+                batch.drain(..).partition(|proposal| {
+                    self.log_health.has_space_for_command(&proposal.entry.command)
+                });
             match self.raft.as_leader() {
                 Ok(leader) => {
                     // The submitter repeats its request until there is room, or another leader.
-                    refuse(too_much, None);
+                    reject(without_space, None);
                     let term = leader.term();
                     let now = self.clock.boot();
-                    let mut due = Vec::with_capacity(proposals.len());
-                    for one in proposals {
-                        match self.granted.wait_for(term, &one.entry.command, now) {
-                            None => due.push(one),
-                            Some(wait) => ask_again_after(wait, one),
+                    let mut admitted = Vec::with_capacity(proposals.len());
+                    for candidate in proposals {
+                        match self.granted_leases.admit_proposal(
+                            term,
+                            &candidate.entry.command,
+                            now,
+                        ) {
+                            None => admitted.push(candidate),
+                            Some(wait) => reject_after(wait, candidate),
                         }
                     }
-                    self.propose(term, due, turn).await;
+                    self.propose(term, admitted, permit).await;
                 }
                 Err(forward) => {
-                    refuse(too_much, forward.leader_id);
-                    refuse(proposals, forward.leader_id);
+                    reject(without_space, forward.leader_id);
+                    reject(proposals, forward.leader_id);
                 }
             }
         }
@@ -163,18 +169,18 @@ impl Stamping {
     async fn propose(
         &self,
         term: u64,
-        proposals: Vec<Proposal>,
-        turn: Option<OwnedSemaphorePermit>,
+        proposals: Vec<QueuedProposal>,
+        permit: Option<OwnedSemaphorePermit>,
     ) {
         if proposals.is_empty() {
             return;
         }
         let mut commands = Vec::with_capacity(proposals.len());
-        let mut answers = Vec::with_capacity(proposals.len());
-        for Proposal { mut entry, answer } in proposals {
-            answers.push(match NodeLeaseExpiry::marked_by(&entry.command) {
-                Some(life) => self.see_end(term, life, answer),
-                None => answer,
+        let mut result_senders = Vec::with_capacity(proposals.len());
+        for QueuedProposal { mut entry, result_sender } in proposals {
+            result_senders.push(match GrantedLeases::fence_target(&entry.command) {
+                Some(incarnation) => self.track_fence_result(term, incarnation, result_sender),
+                None => result_sender,
             });
             entry.elapsed_nanos = self.stopwatch.lock().lap(term, self.clock.boot());
             commands.push(CommandBytes(encoding::encode_entry(&entry)));
@@ -182,102 +188,106 @@ impl Stamping {
         match self.raft.client_write_many(commands).await {
             Ok(results) => {
                 tokio::spawn(async move {
-                    pass_on(results, answers).await;
-                    drop(turn);
+                    send_results(results, result_senders).await;
+                    drop(permit);
                 });
             }
             Err(fatal) => {
                 tracing::error!(%fatal, "Raft has stopped");
-                for answer in answers {
-                    let _ = answer.send(Proposed::Lost);
+                for result_sender in result_senders {
+                    let _ = result_sender.send(ProposalResult::Unknown);
                 }
             }
         }
     }
 
-    /// Wraps the sender of a result. If the result shows that `life` has not ended, the life may get leases again.
-    fn see_end(
+    /// Wraps the sender of a result. If the result shows that `incarnation` has not ended, the life may get leases again.
+    fn track_fence_result(
         &self,
         term: u64,
-        life: NodeLife,
-        answer: oneshot::Sender<Proposed>,
-    ) -> oneshot::Sender<Proposed> {
-        let granted = self.granted.clone();
+        incarnation: NodeIncarnation,
+        result_sender: oneshot::Sender<ProposalResult>,
+    ) -> oneshot::Sender<ProposalResult> {
+        let granted_leases = self.granted_leases.clone();
         let replica = self.replica.clone();
-        let (told, proposed) = oneshot::channel();
+        let (sender, result) = oneshot::channel();
         tokio::spawn(async move {
-            let Ok(proposed) = proposed.await else { return };
-            if goes_on(&replica, life, proposed).await {
-                granted.go_on(term, life);
+            let Ok(result) = result.await else { return };
+            if may_resume_grants(&replica, incarnation, result).await {
+                granted_leases.record_fence_not_applied(term, incarnation);
             }
             // The proposer may have given up waiting.
-            let _ = answer.send(proposed);
+            let _ = result_sender.send(result);
         });
-        told
+        sender
     }
 }
 
 /// Whether a life may get leases again after its end was proposed: the entry was refused, or did not get into the log.
 /// If the life is being cut off, the state itself prevents further leases.
-async fn goes_on(replica: &Replica, life: NodeLife, proposed: Proposed) -> bool {
-    match proposed {
-        Proposed::Committed(index) => {
+async fn may_resume_grants(
+    replica: &LocalReplica,
+    incarnation: NodeIncarnation,
+    result: ProposalResult,
+) -> bool {
+    match result {
+        ProposalResult::Committed(index) => {
             replica.wait_applied(index).await;
-            replica.state().counts(life)
+            replica.state().is_active(incarnation)
         }
-        Proposed::NotTaken { .. } => true,
-        Proposed::Lost => false,
+        ProposalResult::Rejected { .. } => true,
+        ProposalResult::Unknown => false,
     }
 }
 
 type WriteResults = BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>;
 
 /// Sends each result to its proposer. The results come in order.
-async fn pass_on(results: WriteResults, answers: Vec<oneshot::Sender<Proposed>>) {
+async fn send_results(results: WriteResults, result_senders: Vec<oneshot::Sender<ProposalResult>>) {
     // The results end early when Raft stops.
     let mut results = results.fuse();
-    for answer in answers {
-        let proposed = match results.next().await {
-            Some(Ok(Ok(written))) => Proposed::Committed(written.log_id.index()),
+    for result_sender in result_senders {
+        let result = match results.next().await {
+            Some(Ok(Ok(written))) => ProposalResult::Committed(written.log_id.index()),
             // Only this error says that there is no entry.
             Some(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
                 tracing::debug!(%forward, "a command was not proposed: this node does not lead");
-                Proposed::NotTaken { leader: forward.leader_id }
+                ProposalResult::Rejected { leader: forward.leader_id }
             }
             Some(Ok(Err(error))) => {
                 tracing::debug!(%error, "a proposed command may be lost");
-                Proposed::Lost
+                ProposalResult::Unknown
             }
-            Some(Err(_)) | None => Proposed::Lost,
+            Some(Err(_)) | None => ProposalResult::Unknown,
         };
         // The proposer may have given up waiting.
-        let _ = answer.send(proposed);
+        let _ = result_sender.send(result);
     }
 }
 
 /// Refuses an end that was proposed too early, but only when it would be accepted. Its fencer then submits it again.
-fn ask_again_after(wait: Duration, proposal: Proposal) {
+fn reject_after(wait: Duration, proposal: QueuedProposal) {
     tokio::spawn(async move {
         sleep(wait).await;
-        refuse(vec![proposal], None);
+        reject(vec![proposal], None);
     });
 }
 
-fn refuse(proposals: Vec<Proposal>, leader: Option<u64>) {
+fn reject(proposals: Vec<QueuedProposal>, leader: Option<u64>) {
     for proposal in proposals {
-        let _ = proposal.answer.send(Proposed::NotTaken { leader });
+        let _ = proposal.result_sender.send(ProposalResult::Rejected { leader });
     }
 }
 
 /// Measures leader time.
 #[derive(Default)]
-struct Stopwatch {
+struct LeaderStopwatch {
     term: u64,
     last: Duration,
 }
 
-impl Stopwatch {
-    fn begin(&mut self, term: u64, now: Duration) {
+impl LeaderStopwatch {
+    fn start_term(&mut self, term: u64, now: Duration) {
         if self.term != term {
             self.term = term;
             self.last = now;
@@ -285,7 +295,7 @@ impl Stopwatch {
     }
 
     fn lap(&mut self, term: u64, now: Duration) -> u64 {
-        self.begin(term, now);
+        self.start_term(term, now);
         let elapsed = now.saturating_sub(self.last).as_nanos();
         self.last = self.last.max(now);
         sometimes!("leader_time_stands_still", elapsed > u128::from(LogTime::STEP_MAX_NANOS));
@@ -309,13 +319,13 @@ mod tests {
             ClientWriteError::LogEntryDiscarded(forward),
         ];
         let results: WriteResults = stream::iter(errors.map(|error| Ok(Err(error)))).boxed();
-        let (answers, told): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
-        pass_on(results, answers).await;
-        let (replica, _effects) = Replica::new(NodeId(1));
-        let life = NodeLife { node: NodeId(2), incarnation: Incarnation(5) };
+        let (result_senders, told): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        send_results(results, result_senders).await;
+        let (replica, _effects) = LocalReplica::new(NodeId(1));
+        let incarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(5) };
         let mut go_on = Vec::new();
         for told in told {
-            go_on.push(goes_on(&replica, life, told.await.unwrap()).await);
+            go_on.push(may_resume_grants(&replica, incarnation, told.await.unwrap()).await);
         }
         assert_eq!(go_on, [true, false, false], "never appended, discarded, and Raft has stopped");
     }
@@ -323,7 +333,7 @@ mod tests {
     #[test]
     fn a_new_term_begins_at_zero_and_no_step_is_too_large() {
         let at = Duration::from_millis;
-        let mut stopwatch = Stopwatch::default();
+        let mut stopwatch = LeaderStopwatch::default();
         assert_eq!(stopwatch.lap(1, at(1000)), 0);
         assert_eq!(stopwatch.lap(1, at(1010)), 10_000_000);
         assert_eq!(stopwatch.lap(1, at(9000)), LogTime::STEP_MAX_NANOS);

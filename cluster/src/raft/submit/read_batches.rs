@@ -11,24 +11,25 @@ use crate::planted::{self, PlantedBug};
 
 /// The requests of one node for a read index, numbered from 1.
 #[derive(Default)]
-pub struct ReadBatches {
-    begun: AtomicU64,
+pub struct ReadIndexBatcher {
+    last_started: AtomicU64,
     /// The last request that has succeeded. Locked while a request is under way.
-    succeeded: Mutex<u64>,
+    last_succeeded: Mutex<u64>,
 }
 
-impl ReadBatches {
+impl ReadIndexBatcher {
     /// Returns once a request has succeeded that began after this call. Runs `request` unless another reader's will do.
     ///
     /// # Errors
     /// The error of this reader's own request.
     pub async fn join<E>(&self, request: impl Future<Output = Result<(), E>>) -> Result<(), E> {
-        let too_old = self.begun.load(Ordering::SeqCst);
-        let mut succeeded = self.succeeded.lock().await;
-        let reuses =
-            planted::is(PlantedBug::ReadIndexReused) && *succeeded == too_old && too_old > 0;
-        if *succeeded <= too_old && !reuses {
-            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let started_before_call = self.last_started.load(Ordering::SeqCst);
+        let mut succeeded = self.last_succeeded.lock().await;
+        let reuses = planted::is(PlantedBug::ReadIndexReused)
+            && *succeeded == started_before_call
+            && started_before_call > 0;
+        if *succeeded <= started_before_call && !reuses {
+            let number = self.last_started.fetch_add(1, Ordering::SeqCst) + 1;
             request.await?;
             *succeeded = number;
         }
@@ -45,10 +46,10 @@ mod tests {
 
     #[test]
     fn readers_share_the_first_successful_request_after_their_arrival() {
-        let batches = ReadBatches::default();
+        let batcher = ReadIndexBatcher::default();
         let reader = || {
             let (reply, replied) = oneshot::channel::<Result<(), u8>>();
-            let mut joined = Box::pin(batches.join(async { replied.await.unwrap() }));
+            let mut joined = Box::pin(batcher.join(async { replied.await.unwrap() }));
             assert!(joined.as_mut().now_or_never().is_none());
             (reply, joined)
         };

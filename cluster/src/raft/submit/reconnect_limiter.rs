@@ -22,50 +22,50 @@ pub const ROUND_TRIP: Duration = Duration::from_millis(1);
 
 /// Limits reclaims to the pace of the log.
 pub struct ReconnectLimiter {
-    turns: Semaphore,
-    count: Mutex<usize>,
-    waiting: Box<dyn Fn() -> Duration + Send + Sync>,
+    permits: Semaphore,
+    permit_count: Mutex<usize>,
+    idle_latency: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
 /// Permission for one reclaim, until it is dropped.
 pub struct ReconnectPermit<'a> {
-    pace: &'a ReconnectLimiter,
+    limiter: &'a ReconnectLimiter,
     permit: Option<SemaphorePermit<'a>>,
 }
 
 impl ReconnectLimiter {
-    /// `waiting` returns how long a reclaim has lately waited while no processor worked for it.
-    pub fn new(waiting: impl Fn() -> Duration + Send + Sync + 'static) -> ReconnectLimiter {
-        let waiting = Box::new(waiting);
+    /// `idle_latency` returns how long a reclaim has lately waited while no processor worked for it.
+    pub fn new(idle_latency: impl Fn() -> Duration + Send + Sync + 'static) -> ReconnectLimiter {
+        let idle_latency = Box::new(idle_latency);
         ReconnectLimiter {
-            turns: Semaphore::new(RECONNECTS_MIN),
-            count: Mutex::new(RECONNECTS_MIN),
-            waiting,
+            permits: Semaphore::new(RECONNECTS_MIN),
+            permit_count: Mutex::new(RECONNECTS_MIN),
+            idle_latency,
         }
     }
 
     /// Waits until the next open may be reclaimed; first come, first served.
-    pub async fn take(&self) -> ReconnectPermit<'_> {
+    pub async fn acquire(&self) -> ReconnectPermit<'_> {
         // The semaphore is never closed.
-        let permit = self.turns.acquire().await.ok();
-        ReconnectPermit { pace: self, permit }
+        let permit = self.permits.acquire().await.ok();
+        ReconnectPermit { limiter: self, permit }
     }
 
-    fn wanted(&self) -> usize {
-        let meanwhile = (self.waiting)().as_micros() / RECONNECT_COST.as_micros();
-        (RECONNECTS_MIN + usize::try_from(meanwhile).unwrap_or(RECONNECTS_MAX)).min(RECONNECTS_MAX)
+    fn target_permit_count(&self) -> usize {
+        let extra = (self.idle_latency)().as_micros() / RECONNECT_COST.as_micros();
+        (RECONNECTS_MIN + usize::try_from(extra).unwrap_or(RECONNECTS_MAX)).min(RECONNECTS_MAX)
     }
 }
 
 impl Drop for ReconnectPermit<'_> {
     /// Adapts the number of permits to the disk, by one at a time.
     fn drop(&mut self) {
-        let wanted = self.pace.wanted();
-        let mut count = self.pace.count.lock();
-        if *count < wanted {
+        let target = self.limiter.target_permit_count();
+        let mut count = self.limiter.permit_count.lock();
+        if *count < target {
             *count += 1;
-            self.pace.turns.add_permits(1);
-        } else if *count > wanted
+            self.limiter.permits.add_permits(1);
+        } else if *count > target
             && let Some(permit) = self.permit.take()
         {
             *count -= 1;
@@ -87,9 +87,10 @@ mod tests {
     fn a_slow_disk_gets_more_reconnects_at_a_time() {
         let micros = Arc::new(AtomicU64::new(150));
         let time = micros.clone();
-        let pace =
+        let limiter =
             ReconnectLimiter::new(move || Duration::from_micros(time.load(Ordering::Relaxed)));
-        let all = || std::iter::from_fn(|| pace.take().now_or_never()).collect::<Vec<_>>().len();
+        let all =
+            || std::iter::from_fn(|| limiter.acquire().now_or_never()).collect::<Vec<_>>().len();
         let settled = || {
             for _ in 0..40 {
                 all();

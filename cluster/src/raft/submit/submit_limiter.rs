@@ -14,51 +14,55 @@ use crate::command::Command;
 use crate::state::limits;
 
 /// The most submits of each kind that may be under way.
-const SUBMITS_OF_A_KIND_MAX: usize = 2_048;
+const SUBMITS_PER_CLASS_MAX: usize = 2_048;
 
 // The other half is for submits that are given up, and come late or never.
-const _: () = assert!(reconnect_limiter::RECONNECTS_MAX < SUBMITS_OF_A_KIND_MAX);
+const _: () = assert!(reconnect_limiter::RECONNECTS_MAX < SUBMITS_PER_CLASS_MAX);
 const _: () = assert!(
-    2 * SUBMITS_OF_A_KIND_MAX <= limits::OUTSTANDING / 2
-        && 2 * SUBMITS_OF_A_KIND_MAX <= limits::WINDOW
+    2 * SUBMITS_PER_CLASS_MAX <= limits::MISSING_SUBMITS / 2
+        && 2 * SUBMITS_PER_CLASS_MAX <= limits::RETAINED_OUTCOMES
 );
 
 /// The permits for both kinds of commands.
 pub struct SubmitLimiter {
-    beginning: Semaphore,
-    others: Semaphore,
-    pace: ReconnectLimiter,
+    new_state: Semaphore,
+    ending_or_restoring: Semaphore,
+    reconnects: ReconnectLimiter,
 }
 
 /// Permission for one submit, until it is dropped.
 pub struct SubmitPermit<'a> {
-    _paced: Option<reconnect_limiter::ReconnectPermit<'a>>,
-    _counted: SemaphorePermit<'a>,
+    _reconnect: Option<reconnect_limiter::ReconnectPermit<'a>>,
+    _submit: SemaphorePermit<'a>,
 }
 
 impl SubmitLimiter {
-    /// `waiting` returns how long a submit has lately waited while no processor worked for it.
-    pub fn new(waiting: impl Fn() -> Duration + Send + Sync + 'static) -> SubmitLimiter {
-        let beginning = Semaphore::new(SUBMITS_OF_A_KIND_MAX);
-        let others = Semaphore::new(SUBMITS_OF_A_KIND_MAX);
-        SubmitLimiter { beginning, others, pace: ReconnectLimiter::new(waiting) }
+    /// `idle_latency` returns how long a submit has lately waited while no processor worked for it.
+    pub fn new(idle_latency: impl Fn() -> Duration + Send + Sync + 'static) -> SubmitLimiter {
+        let new_state = Semaphore::new(SUBMITS_PER_CLASS_MAX);
+        let ending_or_restoring = Semaphore::new(SUBMITS_PER_CLASS_MAX);
+        SubmitLimiter {
+            new_state,
+            ending_or_restoring,
+            reconnects: ReconnectLimiter::new(idle_latency),
+        }
     }
 
     /// Waits until the command may be submitted; first come, first served. None: the command holds the cluster together
     /// and is not limited, because there are few of these.
-    pub async fn take(&self, command: &Command) -> Option<SubmitPermit<'_>> {
-        let turns = match command.only_ends() || command.restores() {
-            _ if command.is_clusters_own() => return None,
-            true => &self.others,
-            false => &self.beginning,
+    pub async fn acquire(&self, command: &Command) -> Option<SubmitPermit<'_>> {
+        let semaphore = match command.only_winds_down() || command.restores_state() {
+            _ if command.is_internal() => return None,
+            true => &self.ending_or_restoring,
+            false => &self.new_state,
         };
-        let paced = match command {
-            Command::ReconnectOpen { .. } => Some(self.pace.take().await),
+        let reconnect_permit = match command {
+            Command::ReconnectOpen { .. } => Some(self.reconnects.acquire().await),
             _ => None,
         };
         // The semaphore is never closed.
-        let counted = turns.acquire().await.ok()?;
-        Some(SubmitPermit { _paced: paced, _counted: counted })
+        let submit_permit = semaphore.acquire().await.ok()?;
+        Some(SubmitPermit { _reconnect: reconnect_permit, _submit: submit_permit })
     }
 }
 
@@ -68,20 +72,21 @@ mod tests {
     use holdfast_proto::types::{Incarnation, NodeId, SessionId};
 
     use super::*;
-    use crate::command::{EndHow, NodeLife};
+    use crate::command::{NodeIncarnation, SessionEndReason};
 
     #[test]
     fn commands_that_end_something_have_a_limit_of_their_own() {
         let turns = SubmitLimiter::new(|| Duration::ZERO);
         let begins = Command::SetEncryption { required: true, accept_unencrypted: false };
-        let ends = Command::EndSession { session: SessionId(1), how: EndHow::LogOff };
-        let life = NodeLife { node: NodeId(1), incarnation: Incarnation(2) };
-        let mut all: Vec<_> = std::iter::from_fn(|| turns.take(&begins).now_or_never()).collect();
-        assert_eq!(all.len(), SUBMITS_OF_A_KIND_MAX);
-        assert!(turns.take(&ends).now_or_never().is_some());
-        assert!(turns.take(&Command::LeaveNode { life }).now_or_never().is_some());
-        let mut first = Box::pin(turns.take(&begins));
-        let mut second = Box::pin(turns.take(&begins));
+        let ends = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
+        let incarnation = NodeIncarnation { node: NodeId(1), number: Incarnation(2) };
+        let mut all: Vec<_> =
+            std::iter::from_fn(|| turns.acquire(&begins).now_or_never()).collect();
+        assert_eq!(all.len(), SUBMITS_PER_CLASS_MAX);
+        assert!(turns.acquire(&ends).now_or_never().is_some());
+        assert!(turns.acquire(&Command::LeaveNode { incarnation }).now_or_never().is_some());
+        let mut first = Box::pin(turns.acquire(&begins));
+        let mut second = Box::pin(turns.acquire(&begins));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
         all.pop();

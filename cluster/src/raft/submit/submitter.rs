@@ -13,50 +13,50 @@ use holdfast_proto::types::{Incarnation, NodeId};
 use openraft::ReadPolicy;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::proposer::{Proposed, Proposer};
+use super::proposer::{EntryProposer, ProposalResult};
 use super::submit_limiter::SubmitLimiter;
 use crate::command::{Command, SubmitId};
-use crate::durations::Durations;
+use crate::durations::DurationHistogram;
 use crate::handle::{NodeLease, SubmitError};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::{CommandRefusal, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::Raft;
-use crate::raft::network::{Body, Links, MAX_COMMAND_BYTES, pb};
-use crate::raft::replica::Replica;
-use crate::raft::shutdown::Shutdown;
-use crate::state::Entry;
+use crate::raft::network::{FrameBody, MAX_COMMAND_BYTES, PeerLinks, pb};
+use crate::raft::replica::LocalReplica;
+use crate::raft::task_scope::TaskScope;
+use crate::state::CommandEntry;
 use crate::{encoding, gap, sometimes};
 
 /// How long the leader's reply is awaited before the submit is sent again.
-const ATTEMPT: Duration = Duration::from_secs(2);
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(150);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(150);
 /// How often a waiting submit checks whether another node leads now.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends commands to the leader.
-pub struct Submitter {
+pub struct CommandSubmitter {
     pub node: NodeId,
     pub raft: Raft,
-    pub replica: Arc<Replica>,
-    pub proposer: Proposer,
-    pub links: Arc<Links>,
+    pub replica: Arc<LocalReplica>,
+    pub proposer: EntryProposer,
+    pub links: Arc<PeerLinks>,
     pub lease: Arc<NodeLease>,
-    pub closing: Arc<Shutdown>,
+    pub tasks: Arc<TaskScope>,
     pub sequence: AtomicU64,
-    pub turns: SubmitLimiter,
+    pub limiter: SubmitLimiter,
     /// Locked while the outcome of a [`Command::Delegate`] of this node is unknown.
-    pub delegating: tokio::sync::Mutex<()>,
+    pub delegation_request_lock: tokio::sync::Mutex<()>,
     pub clock: Arc<dyn Clock>,
     /// How long commands of this node took until they were applied here.
-    pub commits: Arc<Durations>,
+    pub commit_latencies: Arc<DurationHistogram>,
 }
 
-impl Submitter {
+impl CommandSubmitter {
     /// The next submit id of this incarnation. Before the join, it belongs to no incarnation.
     pub fn next_id(&self) -> SubmitId {
-        let incarnation = self.replica.life().map_or(Incarnation(0), |life| life.incarnation);
+        let incarnation = self.replica.incarnation().map_or(Incarnation(0), |own| own.number);
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         SubmitId { node: self.node, incarnation, sequence }
     }
@@ -67,18 +67,18 @@ impl Submitter {
     /// No outcome within `limit`, or this incarnation has ended.
     pub async fn submit(&self, command: Command, limit: Duration) -> Result<Outcome, SubmitError> {
         let deadline = Instant::now() + limit;
-        let _turn = tokio::select! {
+        let _permit = tokio::select! {
             biased;
-            turn = self.turns.take(&command) => turn,
-            () = self.closing.closed() => return Err(SubmitError::Ended),
+            permit = self.limiter.acquire(&command) => permit,
+            () = self.tasks.closed() => return Err(SubmitError::Ended),
             () = sleep_until(deadline) => return Err(SubmitError::Unknown),
         };
         // Numbered only now, so that the submits under way have close numbers.
-        let begun = Instant::now();
-        let left = deadline.saturating_duration_since(begun);
-        let outcome = self.submit_as(self.next_id(), command, left).await;
+        let started_at = Instant::now();
+        let remaining = deadline.saturating_duration_since(started_at);
+        let outcome = self.submit_as(self.next_id(), command, remaining).await;
         if outcome.is_ok() {
-            self.commits.note(begun.elapsed());
+            self.commit_latencies.record(started_at.elapsed());
         }
         outcome
     }
@@ -95,75 +95,77 @@ impl Submitter {
     ) -> Result<Outcome, SubmitError> {
         let deadline = Instant::now() + limit;
         // If this replica knows that a version has begun, every later proposal comes after that in the log.
-        if !command.is_known_in(self.replica.state().version()) {
-            return Ok(Outcome::Refused(Refusal::OldVersion));
+        if !command.is_supported_in(self.replica.state().version()) {
+            return Ok(Outcome::Refused(CommandRefusal::OldVersion));
         }
-        let entry = Entry { elapsed_nanos: 0, submit: id, command };
+        let entry = CommandEntry { elapsed_nanos: 0, submit: id, command };
         let bytes = encoding::encode_entry(&entry);
         // Room for the stamp that the leader adds.
         if bytes.len() + 16 > MAX_COMMAND_BYTES {
-            return Ok(Outcome::Refused(Refusal::InsufficientResources));
+            return Ok(Outcome::Refused(CommandRefusal::InsufficientResources));
         }
-        let mut expected = self.replica.expect(id);
-        let mut passes = self.replica.passes();
-        let mut pause = PAUSE_MIN;
+        let mut pending = self.replica.register_submit(id);
+        let mut snapshots_installed = self.replica.snapshots_installed();
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
-            if self.lease.is_fenced() || self.closing.is_closed() {
+            if self.lease.is_fenced() || self.tasks.is_closed() {
                 return Err(SubmitError::Ended);
             }
-            let round = async {
+            let attempt = async {
                 match self.propose(&bytes, deadline).await {
-                    Proposed::Committed(_) => {
-                        pause = PAUSE_MIN;
+                    ProposalResult::Committed(_) => {
+                        pause = RETRY_PAUSE_MIN;
                         // The submit must be sent again only if a snapshot replaces its entry here.
                         tokio::select! {
                             biased;
-                            now = self.replica.passed_again(passes) => {
-                                passes = now;
+                            now = self.replica.wait_for_snapshot_after(snapshots_installed) => {
+                                snapshots_installed = now;
                                 sometimes!("snapshot_passes_over_a_submit");
                                 sometimes!(
                                     "snapshot_taken_in_during_a_reclaim",
                                     matches!(entry.command, Command::ReconnectOpen { .. })
                                 );
                             }
-                            () = sleep(ATTEMPT) => {}
+                            () = sleep(ATTEMPT_TIMEOUT) => {}
                         }
                     }
-                    Proposed::NotTaken { .. } | Proposed::Lost => {
+                    ProposalResult::Rejected { .. } | ProposalResult::Unknown => {
                         sleep(pause).await;
-                        pause = (pause * 2).min(PAUSE_MAX);
+                        pause = (pause * 2).min(RETRY_PAUSE_MAX);
                     }
                 }
             };
             tokio::select! {
                 biased;
-                outcome = &mut expected.outcome => {
+                outcome = &mut pending.outcome => {
                     gap::after_reply(&entry.command).await;
                     // The sender lives in the replica, which this borrows.
                     return outcome.map_err(|_| SubmitError::Ended);
                 }
-                () = self.closing.closed() => return Err(SubmitError::Ended),
+                () = self.tasks.closed() => return Err(SubmitError::Ended),
                 () = sleep_until(deadline) => return Err(SubmitError::Unknown),
-                () = round => {}
+                () = attempt => {}
             }
         }
     }
 
-    async fn propose(&self, bytes: &Bytes, deadline: Instant) -> Proposed {
-        let asked = self
-            .ask_leader(
+    async fn propose(&self, bytes: &Bytes, deadline: Instant) -> ProposalResult {
+        let reply = self
+            .call_leader(
                 deadline,
                 async |bytes: Bytes| self.proposer.propose_encoded(&bytes).await,
                 bytes.clone(),
-                Body::Submit(pb::Submit { entry: bytes.clone() }),
+                FrameBody::Submit(pb::Submit { entry: bytes.clone() }),
             )
             .await;
-        match asked {
-            Some(Answer::Own(proposed)) => proposed,
-            Some(Answer::Peer(Body::Submitted(pb::Submitted { index, .. }))) if index > 0 => {
-                Proposed::Committed(index)
+        match reply {
+            Some(LeaderReply::Local(result)) => result,
+            Some(LeaderReply::Remote(FrameBody::Submitted(pb::Submitted { index, .. })))
+                if index > 0 =>
+            {
+                ProposalResult::Committed(index)
             }
-            _ => Proposed::Lost,
+            _ => ProposalResult::Unknown,
         }
     }
 
@@ -173,35 +175,37 @@ impl Submitter {
     /// No leader has replied within `limit`, or this incarnation has ended.
     pub async fn read_index(&self, limit: Duration) -> Result<(), SubmitError> {
         let deadline = Instant::now() + limit;
-        let mut pause = PAUSE_MIN;
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
-            if self.lease.is_fenced() || self.closing.is_closed() {
+            if self.lease.is_fenced() || self.tasks.is_closed() {
                 return Err(SubmitError::Ended);
             }
-            let asked = self
-                .ask_leader(
+            let reply = self
+                .call_leader(
                     deadline,
                     async |()| self.own_read_index().await,
                     (),
-                    Body::ReadIndex(pb::ReadIndex {}),
+                    FrameBody::ReadIndex(pb::ReadIndex {}),
                 )
                 .await;
-            let index = match asked {
-                Some(Answer::Own(Some(_))) if planted::is(PlantedBug::ReadIndexNotAwaited) => {
+            let index = match reply {
+                Some(LeaderReply::Local(Some(_)))
+                    if planted::is(PlantedBug::ReadIndexNotAwaited) =>
+                {
                     return Ok(());
                 }
-                Some(Answer::Own(index)) => index,
-                Some(Answer::Peer(Body::ReadAt(at))) if at.index > 0 => Some(at.index),
+                Some(LeaderReply::Local(index)) => index,
+                Some(LeaderReply::Remote(FrameBody::ReadAt(at))) if at.index > 0 => Some(at.index),
                 _ => None,
             };
             if let Some(index) = index {
-                return before(deadline, self.replica.wait_applied(index)).await;
+                return with_deadline(deadline, self.replica.wait_applied(index)).await;
             }
             if Instant::now() + pause >= deadline {
                 return Err(SubmitError::Unknown);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 
@@ -218,25 +222,25 @@ impl Submitter {
 
     /// Sends a request to the leader, which may be this node. None: no node leads, the leader has not replied, or
     /// another node leads by now.
-    pub async fn ask_leader<I, T>(
+    pub async fn call_leader<I, T>(
         &self,
         deadline: Instant,
-        own: impl AsyncFnOnce(I) -> T,
+        handle_locally: impl AsyncFnOnce(I) -> T,
         input: I,
-        body: Body,
-    ) -> Option<Answer<T>> {
+        body: FrameBody,
+    ) -> Option<LeaderReply<T>> {
         let leader = self.raft.current_leader().await?;
-        let until = deadline.min(Instant::now() + ATTEMPT);
-        let asked = async {
+        let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+        let call = async {
             if leader == self.node.0 {
-                let answer = own(input).await;
+                let reply = handle_locally(input).await;
                 gap::after_reply(&body).await;
-                return Some(Answer::Own(answer));
+                return Some(LeaderReply::Local(reply));
             }
             let link = self.links.get(leader)?;
-            let limit = until.saturating_duration_since(Instant::now());
+            let limit = attempt_deadline.saturating_duration_since(Instant::now());
             match link.call(body, limit).await {
-                Ok(answer) => Some(Answer::Peer(answer)),
+                Ok(reply) => Some(LeaderReply::Remote(reply)),
                 Err(error) => {
                     tracing::debug!(%error, "the leader did not reply to a request");
                     None
@@ -245,17 +249,17 @@ impl Submitter {
         };
         tokio::select! {
             biased;
-            answer = asked => answer,
-            () = self.leader_moved(leader) => {
+            reply = call => reply,
+            () = self.wait_for_other_leader(leader) => {
                 sometimes!("another_node_leads_before_the_answer");
                 None
             }
-            () = sleep_until(until) => None,
+            () = sleep_until(attempt_deadline) => None,
         }
     }
 
     /// Resolves when a node other than `leader` leads.
-    async fn leader_moved(&self, leader: u64) {
+    async fn wait_for_other_leader(&self, leader: u64) {
         loop {
             sleep(LEADER_POLL_INTERVAL).await;
             if self.raft.current_leader().await.is_some_and(|now| now != leader) {
@@ -266,12 +270,15 @@ impl Submitter {
 }
 
 /// The reply of this node or of a peer.
-pub enum Answer<T> {
-    Own(T),
-    Peer(Body),
+pub enum LeaderReply<T> {
+    Local(T),
+    Remote(FrameBody),
 }
 
-async fn before(deadline: Instant, wait: impl Future<Output = ()>) -> Result<(), SubmitError> {
+async fn with_deadline(
+    deadline: Instant,
+    wait: impl Future<Output = ()>,
+) -> Result<(), SubmitError> {
     tokio::select! {
         biased;
         () = wait => Ok(()),

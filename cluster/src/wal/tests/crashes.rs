@@ -1,6 +1,6 @@
 //! Power cuts at any point of any operation, over many seeds.
 
-use super::model::{History, Snapshot};
+use super::model::{LogContents, LogHistory};
 use super::*;
 use crate::disk::sim::{SimLosses, SimRandom};
 
@@ -8,13 +8,13 @@ const SEEDS: u64 = 400;
 const BOOTS: u64 = 8;
 
 /// Submits one random operation. Fails once the power is cut.
-async fn step(wal: &Wal, history: &mut History, random: &mut SimRandom) -> Result<(), WalError> {
-    let now = history.now().clone();
+async fn step(wal: &Wal, history: &mut LogHistory, random: &mut SimRandom) -> Result<(), WalError> {
+    let now = history.latest().clone();
     let term = now.vote.map_or(1, |vote| vote.term);
     match random.below(100) {
         0..60 => append(wal, history, random, term, now.next_index()).await,
         60..72 => {
-            let vote = VoteMark {
+            let vote = StoredVote {
                 term: term + random.below(2),
                 node: random.below(3),
                 committed: random.percent(50),
@@ -28,7 +28,7 @@ async fn step(wal: &Wal, history: &mut History, random: &mut SimRandom) -> Resul
             let keep = random.below(now.entries.len() as u64 + 1) as usize;
             let first = now.entries.get(keep).map_or(now.next_index(), |e| e.position.index);
             // Entries that are written in their place get a new term.
-            let vote = VoteMark { term: term + 1, node: 1, committed: false };
+            let vote = StoredVote { term: term + 1, node: 1, committed: false };
             history.change(|s| s.vote = Some(vote));
             wal.save_vote(vote).await?;
             history.durable_so_far();
@@ -44,7 +44,7 @@ async fn step(wal: &Wal, history: &mut History, random: &mut SimRandom) -> Resul
             wal.purge(upto).await
         }
         88..90 => {
-            let upto = Position { term, index: now.next_index() + random.below(5) };
+            let upto = LogPosition { term, index: now.next_index() + random.below(5) };
             history.change(|s| {
                 s.entries.clear();
                 s.purged = Some(upto);
@@ -53,7 +53,7 @@ async fn step(wal: &Wal, history: &mut History, random: &mut SimRandom) -> Resul
         }
         90..96 if !now.entries.is_empty() => {
             let at = random.below(now.entries.len() as u64) as usize;
-            wal.note_committed(now.entries[at].position);
+            wal.set_committed(now.entries[at].position);
             Ok(())
         }
         _ => {
@@ -66,7 +66,7 @@ async fn step(wal: &Wal, history: &mut History, random: &mut SimRandom) -> Resul
 
 async fn append(
     wal: &Wal,
-    history: &mut History,
+    history: &mut LogHistory,
     random: &mut SimRandom,
     term: u64,
     first: u64,
@@ -81,7 +81,7 @@ async fn append(
     for entry in &new {
         history.change(|s| s.entries.push(entry.clone()));
     }
-    wal.append(new, history.reached()).await?;
+    wal.append(new, history.durability_callback()).await?;
     if random.percent(30) {
         tokio::task::yield_now().await;
     }
@@ -108,7 +108,7 @@ async fn run(seed: u64) -> SimLosses {
     let mut random = SimRandom::new(seed ^ 0x5eed);
     let disk = SimDisk::new(seed, SimLatency::NONE);
     create(&disk, &mut random).await;
-    let mut history = History::new(Snapshot::default());
+    let mut history = LogHistory::new(LogContents::default());
     for boot in 0..BOOTS {
         let what = format!("seed {seed}, boot {boot}");
         let mount = disk.boot();
@@ -134,7 +134,7 @@ async fn run(seed: u64) -> SimLosses {
             Err(error) => panic!("{what}: {error}"),
         };
         let found = history.check(&wal, &what).await;
-        history = History::new(found);
+        history = LogHistory::new(found);
         disk.crash_in(5 + random.below(120));
         for _ in 0..random.below(150) {
             if step(&wal, &mut history, &mut random).await.is_err() {
@@ -159,14 +159,14 @@ async fn power_cuts_lose_nothing_that_was_durable() {
         losses.sectors_torn += taken.sectors_torn;
         losses.lengths_lost += taken.lengths_lost;
         losses.names_lost += taken.names_lost;
-        losses.names_returned += taken.names_returned;
+        losses.removals_lost += taken.removals_lost;
     }
     let each = [
         losses.sectors_lost,
         losses.sectors_torn,
         losses.lengths_lost,
         losses.names_lost,
-        losses.names_returned,
+        losses.removals_lost,
     ];
     assert!(each.iter().all(|&taken| taken > 0), "the disk was too kind: {losses:?}");
 }

@@ -31,7 +31,7 @@ async fn a_flipped_bit_is_corruption_unless_only_the_last_write_could_have_it() 
         let files = disk.files();
         let (name, length) = &files[random.below(files.len() as u64) as usize];
         let offset = random.below(*length);
-        disk.decay(name, offset, 1 << random.below(8));
+        disk.corrupt_byte(name, offset, 1 << random.below(8));
         corrupt += u32::from(check_opening(&disk, &format!("{name} at {offset}")).await);
     }
     assert!(corrupt > 200, "{corrupt} of 300");
@@ -41,13 +41,13 @@ async fn a_flipped_bit_is_corruption_unless_only_the_last_write_could_have_it() 
 async fn a_refused_log_is_left_as_it_was() {
     let disk = sixty_entries(5).await;
     let (name, _) = disk.files()[1].clone();
-    disk.decay(&name, 200, 4);
+    disk.corrupt_byte(&name, 200, 4);
     let before: Vec<_> = disk.files().iter().map(|(n, _)| disk.contents(n)).collect();
     let error = open(&disk).await.err().expect("refused");
     assert!(error.to_string().contains(&name), "{error}");
     let after: Vec<_> = disk.files().iter().map(|(n, _)| disk.contents(n)).collect();
     assert!(before == after);
-    disk.decay(&name, 200, 4);
+    disk.corrupt_byte(&name, 200, 4);
     assert_eq!(all(&open(&disk).await.unwrap()).await, entries(1, 0..60));
 }
 
@@ -57,7 +57,7 @@ async fn a_bad_record_with_later_writes_behind_it_is_never_cut() {
     let (name, length) = disk.files().last().unwrap().clone();
     assert!(length > 600, "the last segment holds several groups");
     // The third last record.
-    assert!(disk.decay(&name, length - 3 * 136 + 40, 1));
+    assert!(disk.corrupt_byte(&name, length - 3 * 136 + 40, 1));
     let error = open(&disk).await.err();
     assert!(matches!(&error, Some(WalError::Corrupt { file, .. }) if *file == name), "{error:?}");
 }
@@ -92,7 +92,7 @@ async fn missing_segments_are_noticed() {
     let disk = created(5).await;
     let wal = open(&disk).await.unwrap();
     append_durably(&wal, entries(1, 0..20)).await.unwrap();
-    wal.save_vote(VoteMark { term: 2, node: 1, committed: false }).await.unwrap();
+    wal.save_vote(StoredVote { term: 2, node: 1, committed: false }).await.unwrap();
     wal.close().await.unwrap();
     let files = disk.files();
     assert_eq!(files.len(), 2, "the vote went to a new segment");

@@ -12,9 +12,9 @@ async fn a_failed_sync_ends_the_log() {
     let failed = append_durably(&wal, entries(1, 2..3)).await;
     assert!(matches!(failed, Err(WalError::Io { .. })), "{failed:?}");
     assert!(matches!(wal.failed().await, WalError::Io { .. }), "whoever runs the node is told");
-    let after = wal.append(entries(1, 3..4), operation::nobody()).await;
+    let after = wal.append(entries(1, 3..4), operation::no_op_completion()).await;
     assert!(matches!(after, Err(WalError::Io { .. })), "{after:?}");
-    assert!(wal.save_vote(VoteMark { term: 9, node: 1, committed: false }).await.is_err());
+    assert!(wal.save_vote(StoredVote { term: 9, node: 1, committed: false }).await.is_err());
     assert!(wal.close().await.is_err());
     disk.crash();
     let wal = open(&disk).await.unwrap();
@@ -68,7 +68,7 @@ async fn failures_while_rolling_or_removing_are_final_too() {
             while append_durably(&wal, vec![entry(1, index, 100)]).await.is_ok() {
                 index += 1;
                 if index % 10 == 0
-                    && wal.purge(Position { term: 1, index: index - 5 }).await.is_err()
+                    && wal.purge(LogPosition { term: 1, index: index - 5 }).await.is_err()
                 {
                     break;
                 }

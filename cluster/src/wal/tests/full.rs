@@ -35,18 +35,18 @@ async fn a_write_that_finds_no_room_waits_for_it() {
     let disk = created(1).await;
     let wal = open(&disk).await.unwrap();
     append_durably(&wal, entries(1, 0..10)).await.unwrap();
-    assert_eq!(wal.space(), Space::Ample);
+    assert_eq!(wal.space(), SpaceStatus::Ample);
     disk.set_capacity(used(&disk) + 70);
     let mut waiting = append(&wal, entries(1, 10..12)).await;
-    wait_for("full", || matches!(wal.space(), Space::Full(_))).await;
-    let why = wal.space().trouble().unwrap().to_owned();
-    assert!(why.contains("full") && why.contains(".wal"), "{why}");
+    wait_for("full", || matches!(wal.space(), SpaceStatus::Full(_))).await;
+    let reason = wal.space().trouble().unwrap().to_owned();
+    assert!(reason.contains("full") && reason.contains(".wal"), "{reason}");
     tokio::time::sleep(Duration::from_millis(700)).await;
     assert!(waiting.try_recv().is_err(), "nothing is acknowledged that is not durable");
-    assert_eq!(wal.progress().requested, wal.progress().settled + 1);
+    assert_eq!(wal.progress().requested, wal.progress().completed + 1);
     disk.set_capacity(u64::MAX);
     waiting.await.unwrap().unwrap();
-    assert_eq!(wal.space(), Space::Ample);
+    assert_eq!(wal.space(), SpaceStatus::Ample);
     append_durably(&wal, entries(1, 12..13)).await.unwrap();
     disk.crash();
     assert_eq!(all(&open(&disk).await.unwrap()).await, entries(1, 0..13));
@@ -60,7 +60,7 @@ async fn a_power_cut_on_a_full_disk_loses_only_waiting_entries() {
         append_durably(&wal, entries(1, 0..10)).await.unwrap();
         disk.set_capacity(used(&disk) + seed * 3);
         let waiting = append(&wal, entries(1, 10..14)).await;
-        wait_for("full", || matches!(wal.space(), Space::Full(_))).await;
+        wait_for("full", || matches!(wal.space(), SpaceStatus::Full(_))).await;
         disk.crash();
         drop(waiting);
         let wal = open(&disk).await.unwrap();
@@ -80,13 +80,13 @@ async fn the_reserve_lets_votes_and_purges_through() {
     let segments = disk.files().len();
     assert!(segments > 3);
     disk.set_capacity(used(&disk));
-    let vote = VoteMark { term: 3, node: 2, committed: false };
+    let vote = StoredVote { term: 3, node: 2, committed: false };
     wal.save_vote(vote).await.unwrap();
-    assert!(matches!(wal.space(), Space::Low(_)), "{:?}", wal.space());
+    assert!(matches!(wal.space(), SpaceStatus::Low(_)), "{:?}", wal.space());
     assert!(!disk.files().iter().any(|(name, _)| name == "reserve"), "it was given up");
-    wal.purge(Position { term: 1, index: 35 }).await.unwrap();
+    wal.purge(LogPosition { term: 1, index: 35 }).await.unwrap();
     wal.flush().await.unwrap();
-    wait_for("room again", || wal.space() == Space::Ample).await;
+    wait_for("room again", || wal.space() == SpaceStatus::Ample).await;
     assert!(disk.files().len() < segments, "segments went");
     assert!(disk.files().iter().any(|(name, _)| name == "reserve"), "and it is back");
     disk.crash();
@@ -101,11 +101,11 @@ async fn the_reserve_is_restored_although_the_log_is_never_idle() {
     append_durably(&wal, entries(1, 0..1)).await.unwrap();
     disk.set_capacity(used(&disk));
     append_durably(&wal, entries(1, 1..2)).await.unwrap();
-    assert!(matches!(wal.space(), Space::Low(_)), "{:?}", wal.space());
+    assert!(matches!(wal.space(), SpaceStatus::Low(_)), "{:?}", wal.space());
     disk.set_capacity(u64::MAX);
     for index in 2..1000 {
         append_durably(&wal, entries(1, index..index + 1)).await.unwrap();
-        if wal.space() == Space::Ample {
+        if wal.space() == SpaceStatus::Ample {
             assert!(disk.files().iter().any(|(name, _)| name == "reserve"));
             return;
         }
@@ -126,7 +126,7 @@ async fn a_new_segment_may_find_no_room_at_any_step() {
         }
         disk.set_capacity(used(&disk) + room);
         let waiting = append(&wal, entries(1, index..index + 1)).await;
-        wait_for("full", || matches!(wal.space(), Space::Full(_))).await;
+        wait_for("full", || matches!(wal.space(), SpaceStatus::Full(_))).await;
         disk.set_capacity(u64::MAX);
         waiting.await.unwrap().unwrap();
         disk.crash();
@@ -140,15 +140,15 @@ async fn a_disk_low_on_space_is_noticed_before_it_is_full() {
     let config = WalConfig { low_bytes: 5000, ..RESERVED };
     let wal = Wal::open(disk.boot(), IDENTITY, config).await.unwrap();
     wal.flush().await.unwrap();
-    wal.look_at_space().await.unwrap();
-    assert_eq!(wal.space(), Space::Ample);
+    wal.refresh_free_space().await.unwrap();
+    assert_eq!(wal.space(), SpaceStatus::Ample);
     disk.set_capacity(used(&disk) + 4000);
-    wal.look_at_space().await.unwrap();
-    assert!(matches!(wal.space(), Space::Low(_)));
+    wal.refresh_free_space().await.unwrap();
+    assert!(matches!(wal.space(), SpaceStatus::Low(_)));
     append_durably(&wal, entries(1, 0..1)).await.unwrap();
     disk.set_capacity(used(&disk) + 8000);
-    wal.look_at_space().await.unwrap();
-    assert_eq!(wal.space(), Space::Ample);
+    wal.refresh_free_space().await.unwrap();
+    assert_eq!(wal.space(), SpaceStatus::Ample);
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn a_disk_that_fails_while_it_is_full_ends_the_log() {
     let wal = open(&disk).await.unwrap();
     disk.set_capacity(used(&disk));
     let waiting = append(&wal, entries(1, 0..2)).await;
-    wait_for("full", || matches!(wal.space(), Space::Full(_))).await;
+    wait_for("full", || matches!(wal.space(), SpaceStatus::Full(_))).await;
     disk.fail(SimOperation::Write, 0);
     assert!(matches!(waiting.await.unwrap(), Err(WalError::Io { .. })));
     assert!(matches!(wal.failed().await, WalError::Io { .. }));

@@ -27,7 +27,7 @@ pub(super) const SMALL: WalConfig = WalConfig {
 
 pub(super) fn entry(term: u64, index: u64, length: usize) -> LogEntry {
     let body = (0..length).map(|i| (index as usize * 31 + i * 7 + term as usize) as u8);
-    LogEntry { position: Position { term, index }, body: body.collect() }
+    LogEntry { position: LogPosition { term, index }, body: body.collect() }
 }
 
 pub(super) fn entries(term: u64, range: std::ops::Range<u64>) -> Vec<LogEntry> {
@@ -57,7 +57,7 @@ pub(super) async fn open(disk: &SimDisk) -> Result<Wal, WalError> {
 pub(super) async fn sixty_entries(seed: u64) -> SimDisk {
     let disk = created(seed).await;
     let wal = open(&disk).await.unwrap();
-    wal.save_vote(VoteMark { term: 1, node: 7, committed: true }).await.unwrap();
+    wal.save_vote(StoredVote { term: 1, node: 7, committed: true }).await.unwrap();
     for index in 0..60 {
         append_durably(&wal, vec![entry(1, index, 100)]).await.unwrap();
     }

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Snapshot {
-    pub(super) vote: Option<VoteMark>,
-    pub(super) purged: Option<Position>,
+pub(super) struct LogContents {
+    pub(super) vote: Option<StoredVote>,
+    pub(super) purged: Option<LogPosition>,
     pub(super) entries: Vec<LogEntry>,
 }
 
-impl Snapshot {
+impl LogContents {
     pub(super) fn next_index(&self) -> u64 {
         match (self.entries.last(), self.purged) {
             (Some(last), _) => last.position.index + 1,
@@ -24,29 +24,29 @@ impl Snapshot {
 }
 
 /// The states after each record submitted in one boot, the first being what was found.
-pub(super) struct History {
-    states: Vec<Snapshot>,
+pub(super) struct LogHistory {
+    states: Vec<LogContents>,
     /// The number of the last state known to be durable.
     durable: Arc<AtomicUsize>,
 }
 
-impl History {
-    pub(super) fn new(found: Snapshot) -> Self {
+impl LogHistory {
+    pub(super) fn new(found: LogContents) -> Self {
         Self { states: vec![found], durable: Arc::default() }
     }
 
-    pub(super) fn now(&self) -> &Snapshot {
+    pub(super) fn latest(&self) -> &LogContents {
         self.states.last().expect("never empty")
     }
 
-    pub(super) fn change(&mut self, change: impl FnOnce(&mut Snapshot)) {
-        let mut next = self.now().clone();
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut LogContents)) {
+        let mut next = self.latest().clone();
         change(&mut next);
         self.states.push(next);
     }
 
     /// A completion which reports that everything submitted so far is durable.
-    pub(super) fn reached(&self) -> Completion {
+    pub(super) fn durability_callback(&self) -> WalCompletion {
         let durable = self.durable.clone();
         let number = self.states.len() - 1;
         Box::new(move |outcome| {
@@ -61,9 +61,9 @@ impl History {
     }
 
     /// Checks what was found after the crash, and returns it.
-    pub(super) async fn check(&self, wal: &Wal, what: &str) -> Snapshot {
+    pub(super) async fn check(&self, wal: &Wal, what: &str) -> LogContents {
         let state = wal.state();
-        let found = Snapshot { vote: state.vote, purged: state.purged, entries: all(wal).await };
+        let found = LogContents { vote: state.vote, purged: state.purged, entries: all(wal).await };
         let durable = self.durable.load(Ordering::Relaxed);
         assert!(
             self.states[durable..].contains(&found),

@@ -6,7 +6,7 @@ use crate::disk::Disk;
 use crate::disk::sim::{SECTOR, SimRandom};
 
 /// Three entries that were reported as durable, each a group, and one group of five behind them.
-struct Scene {
+struct TornTailFixture {
     disk: SimDisk,
     name: String,
     /// The segment's bytes with and without the last group.
@@ -25,7 +25,7 @@ async fn open_large(disk: &SimDisk) -> Result<Wal, WalError> {
     Wal::open(disk.boot(), IDENTITY, LARGE).await
 }
 
-async fn scene() -> Scene {
+async fn scene() -> TornTailFixture {
     let disk = created(3).await;
     let wal = open_large(&disk).await.unwrap();
     for index in 0..3 {
@@ -35,10 +35,10 @@ async fn scene() -> Scene {
     append_durably(&wal, last_group()).await.unwrap();
     drop(wal);
     let whole = disk.contents(&name).unwrap();
-    Scene { disk, name, whole, durable: durable as usize }
+    TornTailFixture { disk, name, whole, durable: durable as usize }
 }
 
-impl Scene {
+impl TornTailFixture {
     /// Gives the segment other bytes, durably.
     async fn set(&self, bytes: &[u8]) {
         let file = self.disk.boot().open(&self.name).await.unwrap();
@@ -143,12 +143,12 @@ async fn what_was_cut_does_not_come_back_behind_a_later_write() {
     assert_eq!(all(&wal).await, entries(1, 0..3));
     // As long as the record that was lost, so that the records behind that one would follow this one.
     let same_length =
-        LogEntry { position: Position { term: 2, index: 3 }, ..last_group()[0].clone() };
+        LogEntry { position: LogPosition { term: 2, index: 3 }, ..last_group()[0].clone() };
     append_durably(&wal, vec![same_length.clone()]).await.unwrap();
     drop(wal);
     // The file grew by blocks that it had before, and the power is cut before they are written.
     let after = scene.disk.contents(&scene.name).unwrap();
-    let returned = scene.disk.cut_off(&scene.name).unwrap();
+    let returned = scene.disk.truncated_contents(&scene.name).unwrap();
     assert!(returned.len() > after.len());
     scene.set(&[&after[..], &returned[after.len()..]].concat()).await;
     let wal = open_large(&scene.disk).await.unwrap();

@@ -12,96 +12,102 @@ use tokio::time::Instant;
 pub type CachedBlock = u64;
 
 #[derive(Default)]
-struct Lease {
+struct CachedLease {
     state: LeaseState,
     /// None until the server has sent one.
     epoch: Option<u16>,
     /// Counts events that may have made cached data stale.
-    turns: u64,
+    invalidations: u64,
     cached: BTreeMap<u32, CachedBlock>,
 }
 
-impl Lease {
-    fn turn(&mut self) {
-        self.turns += 1;
+impl CachedLease {
+    fn invalidate(&mut self) {
+        self.invalidations += 1;
         self.cached.clear();
     }
 }
 
 /// A client's leases, by key.
 #[derive(Default)]
-pub struct Leases {
-    known: BTreeMap<LeaseKey, Lease>,
+pub struct LeaseCache {
+    leases: BTreeMap<LeaseKey, CachedLease>,
     /// Number of notifications that concerned a lease of this client.
     pub breaks: u64,
     /// When the last of them arrived.
     pub last_break: Option<Instant>,
 }
 
-impl Leases {
+impl LeaseCache {
     /// Prepares for a lease that the client is about to request.
-    pub fn expect(&mut self, key: LeaseKey) {
-        self.known.entry(key).or_default();
+    pub fn register(&mut self, key: LeaseKey) {
+        self.leases.entry(key).or_default();
     }
 
-    pub fn forget(&mut self, key: LeaseKey) {
-        self.known.remove(&key);
+    pub fn unregister(&mut self, key: LeaseKey) {
+        self.leases.remove(&key);
     }
 
     /// Records the lease in the response to a CREATE.
-    pub fn granted(&mut self, context: &LeaseContext) {
-        let Some(lease) = self.known.get_mut(&context.lease_key) else { return };
+    pub fn record_grant(&mut self, context: &LeaseContext) {
+        let Some(lease) = self.leases.get_mut(&context.lease_key) else { return };
         let epoch = context.v2.map_or(0, |v2| v2.epoch);
-        if lease.epoch.is_none_or(|known| epoch >= known) {
+        if lease.epoch.is_none_or(|current| epoch >= current) {
             lease.state = context.lease_state;
             lease.epoch = Some(epoch);
         }
-        lease.turn();
+        lease.invalidate();
     }
 
     /// Records a lease break. Returns the state to acknowledge, or none if the lease is unknown.
-    pub fn broken(&mut self, notification: &LeaseBreakNotification) -> Option<LeaseState> {
-        let lease = self.known.get_mut(&notification.lease_key)?;
+    pub fn record_break(&mut self, notification: &LeaseBreakNotification) -> Option<LeaseState> {
+        let lease = self.leases.get_mut(&notification.lease_key)?;
         self.breaks += 1;
         self.last_break = Some(Instant::now());
         let epoch = notification.new_epoch;
-        if lease.epoch.is_none_or(|known| epoch > known) {
+        if lease.epoch.is_none_or(|current| epoch > current) {
             lease.state = notification.new_lease_state;
             lease.epoch = Some(epoch);
         }
-        lease.turn();
+        lease.invalidate();
         Some(lease.state)
     }
 
     /// Empties the cache. After a lost connection, cached data may be stale.
     pub fn purge(&mut self) {
-        self.known.values_mut().for_each(Lease::turn);
+        self.leases.values_mut().for_each(CachedLease::invalidate);
     }
 
     pub fn epoch(&self, key: LeaseKey) -> u16 {
-        self.known.get(&key).and_then(|lease| lease.epoch).unwrap_or(0)
+        self.leases.get(&key).and_then(|lease| lease.epoch).unwrap_or(0)
     }
 
     /// The lease state that the server last sent.
     pub fn state(&self, key: LeaseKey) -> LeaseState {
-        self.known.get(&key).map(|lease| lease.state).unwrap_or_default()
+        self.leases.get(&key).map(|lease| lease.state).unwrap_or_default()
     }
 
-    /// Number of events that may have made cached data stale. Pass it to `keep`: data read before such an event
+    /// Number of events that may have made cached data stale. Pass it to `cache_block`: data read before such an event
     /// must not be cached after it.
-    pub fn turns(&self, key: LeaseKey) -> u64 {
-        self.known.get(&key).map_or(0, |lease| lease.turns)
+    pub fn invalidations(&self, key: LeaseKey) -> u64 {
+        self.leases.get(&key).map_or(0, |lease| lease.invalidations)
     }
 
     /// The cached contents of a block.
-    pub fn cached(&self, key: LeaseKey, block: u32) -> Option<CachedBlock> {
-        self.known.get(&key)?.cached.get(&block).copied()
+    pub fn cached_block(&self, key: LeaseKey, block: u32) -> Option<CachedBlock> {
+        self.leases.get(&key)?.cached.get(&block).copied()
     }
 
-    /// Caches a block if the lease includes READ and no event came since `turns` was read.
-    pub fn keep(&mut self, key: LeaseKey, block: u32, content: CachedBlock, turns: u64) {
-        if let Some(lease) = self.known.get_mut(&key)
-            && lease.turns == turns
+    /// Caches a block if the lease includes READ and no event came since `invalidations` was read.
+    pub fn cache_block(
+        &mut self,
+        key: LeaseKey,
+        block: u32,
+        content: CachedBlock,
+        invalidations: u64,
+    ) {
+        if let Some(lease) = self.leases.get_mut(&key)
+            && lease.invalidations == invalidations
             && lease.state.contains(LeaseState::READ)
         {
             lease.cached.insert(block, content);
@@ -110,7 +116,7 @@ impl Leases {
 
     /// Drops a cached block that the client is about to write.
     pub fn drop_block(&mut self, key: LeaseKey, block: u32) {
-        if let Some(lease) = self.known.get_mut(&key) {
+        if let Some(lease) = self.leases.get_mut(&key) {
             lease.cached.remove(&block);
         }
     }
@@ -125,17 +131,17 @@ mod tests {
     #[test]
     fn a_lease_break_clears_the_cache() {
         let key = Guid([7; 16]);
-        let mut leases = Leases::default();
-        leases.expect(key);
-        leases.granted(&LeaseContext {
+        let mut leases = LeaseCache::default();
+        leases.register(key);
+        leases.record_grant(&LeaseContext {
             lease_key: key,
             lease_state: LeaseState::RWH,
             flags: LeaseFlags::NONE,
             v2: Some(LeaseV2 { epoch: 1, ..LeaseV2::default() }),
         });
-        let before = leases.turns(key);
-        leases.keep(key, 3, 33, before);
-        assert_eq!(leases.cached(key, 3), Some(33));
+        let before = leases.invalidations(key);
+        leases.cache_block(key, 3, 33, before);
+        assert_eq!(leases.cached_block(key, 3), Some(33));
         let notification = LeaseBreakNotification {
             lease_key: key,
             new_epoch: 2,
@@ -143,11 +149,11 @@ mod tests {
             new_lease_state: LeaseState::RH,
             ..LeaseBreakNotification::default()
         };
-        assert_eq!(leases.broken(&notification), Some(LeaseState::RH));
-        assert_eq!(leases.cached(key, 3), None);
-        leases.keep(key, 3, 33, before);
-        assert_eq!(leases.cached(key, 3), None, "it was read before the break");
-        leases.keep(key, 3, 34, leases.turns(key));
-        assert_eq!(leases.cached(key, 3), Some(34));
+        assert_eq!(leases.record_break(&notification), Some(LeaseState::RH));
+        assert_eq!(leases.cached_block(key, 3), None);
+        leases.cache_block(key, 3, 33, before);
+        assert_eq!(leases.cached_block(key, 3), None, "it was read before the break");
+        leases.cache_block(key, 3, 34, leases.invalidations(key));
+        assert_eq!(leases.cached_block(key, 3), Some(34));
     }
 }

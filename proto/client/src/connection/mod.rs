@@ -1,8 +1,8 @@
 //! A connection to a server: frames, message ids, credits, and protection in both directions.
 
-mod arrivals;
 mod leases;
 mod protection;
+mod receive;
 #[cfg(not(madsim))]
 mod socket;
 
@@ -19,42 +19,42 @@ use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix, take_frame};
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
 use holdfast_proto::msg::{CancelRequest, Envelope, Request};
 use holdfast_proto::types::SessionId;
-use holdfast_proto::wire::Encoded;
+use holdfast_proto::wire::EncodedMessage;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::{Answer, Exchange, NoAnswer, Sent};
-pub use leases::{CachedBlock, Leases};
-use protection::{Encryption, Protection};
+use super::{NoResponse, RawResponse, SentRequest, SmbConnection};
+pub use leases::{CachedBlock, LeaseCache};
+use protection::{MessageProtection, SessionEncryption};
 
 /// Credits that a request asks for if it costs one. Others ask for as many more as they cost.
-const CREDITS: u16 = 64;
+const CREDITS_REQUESTED: u16 = 64;
 /// Longest frame that the server may send, in bytes.
 const FRAME_MAX: usize = 9 << 20;
 /// How long a node gets no notice that a client has silently left its connection.
-const SILENCE: Duration = Duration::from_secs(30);
+const SILENT_CLOSE_DURATION: Duration = Duration::from_secs(30);
 /// Smallest free part of the buffer before a read from the socket.
 const READ_MIN: usize = 64 << 10;
 /// Bytes that one credit pays for ([MS-SMB2] 3.1.5.2).
 const BYTES_PER_CREDIT: u32 = 64 << 10;
 
 /// Receives reports of what a server must not do.
-pub trait Watcher: Send + Sync {
+pub trait ConnectionMonitor: Send + Sync {
     /// The server sent a response that no server may send.
-    fn bad_answer(&self, what: String);
+    fn protocol_violation(&self, description: String);
 
     /// Bytes arrived after the client had silently left the connection.
-    fn heard_late(&self, bytes: usize);
+    fn received_after_close(&self, bytes: usize);
 }
 
 /// How a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Parting {
+pub enum CloseMode {
     /// The socket is closed, and the node is notified of it.
-    Told,
-    /// As if the network path were lost: the node gets no notice for [`SILENCE`].
+    Normal,
+    /// As if the network path were lost: the node gets no notice for [`SILENT_CLOSE_DURATION`].
     Silent,
 }
 
@@ -62,65 +62,66 @@ pub enum Parting {
 enum BreakHandler {
     /// The connection records leases, and acknowledges their breaks at once.
     #[cfg_attr(madsim, expect(dead_code, reason = "only real sockets have it"))]
-    Cache(Arc<Mutex<Leases>>),
+    Cache(Arc<Mutex<LeaseCache>>),
     /// The owner of the connection gets every response and break notification, in the order of their arrival.
-    Observer(Box<dyn Fn(Answer) + Send + Sync>),
+    Observer(Box<dyn Fn(RawResponse) + Send + Sync>),
 }
 
-struct Waiting {
+struct PendingRequest {
     command: Opcode,
-    answers: mpsc::UnboundedSender<Answer>,
+    responses: mpsc::UnboundedSender<RawResponse>,
 }
 
-struct State {
-    next_id: u64,
+struct ConnectionState {
+    next_message_id: u64,
     credits: u32,
-    waiting: BTreeMap<u64, Waiting>,
-    protection: Protection,
+    pending: BTreeMap<u64, PendingRequest>,
+    protection: MessageProtection,
     /// Header fields for acknowledgements of lease breaks.
-    acknowledging: Envelope,
+    acknowledgment_envelope: Envelope,
 }
 
 /// A connection to a node. Clones are the same connection.
 #[derive(Clone)]
-pub struct Connection(Arc<Inner>);
+pub struct ClientConnection(Arc<SharedConnection>);
 
-struct Inner {
-    watcher: Arc<dyn Watcher>,
+struct SharedConnection {
+    monitor: Arc<dyn ConnectionMonitor>,
     break_handler: BreakHandler,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
     frames: mpsc::UnboundedSender<Bytes>,
     /// Whether the connection is open, or how it ended. The first caller that ends it decides.
     ended: AtomicU8,
     closing: Notify,
-    credits_came: Notify,
+    credits_granted: Notify,
 }
 
 const OPEN: u8 = 0;
 const ENDED: u8 = 1;
 const ENDED_SILENTLY: u8 = 2;
 
-impl Connection {
+impl ClientConnection {
     /// A connection over `stream` that acknowledges no break. `observer` gets every response and break notification,
     /// in the order of their arrival.
-    pub fn observed(
+    pub fn with_observer(
         stream: impl AsyncRead + AsyncWrite + Send + 'static,
-        watcher: Arc<dyn Watcher>,
-        observer: impl Fn(Answer) + Send + Sync + 'static,
-    ) -> Connection {
+        monitor: Arc<dyn ConnectionMonitor>,
+        observer: impl Fn(RawResponse) + Send + Sync + 'static,
+    ) -> ClientConnection {
         let (reader, mut writer) = tokio::io::split(stream);
-        let (inner, frames) = Inner::new(watcher, BreakHandler::Observer(Box::new(observer)));
+        let (inner, frames) =
+            SharedConnection::new(monitor, BreakHandler::Observer(Box::new(observer)));
         let writing = inner.clone();
         tokio::spawn(async move { writing.write_frames(&mut writer, frames).await });
         tokio::spawn(inner.clone().read(reader));
-        Connection(inner)
+        ClientConnection(inner)
     }
 
     /// Ends the connection in the given way.
-    pub fn part(&self, parting: Parting) {
-        self.0.end(match parting {
-            Parting::Told => ENDED,
-            Parting::Silent => ENDED_SILENTLY,
+    pub fn close_with(&self, mode: CloseMode) {
+        self.0.end(match mode {
+            CloseMode::Normal => ENDED,
+            CloseMode::Silent => ENDED_SILENTLY,
         });
     }
 
@@ -146,70 +147,70 @@ fn credit_charge(request: &Request) -> u16 {
     bytes.div_ceil(BYTES_PER_CREDIT).clamp(1, u32::from(u16::MAX)) as u16
 }
 
-impl Exchange for Connection {
+impl SmbConnection for ClientConnection {
     async fn send_all(
         &self,
         requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> Result<Vec<Sent>, NoAnswer> {
+    ) -> Result<Vec<SentRequest>, NoResponse> {
         self.0.send_all(requests, envelope, limit).await
     }
 
-    fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope) {
-        self.0.cancel(id, async_id, envelope);
+    fn cancel(&self, message_id: u64, async_id: Option<u64>, envelope: Envelope) {
+        self.0.cancel(message_id, async_id, envelope);
     }
 
-    fn forget(&self, id: u64) {
-        self.0.state.lock().waiting.remove(&id);
+    fn abandon(&self, message_id: u64) {
+        self.0.state.lock().pending.remove(&message_id);
     }
 
     fn close(&self) {
-        self.part(Parting::Told);
+        self.close_with(CloseMode::Normal);
     }
 
-    fn sign_with(&self, key: SigningKey, acknowledging: Envelope) {
+    fn enable_signing(&self, key: SigningKey, acknowledgment_envelope: Envelope) {
         let mut state = self.0.state.lock();
-        state.protection = Protection::Signed(Arc::new(key));
-        state.acknowledging = acknowledging;
+        state.protection = MessageProtection::Signed(Arc::new(key));
+        state.acknowledgment_envelope = acknowledgment_envelope;
     }
 
-    fn encrypt_with(&self, session: SessionId, keys: &CipherKeys) {
-        let encryption = Encryption::new(session, keys);
-        self.0.state.lock().protection = Protection::Encrypted(Arc::new(encryption));
+    fn enable_encryption(&self, session: SessionId, keys: &CipherKeys) {
+        let encryption = SessionEncryption::new(session, keys);
+        self.0.state.lock().protection = MessageProtection::Encrypted(Arc::new(encryption));
     }
 
-    fn acknowledge_on(&self, tree: u32) {
-        self.0.state.lock().acknowledging.tree = tree;
+    fn set_acknowledgment_tree(&self, tree: u32) {
+        self.0.state.lock().acknowledgment_envelope.tree = tree;
     }
 
-    fn bad(&self, what: String) {
-        self.0.bad(what);
+    fn report_violation(&self, description: String) {
+        self.0.report_violation(description);
     }
 }
 
-impl Inner {
+impl SharedConnection {
     /// A connection without a socket, and the frames that it will send.
     fn new(
-        watcher: Arc<dyn Watcher>,
+        monitor: Arc<dyn ConnectionMonitor>,
         break_handler: BreakHandler,
-    ) -> (Arc<Inner>, mpsc::UnboundedReceiver<Bytes>) {
+    ) -> (Arc<SharedConnection>, mpsc::UnboundedReceiver<Bytes>) {
         let (frames, frames_rx) = mpsc::unbounded_channel();
-        let state = State {
-            next_id: 0,
+        let state = ConnectionState {
+            next_message_id: 0,
             credits: 1,
-            waiting: BTreeMap::new(),
-            protection: Protection::None,
-            acknowledging: Envelope::default(),
+            pending: BTreeMap::new(),
+            protection: MessageProtection::None,
+            acknowledgment_envelope: Envelope::default(),
         };
-        let inner = Inner {
-            watcher,
+        let inner = SharedConnection {
+            monitor,
             break_handler,
             state: Mutex::new(state),
             frames,
             ended: AtomicU8::new(OPEN),
             closing: Notify::new(),
-            credits_came: Notify::new(),
+            credits_granted: Notify::new(),
         };
         (Arc::new(inner), frames_rx)
     }
@@ -225,9 +226,9 @@ impl Inner {
     fn end(&self, how: u8) {
         let first = self.ended.compare_exchange(OPEN, how, Ordering::SeqCst, Ordering::SeqCst);
         if first.is_ok() {
-            self.state.lock().waiting.clear();
+            self.state.lock().pending.clear();
             self.closing.notify_waiters();
-            self.credits_came.notify_waiters();
+            self.credits_granted.notify_waiters();
         }
     }
 
@@ -240,8 +241,8 @@ impl Inner {
         }
     }
 
-    fn bad(&self, what: String) {
-        self.watcher.bad_answer(what);
+    fn report_violation(&self, description: String) {
+        self.monitor.protocol_violation(description);
     }
 
     /// Sends requests in one frame once there are credits for them.
@@ -250,17 +251,17 @@ impl Inner {
         requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> Result<Vec<Sent>, NoAnswer> {
+    ) -> Result<Vec<SentRequest>, NoResponse> {
         let deadline = Instant::now() + limit;
         let charge: u32 = requests.iter().map(|request| u32::from(credit_charge(request))).sum();
         loop {
-            let credits_came = self.credits_came.notified();
-            tokio::pin!(credits_came);
-            credits_came.as_mut().enable();
+            let credits_granted = self.credits_granted.notified();
+            tokio::pin!(credits_granted);
+            credits_granted.as_mut().enable();
             if let Some(sent) = self.try_send(requests, envelope, charge)? {
                 return Ok(sent);
             }
-            timeout(time_until(deadline), credits_came).await.map_err(|_| NoAnswer)?;
+            timeout(time_until(deadline), credits_granted).await.map_err(|_| NoResponse)?;
         }
     }
 
@@ -270,56 +271,63 @@ impl Inner {
         requests: &[Request],
         envelope: Envelope,
         charge: u32,
-    ) -> Result<Option<Vec<Sent>>, NoAnswer> {
+    ) -> Result<Option<Vec<SentRequest>>, NoResponse> {
         let mut state = self.state.lock();
         // Checked under the lock: `end` first marks the connection as ended and then clears the waiting
         // requests.
         if self.is_closed() {
-            return Err(NoAnswer);
+            return Err(NoResponse);
         }
         if state.credits < charge {
             return Ok(None);
         }
         state.credits -= charge;
-        let mut waiting = Vec::with_capacity(requests.len());
+        let mut receivers = Vec::with_capacity(requests.len());
         let mut messages = Vec::with_capacity(requests.len());
         for request in requests {
-            let mut header = envelope.header(request.opcode(), state.next_id, CREDITS);
+            let mut header =
+                envelope.header(request.opcode(), state.next_message_id, CREDITS_REQUESTED);
             header.credit_charge = credit_charge(request);
             header.credits = header.credits.saturating_add(header.credit_charge - 1);
             if !messages.is_empty() {
                 header.flags |= HeaderFlags::RELATED_OPERATIONS;
             }
-            state.next_id += u64::from(header.credit_charge);
-            let (answers_tx, answers) = mpsc::unbounded_channel();
+            state.next_message_id += u64::from(header.credit_charge);
+            let (responses_tx, responses) = mpsc::unbounded_channel();
             let command = request.opcode();
-            state.waiting.insert(header.message_id, Waiting { command, answers: answers_tx });
-            messages.push(encoded(request, header, &state.protection));
-            waiting.push((header.message_id, answers));
+            state
+                .pending
+                .insert(header.message_id, PendingRequest { command, responses: responses_tx });
+            messages.push(encode_request(request, header, &state.protection));
+            receivers.push((header.message_id, responses));
         }
         compound::join(&mut messages);
         // Sent under the lock, so that messages are in the order of their ids.
-        let message = self.frame(&state, &messages);
+        let message = self.send_frame(&state, &messages);
         drop(state);
-        let sent = |(id, answers)| Sent { id, message: message.clone(), answers };
-        Ok(Some(waiting.into_iter().map(sent).collect()))
+        let sent = |(message_id, responses)| SentRequest {
+            message_id,
+            message: message.clone(),
+            responses,
+        };
+        Ok(Some(receivers.into_iter().map(sent).collect()))
     }
 
-    fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope) {
-        let mut header = envelope.header(Opcode::CANCEL, id, CREDITS);
+    fn cancel(&self, message_id: u64, async_id: Option<u64>, envelope: Envelope) {
+        let mut header = envelope.header(Opcode::CANCEL, message_id, CREDITS_REQUESTED);
         header.credits = 0;
         if let Some(async_id) = async_id {
             header.form = HeaderForm::Async { async_id };
             header.flags |= HeaderFlags::ASYNC_COMMAND;
         }
         let state = self.state.lock();
-        let message = encoded(&CancelRequest.into(), header, &state.protection);
-        self.frame(&state, &[message]);
+        let message = encode_request(&CancelRequest.into(), header, &state.protection);
+        self.send_frame(&state, &[message]);
     }
 
     /// Protects and sends messages in one frame. Returns its content.
-    fn frame(&self, state: &State, messages: &[Encoded]) -> Bytes {
-        let Some(frame) = state.protection.frame(messages) else { return Bytes::new() };
+    fn send_frame(&self, state: &ConnectionState, messages: &[EncodedMessage]) -> Bytes {
+        let Some(frame) = state.protection.build_frame(messages) else { return Bytes::new() };
         let content = frame.slice(PREFIX_SIZE..);
         // This fails only if the writer has ended. The connection is then closed.
         let _ = self.frames.send(frame);
@@ -359,40 +367,40 @@ impl Inner {
         self.read_frames(&mut reader).await;
         self.close();
         if self.ended.load(Ordering::SeqCst) == ENDED_SILENTLY {
-            self.listen_in_silence(&mut reader).await;
+            self.drain_after_silent_close(&mut reader).await;
         }
     }
 
     /// Keeps the socket open without notice to the node, and reports how many bytes the node still sends.
-    async fn listen_in_silence(&self, reader: &mut (impl AsyncRead + Unpin)) {
-        let deadline = Instant::now() + SILENCE;
-        let mut arrived = BytesMut::new();
-        while let Ok(Ok(bytes)) = timeout(time_until(deadline), reader.read_buf(&mut arrived)).await
+    async fn drain_after_silent_close(&self, reader: &mut (impl AsyncRead + Unpin)) {
+        let deadline = Instant::now() + SILENT_CLOSE_DURATION;
+        let mut buffer = BytesMut::new();
+        while let Ok(Ok(bytes)) = timeout(time_until(deadline), reader.read_buf(&mut buffer)).await
             && bytes > 0
         {
-            self.watcher.heard_late(bytes);
-            arrived.clear();
+            self.monitor.received_after_close(bytes);
+            buffer.clear();
         }
     }
 
     async fn read_frames(&self, reader: &mut (impl AsyncRead + Unpin)) {
-        let mut arrived = BytesMut::new();
+        let mut buffer = BytesMut::new();
         'connection: loop {
-            arrived.reserve(missing(&arrived).max(READ_MIN));
+            buffer.reserve(missing_frame_bytes(&buffer).max(READ_MIN));
             let read = tokio::select! {
                 biased;
                 () = self.until_closed() => break,
-                read = reader.read_buf(&mut arrived) => read,
+                read = reader.read_buf(&mut buffer) => read,
             };
             if !matches!(read, Ok(length) if length > 0) {
                 break;
             }
             loop {
-                match take_frame(&mut arrived, FRAME_MAX) {
-                    Ok(Some(frame)) => self.take(frame),
+                match take_frame(&mut buffer, FRAME_MAX) {
+                    Ok(Some(frame)) => self.process_frame(frame),
                     Ok(None) => break,
                     Err(error) => {
-                        self.bad(format!("a frame that is none: {error}"));
+                        self.report_violation(format!("a frame that is none: {error}"));
                         break 'connection;
                     }
                 }
@@ -410,7 +418,11 @@ fn time_until(deadline: Instant) -> Duration {
 }
 
 /// A request as a message, not signed yet.
-fn encoded(request: &Request, mut header: Header, protection: &Protection) -> Encoded {
+fn encode_request(
+    request: &Request,
+    mut header: Header,
+    protection: &MessageProtection,
+) -> EncodedMessage {
     if protection.signs() {
         header.flags |= HeaderFlags::SIGNED;
     }
@@ -418,7 +430,7 @@ fn encoded(request: &Request, mut header: Header, protection: &Protection) -> En
 }
 
 /// Number of bytes that have not arrived of the first frame.
-fn missing(arrived: &[u8]) -> usize {
-    let length = arrived.first_chunk().and_then(|prefix| decode_prefix(*prefix, FRAME_MAX).ok());
-    length.map_or(0, |length| (PREFIX_SIZE + length).saturating_sub(arrived.len()))
+fn missing_frame_bytes(buffer: &[u8]) -> usize {
+    let length = buffer.first_chunk().and_then(|prefix| decode_prefix(*prefix, FRAME_MAX).ok());
+    length.map_or(0, |length| (PREFIX_SIZE + length).saturating_sub(buffer.len()))
 }

@@ -9,41 +9,41 @@ use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, encode_prefix};
 use holdfast_proto::frame::transform::TransformFlags;
 use holdfast_proto::frame::{TRANSFORM_HEADER_SIZE, TransformHeader};
 use holdfast_proto::types::SessionId;
-use holdfast_proto::wire::Encoded;
+use holdfast_proto::wire::EncodedMessage;
 
 /// How the messages of a connection are protected.
 #[derive(Clone, Default)]
-pub(super) enum Protection {
+pub(super) enum MessageProtection {
     /// There is no session yet.
     #[default]
     None,
     Signed(Arc<SigningKey>),
-    Encrypted(Arc<Encryption>),
+    Encrypted(Arc<SessionEncryption>),
 }
 
 /// Encryption of a session that has one connection.
-pub(super) struct Encryption {
+pub(super) struct SessionEncryption {
     session: SessionId,
     outgoing: EncryptionKey,
     incoming: EncryptionKey,
     /// Number of encrypted frames. The nonce is made of it, so that none is used twice.
-    sent: AtomicU64,
+    frames_sent: AtomicU64,
 }
 
-impl Encryption {
-    pub(super) fn new(session: SessionId, keys: &CipherKeys) -> Encryption {
-        Encryption {
+impl SessionEncryption {
+    pub(super) fn new(session: SessionId, keys: &CipherKeys) -> SessionEncryption {
+        SessionEncryption {
             session,
             outgoing: EncryptionKey::new(keys.cipher, &keys.client_to_server),
             incoming: EncryptionKey::new(keys.cipher, &keys.server_to_client),
-            sent: AtomicU64::new(0),
+            frames_sent: AtomicU64::new(0),
         }
     }
 
     /// The header of the next frame, which contains `length` bytes.
     fn header(&self, length: usize) -> TransformHeader {
         let mut nonce = [0; 16];
-        nonce[..8].copy_from_slice(&self.sent.fetch_add(1, Ordering::Relaxed).to_le_bytes());
+        nonce[..8].copy_from_slice(&self.frames_sent.fetch_add(1, Ordering::Relaxed).to_le_bytes());
         TransformHeader {
             nonce,
             original_message_size: length as u32,
@@ -55,7 +55,7 @@ impl Encryption {
     }
 
     /// Decrypts a frame. None if it is damaged, or was not encrypted for this session.
-    fn open(&self, frame: &Bytes) -> Option<Bytes> {
+    fn decrypt(&self, frame: &Bytes) -> Option<Bytes> {
         let (header, ciphertext) = TransformHeader::decode(frame).ok()?;
         let mut data = ciphertext.to_vec();
         let associated = header.authenticated_data();
@@ -64,45 +64,45 @@ impl Encryption {
     }
 }
 
-impl Protection {
+impl MessageProtection {
     /// True if requests need the flag SIGNED.
     pub(super) fn signs(&self) -> bool {
-        matches!(self, Protection::Signed(_))
+        matches!(self, MessageProtection::Signed(_))
     }
 
     /// The frame with these messages, signed or encrypted, and its length prefix. None if it is too long.
-    pub(super) fn frame(&self, messages: &[Encoded]) -> Option<Bytes> {
-        let length = messages.iter().map(Encoded::len).sum();
+    pub(super) fn build_frame(&self, messages: &[EncodedMessage]) -> Option<Bytes> {
+        let length = messages.iter().map(EncodedMessage::len).sum();
         let transform = match self {
-            Protection::Encrypted(_) => TRANSFORM_HEADER_SIZE,
+            MessageProtection::Encrypted(_) => TRANSFORM_HEADER_SIZE,
             _ => 0,
         };
-        let begin = PREFIX_SIZE + transform;
-        let mut frame = BytesMut::with_capacity(begin + length);
+        let messages_offset = PREFIX_SIZE + transform;
+        let mut frame = BytesMut::with_capacity(messages_offset + length);
         frame.extend_from_slice(&encode_prefix(transform + length)?);
-        frame.resize(begin, 0);
+        frame.resize(messages_offset, 0);
         for message in messages {
             let at = frame.len();
             message.chunks().into_iter().for_each(|chunk| frame.extend_from_slice(chunk));
-            if let Protection::Signed(key) = self {
-                let whole = key.sign_message(Sender::Client, &mut frame[at..]);
-                assert!(whole, "a message is longer than its header");
+            if let MessageProtection::Signed(key) = self {
+                let is_signed = key.sign_message(Sender::Client, &mut frame[at..]);
+                assert!(is_signed, "a message is longer than its header");
             }
         }
-        if let Protection::Encrypted(encryption) = self {
+        if let MessageProtection::Encrypted(encryption) = self {
             let mut header = encryption.header(length);
             let associated = header.authenticated_data();
-            header.signature = encryption.outgoing.seal(&associated, &mut frame[begin..]);
-            frame[PREFIX_SIZE..begin].copy_from_slice(&header.to_bytes());
+            header.signature = encryption.outgoing.seal(&associated, &mut frame[messages_offset..]);
+            frame[PREFIX_SIZE..messages_offset].copy_from_slice(&header.to_bytes());
         }
         Some(frame.freeze())
     }
 
     /// The messages of an encrypted frame. None if they cannot be decrypted.
-    pub(super) fn decrypted(&self, frame: &Bytes) -> Option<Bytes> {
+    pub(super) fn decrypt(&self, frame: &Bytes) -> Option<Bytes> {
         match self {
-            Protection::Encrypted(encryption) => encryption.open(frame),
-            Protection::None | Protection::Signed(_) => None,
+            MessageProtection::Encrypted(encryption) => encryption.decrypt(frame),
+            MessageProtection::None | MessageProtection::Signed(_) => None,
         }
     }
 }
@@ -120,21 +120,21 @@ mod tests {
         let key = || Key256::new([7; 32]);
         let keys = |cipher| CipherKeys { cipher, client_to_server: key(), server_to_client: key() };
         for cipher in [Cipher::Aes128Ccm, Cipher::Aes256Gcm] {
-            let encryption = Encryption::new(SessionId(5), &keys(cipher));
-            let protection = Protection::Encrypted(Arc::new(encryption));
+            let encryption = SessionEncryption::new(SessionId(5), &keys(cipher));
+            let protection = MessageProtection::Encrypted(Arc::new(encryption));
             let request: Request = EchoRequest.into();
             let message = request.to_message(&Envelope::default().header(request.opcode(), 3, 1));
             let plain = message.clone().to_bytes();
             let mut nonces = Vec::new();
             for _ in 0..2 {
-                let frame = protection.frame(std::slice::from_ref(&message)).unwrap();
+                let frame = protection.build_frame(std::slice::from_ref(&message)).unwrap();
                 let frame = frame.slice(PREFIX_SIZE..);
                 assert_eq!(FrameKind::of(&frame), FrameKind::Encrypted);
                 nonces.push(TransformHeader::decode(&frame).unwrap().0.nonce);
-                assert_eq!(protection.decrypted(&frame), Some(plain.clone()));
+                assert_eq!(protection.decrypt(&frame), Some(plain.clone()));
                 let mut damaged = frame.to_vec();
                 *damaged.last_mut().unwrap() ^= 1;
-                assert_eq!(protection.decrypted(&damaged.into()), None);
+                assert_eq!(protection.decrypt(&damaged.into()), None);
             }
             assert_ne!(nonces[0], nonces[1]);
         }

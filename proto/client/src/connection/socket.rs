@@ -14,27 +14,27 @@ use rustix::net::sockopt::{
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{BreakHandler, Connection, Inner, Leases, Watcher};
+use super::{BreakHandler, ClientConnection, ConnectionMonitor, LeaseCache, SharedConnection};
 
 /// Time within which the other host must acknowledge data, in milliseconds. A slow or stopped server process
 /// does not matter, because its host acknowledges.
-const ARRIVAL_LIMIT: u32 = 1_000;
+const TCP_USER_TIMEOUT_MS: u32 = 1_000;
 /// Time without data after which the connection probes the other host. Linux accepts whole seconds only.
-const SILENCE: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Connection {
+impl ClientConnection {
     /// Connects to a node within `limit`. Leases are recorded in `leases`, and their breaks are acknowledged at once. A
-    /// `patient` connection does not check by itself whether the path is lost.
+    /// `use_system_timeouts` connection does not check by itself whether the path is lost.
     pub async fn open(
         address: SocketAddr,
         limit: Duration,
-        patient: bool,
-        watcher: Arc<dyn Watcher>,
-        leases: Arc<Mutex<Leases>>,
-    ) -> io::Result<Connection> {
-        let stream = timeout(limit, connect(address, patient)).await??;
+        use_system_timeouts: bool,
+        monitor: Arc<dyn ConnectionMonitor>,
+        leases: Arc<Mutex<LeaseCache>>,
+    ) -> io::Result<ClientConnection> {
+        let stream = timeout(limit, connect(address, use_system_timeouts)).await??;
         let (reader, mut writer) = stream.into_split();
-        let (inner, frames) = Inner::new(watcher, BreakHandler::Cache(leases));
+        let (inner, frames) = SharedConnection::new(monitor, BreakHandler::Cache(leases));
         let writing = inner.clone();
         tokio::spawn(async move {
             writing.write_frames(&mut writer, frames).await;
@@ -42,19 +42,19 @@ impl Connection {
             writer.forget();
         });
         tokio::spawn(inner.clone().read(reader));
-        Ok(Connection(inner))
+        Ok(ClientConnection(inner))
     }
 }
 
-async fn connect(address: SocketAddr, patient: bool) -> io::Result<TcpStream> {
+async fn connect(address: SocketAddr, use_system_timeouts: bool) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    if patient {
+    if use_system_timeouts {
         return Ok(stream);
     }
     set_socket_keepalive(&stream, true)?;
-    set_tcp_keepidle(&stream, SILENCE)?;
-    set_tcp_keepintvl(&stream, SILENCE)?;
-    set_tcp_user_timeout(&stream, ARRIVAL_LIMIT)?;
+    set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+    set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+    set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
     Ok(stream)
 }

@@ -18,7 +18,7 @@ use crate::crypto::Key128;
 
 pub use client::{ClientAnswer, ClientLogon, ClientRandom};
 pub use nt_hash::NtHash;
-pub use server::{Accepted, Exchange, LogonRefusal, verify, verify_with_key};
+pub use server::{AcceptedLogon, Exchange, LogonRefusal, verify, verify_with_key};
 pub use session_security::{Direction, SessionSecurity};
 
 /// HMAC-MD5 over the concatenation of `parts`.

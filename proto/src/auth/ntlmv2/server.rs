@@ -24,7 +24,7 @@ pub struct Exchange<'a> {
 
 /// Result of a successful logon.
 #[derive(Clone, Debug)]
-pub struct Accepted {
+pub struct AcceptedLogon {
     /// ExportedSessionKey: Session.SessionKey of SMB, from which the keys for signing SPNEGO's list are derived.
     pub session_key: Key128,
 }
@@ -56,7 +56,7 @@ pub fn verify(
     exchange: &Exchange<'_>,
     message: &Authenticate<'_>,
     response: &NtlmV2Response<'_>,
-) -> Result<Accepted, LogonRefusal> {
+) -> Result<AcceptedLogon, LogonRefusal> {
     let prove = |key: Key128| {
         let proof = hmac_md5(key.expose(), &[exchange.server_challenge, response.signed]);
         bool::from(proof.ct_eq(&response.proof)).then_some((key, proof))
@@ -76,7 +76,7 @@ pub fn verify_with_key(
     exchange: &Exchange<'_>,
     message: &Authenticate<'_>,
     response: &NtlmV2Response<'_>,
-) -> Result<Accepted, LogonRefusal> {
+) -> Result<AcceptedLogon, LogonRefusal> {
     let session_key = if exchanges_key(message.flags) {
         let encrypted = message
             .encrypted_session_key
@@ -94,7 +94,7 @@ pub fn verify_with_key(
             return Err(LogonRefusal::MicWrong);
         }
     }
-    Ok(Accepted { session_key })
+    Ok(AcceptedLogon { session_key })
 }
 
 #[cfg(test)]
@@ -103,7 +103,7 @@ mod tests {
     use crate::auth::ntlmssp::{AUTHENTICATE_EXAMPLE, ResponseKind};
     use crate::crypto::vectors::{hex, hex_vec};
 
-    fn judge(bytes: &[u8], password: &str) -> Result<Accepted, LogonRefusal> {
+    fn judge(bytes: &[u8], password: &str) -> Result<AcceptedLogon, LogonRefusal> {
         let message = Authenticate::decode(bytes).unwrap();
         let Ok(ResponseKind::NtlmV2(response)) = message.kind() else { panic!("not v2") };
         let exchange = Exchange {

@@ -21,7 +21,7 @@ pub(super) fn read_level(r: &mut NdrReader<'_>, arms: &[u32]) -> Result<u32, Dec
 
 /// Results of an enumeration.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Enumerated<T> {
+pub struct EnumerationResult<T> {
     /// The requested level.
     pub level: u32,
     /// The entries. They are encoded only if the call succeeded or there are more.
@@ -34,7 +34,7 @@ pub struct Enumerated<T> {
     pub status: NetStatus,
 }
 
-impl<T> Enumerated<T> {
+impl<T> EnumerationResult<T> {
     /// Encodes the stub: first the fixed parts of all entries, and then the targets of their
     /// pointers. `is_known` is true if the level is supported. `arms` are the levels of the union.
     pub(super) fn encode_by(

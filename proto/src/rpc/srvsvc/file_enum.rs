@@ -1,6 +1,6 @@
 //! NetrFileEnum ([MS-SRVS] 3.1.4.2), levels 2 and 3.
 
-use super::enumeration::{Enumerated, read_level};
+use super::enumeration::{EnumerationResult, read_level};
 use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::types::AccessMask;
 use crate::wire::{DecodeError, utf16_len};
@@ -64,7 +64,7 @@ impl FileInfo {
 }
 
 /// Results of NetrFileEnum.
-pub type FileEnumResponse = Enumerated<FileInfo>;
+pub type FileEnumResponse = EnumerationResult<FileInfo>;
 
 impl FileEnumResponse {
     /// True if lists of this level are supported. Otherwise the status is INVALID_LEVEL.

@@ -13,7 +13,7 @@ use super::SyntaxId;
 use crate::types::Guid;
 use crate::wire::{DecodeError, open_enum};
 
-pub use enumeration::Enumerated;
+pub use enumeration::EnumerationResult;
 pub use file_close::{FileCloseRequest, file_closed};
 pub use file_enum::{FileEnumRequest, FileEnumResponse, FileInfo};
 pub use remote_tod::time_of_day;

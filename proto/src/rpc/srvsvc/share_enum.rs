@@ -1,6 +1,6 @@
 //! NetrShareEnum ([MS-SRVS] 3.1.4.8).
 
-use super::enumeration::{Enumerated, read_level};
+use super::enumeration::{EnumerationResult, read_level};
 use super::share_info::{ShareInfo, ShareLevel};
 use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::wire::DecodeError;
@@ -34,7 +34,7 @@ impl ShareEnumRequest {
 }
 
 /// Results of NetrShareEnum.
-pub type ShareEnumResponse = Enumerated<ShareInfo>;
+pub type ShareEnumResponse = EnumerationResult<ShareInfo>;
 
 impl ShareEnumResponse {
     /// True if lists of this level are supported. Otherwise the status is INVALID_LEVEL.

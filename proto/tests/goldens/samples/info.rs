@@ -232,7 +232,7 @@ fn filesystem() -> Vec<Sample> {
     ]
 }
 
-fn folder_of(class: DirectoryClass) -> &'static str {
+fn directory_of(class: DirectoryClass) -> &'static str {
     match class {
         DirectoryClass::Plain => "info_listing_plain",
         DirectoryClass::Full => "info_listing_full",
@@ -272,7 +272,7 @@ fn listings() -> Vec<Sample> {
             // A layout leaves things out: what it says is what it gives back.
             let decoded = format!("{:#?}", decode_listing(class, &bytes).unwrap());
             Sample {
-                message: folder_of(class),
+                message: directory_of(class),
                 case: "two_entries",
                 about: "two entries, the first with an 8.3 name",
                 bytes,

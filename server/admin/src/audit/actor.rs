@@ -10,18 +10,18 @@ use tonic::server::NamedService;
 use tonic::transport::server::UdsConnectInfo;
 
 /// How long an act waits for the names of users. The name service may depend on a domain controller that is down.
-const NAME_WAIT: Duration = Duration::from_secs(2);
+const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The login user id of a process that no login has started.
-const NO_LOGIN: u32 = u32::MAX;
+const NO_LOGIN_UID: u32 = u32::MAX;
 
 tokio::task_local! {
     /// The credentials of the client whose request is being handled.
-    static PEER: Option<UCred>;
+    static PEER_CREDENTIALS: Option<UCred>;
 }
 
 /// A process that administers the cluster. What is unknown is left out of the log.
 #[derive(Clone, Debug, Default)]
-pub struct Actor {
+pub struct AuditActor {
     pub(super) uid: Option<u32>,
     pub(super) pid: Option<i32>,
     /// The name of the process's user, or else the user id.
@@ -30,20 +30,20 @@ pub struct Actor {
     pub(super) login_user: String,
 }
 
-impl Actor {
+impl AuditActor {
     /// This process, for commands that work without a running node.
-    pub fn of_this_process() -> Actor {
+    pub fn current_process() -> AuditActor {
         let pid = rustix::process::getpid().as_raw_nonzero().get();
-        Actor::with_ids(rustix::process::geteuid().as_raw(), Some(pid)).with_names()
+        AuditActor::from_ids(rustix::process::geteuid().as_raw(), Some(pid)).resolve_names()
     }
 
     /// The client whose request is being handled.
-    pub(crate) async fn of_request() -> Actor {
-        let Some(peer) = peer() else { return Actor::default() };
-        let unnamed = Actor::with_ids(peer.uid(), Actor::pid_of_request());
+    pub(crate) async fn for_current_request() -> AuditActor {
+        let Some(peer) = peer_credentials() else { return AuditActor::default() };
+        let unnamed = AuditActor::from_ids(peer.uid(), AuditActor::current_request_pid());
         let copy = unnamed.clone();
-        let lookup = tokio::task::spawn_blocking(move || copy.with_names());
-        match tokio::time::timeout(NAME_WAIT, lookup).await {
+        let lookup = tokio::task::spawn_blocking(move || copy.resolve_names());
+        match tokio::time::timeout(NAME_LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(named)) => named,
             Ok(Err(_)) | Err(_) => unnamed,
         }
@@ -51,44 +51,44 @@ impl Actor {
 
     /// The process id of the client whose request is being handled. The kernel reports 0 for a process that is outside
     /// the node's PID namespace.
-    pub(crate) fn pid_of_request() -> Option<i32> {
-        peer()?.pid().filter(|pid| *pid != 0)
+    pub(crate) fn current_request_pid() -> Option<i32> {
+        peer_credentials()?.pid().filter(|pid| *pid != 0)
     }
 
-    fn with_ids(uid: u32, pid: Option<i32>) -> Actor {
+    fn from_ids(uid: u32, pid: Option<i32>) -> AuditActor {
         let login_user = pid.and_then(login_uid).map(|uid| uid.to_string()).unwrap_or_default();
-        Actor { uid: Some(uid), pid, user: uid.to_string(), login_user }
+        AuditActor { uid: Some(uid), pid, user: uid.to_string(), login_user }
     }
 
     /// Replaces user ids by names where the host knows them. This may block.
-    fn with_names(self) -> Actor {
+    fn resolve_names(self) -> AuditActor {
         let name_of = |id: String| {
             let user = id.parse().ok().and_then(uzers::get_user_by_uid);
             user.map_or(id, |user| user.name().to_string_lossy().into_owned())
         };
-        Actor { user: name_of(self.user), login_user: name_of(self.login_user), ..self }
+        AuditActor { user: name_of(self.user), login_user: name_of(self.login_user), ..self }
     }
 }
 
-fn peer() -> Option<UCred> {
-    PEER.try_with(|peer| *peer).ok().flatten()
+fn peer_credentials() -> Option<UCred> {
+    PEER_CREDENTIALS.try_with(|peer| *peer).ok().flatten()
 }
 
 /// None if the kernel records no logins, or hides the process from this one.
 fn login_uid(pid: i32) -> Option<u32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/loginuid")).ok()?;
-    text.trim().parse().ok().filter(|uid| *uid != NO_LOGIN)
+    text.trim().parse().ok().filter(|uid| *uid != NO_LOGIN_UID)
 }
 
-/// Wraps a gRPC service, so that each of its handlers can call [`Actor::of_request`].
+/// Wraps a gRPC service, so that each of its handlers can call [`AuditActor::for_current_request`].
 #[derive(Clone)]
-pub(crate) struct WithActor<S>(pub S);
+pub(crate) struct PeerCredentialsService<S>(pub S);
 
-impl<S: NamedService> NamedService for WithActor<S> {
+impl<S: NamedService> NamedService for PeerCredentialsService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for WithActor<S> {
+impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for PeerCredentialsService<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = TaskLocalFuture<Option<UCred>, S::Future>;
@@ -99,6 +99,6 @@ impl<S: Service<http::Request<B>>, B> Service<http::Request<B>> for WithActor<S>
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let peer = request.extensions().get::<UdsConnectInfo>().and_then(|info| info.peer_cred);
-        PEER.scope(peer, self.0.call(request))
+        PEER_CREDENTIALS.scope(peer, self.0.call(request))
     }
 }

@@ -23,24 +23,24 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::service::AdminService;
-pub use page::LogTimes;
-pub use takeovers::time_takeovers;
+pub use page::LogLatencies;
+pub use takeovers::measure_takeovers;
 
 /// Connections at a time. Others wait in the kernel's queue.
 const CONNECTIONS_MAX: usize = 8;
 /// How long a client may take to send its request.
-const REQUEST_WAIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may last: a client that does not read its answer is disconnected.
-const CONNECTION_WAIT: Duration = Duration::from_secs(15);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause after the address could not be used.
-const LISTEN_AGAIN: Duration = Duration::from_secs(5);
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum bytes of a request's header.
-const REQUEST_MAX: usize = 8_192;
+const REQUEST_BYTES_MAX: usize = 8_192;
 
-const TEXT: &str = "text/plain; charset=utf-8";
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// Begins to answer, if the configuration file asks for it. That ends with the process.
-pub fn begin(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
+pub fn spawn(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
     if let Some(settings) = settings {
         tokio::spawn(serve(settings.clone(), service.clone()));
     }
@@ -49,25 +49,28 @@ pub fn begin(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
 /// Serves requests as long as the process runs. Errors are logged and never end the node.
 async fn serve(settings: MetricsSettings, service: Arc<AdminService>) {
     let settings = Arc::new(settings);
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let listener = listen(&settings).await;
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(permit) = slots.clone().acquire_owned().await else { return };
         let (stream, _) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "metrics: cannot accept a connection");
-                sleep(LISTEN_AGAIN).await;
+                sleep(LISTEN_RETRY_DELAY).await;
                 continue;
             }
         };
         let settings = settings.clone();
         let service = service.clone();
         tokio::spawn(async move {
-            if timeout(CONNECTION_WAIT, answer_one(stream, &settings, &service)).await.is_err() {
+            if timeout(CONNECTION_TIMEOUT, serve_connection(stream, &settings, &service))
+                .await
+                .is_err()
+            {
                 tracing::debug!("metrics: a client did not read its answer in time");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -81,67 +84,68 @@ async fn listen(settings: &MetricsSettings) -> TcpListener {
             }
             Err(error) => {
                 tracing::warn!(address = %settings.listen, %error, "metrics.listen cannot be used");
-                sleep(LISTEN_AGAIN).await;
+                sleep(LISTEN_RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn answer_one(stream: TcpStream, settings: &MetricsSettings, service: &AdminService) {
-    let answer = service_fn(async |request| {
-        Ok::<_, Infallible>(answer(&request, &settings.token, service).await)
+async fn serve_connection(stream: TcpStream, settings: &MetricsSettings, service: &AdminService) {
+    let handler = service_fn(async |request| {
+        Ok::<_, Infallible>(handle_request(&request, &settings.token, service).await)
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_WAIT)
-        .max_buf_size(REQUEST_MAX)
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .max_buf_size(REQUEST_BYTES_MAX)
         .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), answer);
+        .serve_connection(TokioIo::new(stream), handler);
     if let Err(error) = served.await {
         tracing::debug!(%error, "metrics: a connection failed");
     }
 }
 
-async fn answer(
+async fn handle_request(
     request: &Request<Incoming>,
     token: &str,
     service: &AdminService,
 ) -> Response<Full<Bytes>> {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n");
+        return text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n");
     }
-    let is_known = knows_token(request.headers().get(AUTHORIZATION), token);
+    let is_authorized = has_valid_token(request.headers().get(AUTHORIZATION), token);
     match request.uri().path() {
-        "/health/live" => text(StatusCode::OK, "live\n"),
-        "/health/ready" if service.is_ready() => text(StatusCode::OK, "ready\n"),
-        "/health/ready" => text(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
-        "/metrics" if is_known => match page::text(service).await {
+        "/health/live" => text_response(StatusCode::OK, "live\n"),
+        "/health/ready" if service.is_ready() => text_response(StatusCode::OK, "ready\n"),
+        "/health/ready" => text_response(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+        "/metrics" if is_authorized => match page::render(service).await {
             Ok(page) => respond(StatusCode::OK, page::CONTENT_TYPE, page),
-            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
+            Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
         },
         "/metrics" => {
-            let mut refused = text(StatusCode::UNAUTHORIZED, "the token is missing or wrong\n");
+            let mut refused =
+                text_response(StatusCode::UNAUTHORIZED, "the token is missing or wrong\n");
             refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             refused
         }
-        _ => text(StatusCode::NOT_FOUND, "try /metrics, /health/live or /health/ready\n"),
+        _ => text_response(StatusCode::NOT_FOUND, "try /metrics, /health/live or /health/ready\n"),
     }
 }
 
 /// True if a request carries `Authorization: Bearer TOKEN`.
-fn knows_token(header: Option<&HeaderValue>, token: &str) -> bool {
+fn has_valid_token(header: Option<&HeaderValue>, token: &str) -> bool {
     let sent = header.and_then(|header| header.as_bytes().strip_prefix(b"Bearer "));
     sent.is_some_and(|sent| sent.ct_eq(token.as_bytes()).into())
 }
 
-fn text(status: StatusCode, body: &str) -> Response<Full<Bytes>> {
-    respond(status, TEXT, body.to_owned())
+fn text_response(status: StatusCode, body: &str) -> Response<Full<Bytes>> {
+    respond(status, PLAIN_TEXT, body.to_owned())
 }
 
-fn respond(status: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
+fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
@@ -152,13 +156,14 @@ mod tests {
     #[test]
     fn only_the_whole_token_opens_the_metrics() {
         let token = "0123456789abcdef";
-        let knows = |text: &'static str| knows_token(Some(&HeaderValue::from_static(text)), token);
-        assert!(knows("Bearer 0123456789abcdef"));
+        let is_valid =
+            |text: &'static str| has_valid_token(Some(&HeaderValue::from_static(text)), token);
+        assert!(is_valid("Bearer 0123456789abcdef"));
         for wrong in
             ["Bearer 0123456789abcde", "Bearer ", "Basic 0123456789abcdef", "0123456789abcdef"]
         {
-            assert!(!knows(wrong), "{wrong}");
+            assert!(!is_valid(wrong), "{wrong}");
         }
-        assert!(!knows_token(None, token));
+        assert!(!has_valid_token(None, token));
     }
 }

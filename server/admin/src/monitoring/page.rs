@@ -3,8 +3,8 @@
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 
-use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, Durations};
-use holdfast_node::metrics::Counts;
+use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, DurationHistogram};
+use holdfast_node::metrics::MetricsSnapshot;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -21,19 +21,24 @@ pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
 /// How long the log takes, as the node's Raft counts it.
 #[derive(Clone, Default)]
-pub struct LogTimes {
+pub struct LogLatencies {
     /// Commands, until they are applied on this node.
-    pub commits: Arc<Durations>,
-    pub syncs: Arc<Durations>,
+    pub commits: Arc<DurationHistogram>,
+    pub syncs: Arc<DurationHistogram>,
 }
 
 /// Writes all metrics.
-pub async fn text(service: &AdminService) -> Result<String, String> {
+pub async fn render(service: &AdminService) -> Result<String, String> {
     let status = service.status(Request::new(pb::StatusRequest {})).await;
     let status = status.map_err(|error| error.message().to_owned())?.into_inner();
     let (counts, log) = service.counts();
     let mut registry = Registry::with_prefix("holdfast");
-    let page = Page { status, counts, commits: log.commits.read(), syncs: log.syncs.read() };
+    let page = MetricsPage {
+        status,
+        counts,
+        commits: log.commits.snapshot(),
+        syncs: log.syncs.snapshot(),
+    };
     registry.register_collector(Box::new(page));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry).map_err(|error| error.to_string())?;
@@ -41,49 +46,53 @@ pub async fn text(service: &AdminService) -> Result<String, String> {
 }
 
 /// Everything that is shown, as of one moment.
-struct Page {
+struct MetricsPage {
     status: pb::StatusReply,
-    counts: Counts,
+    counts: MetricsSnapshot,
     commits: DurationCounts,
     syncs: DurationCounts,
 }
 
-impl Debug for Page {
+impl Debug for MetricsPage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Page").field("node", &self.status.node).finish_non_exhaustive()
     }
 }
 
-impl Collector for Page {
+impl Collector for MetricsPage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut to = Writer(&mut encoder);
-        to.info(&self.status)?;
+        let mut writer = MetricWriter(&mut encoder);
+        writer.info(&self.status)?;
         for (name, help, value) in gauges(&self.status) {
-            to.gauge(name, help, value)?;
+            writer.gauge(name, help, value)?;
         }
-        to.nodes(&self.status)?;
-        to.volume_troubles(&self.status)?;
-        to.requests(&self.counts)?;
-        to.counter("read_bytes", "File data that clients have read", self.counts.read_bytes)?;
-        to.counter(
+        writer.nodes(&self.status)?;
+        writer.volume_troubles(&self.status)?;
+        writer.requests(&self.counts)?;
+        writer.counter("read_bytes", "File data that clients have read", self.counts.read_bytes)?;
+        writer.counter(
             "written_bytes",
             "File data that clients have written",
             self.counts.written_bytes,
         )?;
-        to.times(
+        writer.histogram(
             "commit_seconds",
             "Time until a change of this node was in the log and applied",
             &self.commits,
         )?;
-        to.times("log_sync_seconds", "Time to write and sync entries of the log", &self.syncs)?;
+        writer.histogram(
+            "log_sync_seconds",
+            "Time to write and sync entries of the log",
+            &self.syncs,
+        )?;
         let breaks = &self.counts.lease_breaks;
-        to.times(
+        writer.histogram(
             "lease_break_seconds",
             "Time until a client acknowledged the break of a lease",
             breaks,
         )?;
         let takeovers = &self.counts.takeovers;
-        to.times(
+        writer.histogram(
             "takeover_seconds",
             "Time from the suspicion of a node until its files could be taken over",
             takeovers,
@@ -91,29 +100,29 @@ impl Collector for Page {
     }
 }
 
-type Gauge = (&'static str, &'static str, f64);
+type GaugeSample = (&'static str, &'static str, f64);
 
 /// Single values. Names of times end with their unit.
-fn gauges(status: &pb::StatusReply) -> Vec<Gauge> {
-    let own = status.nodes.iter().find(|node| node.id == status.node);
-    let is = |yes: bool| f64::from(u8::from(yes));
+fn gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
+    let local_node = status.nodes.iter().find(|node| node.id == status.node);
+    let flag = |value: bool| f64::from(u8::from(value));
     let has_quorum = status.leader != 0 && status.unreached.is_empty();
     let seconds = |micros: u64| micros as f64 / 1e6;
     let unassigned = status.addresses.iter().filter(|address| address.node == 0).count();
     vec![
-        ("serving", "1 if the node serves clients", is(status.serving)),
-        ("quorum", "1 if the node reaches a leader with a quorum", is(has_quorum)),
-        ("leader", "1 if the node leads the cluster", is(status.leader == status.node)),
+        ("serving", "1 if the node serves clients", flag(status.serving)),
+        ("quorum", "1 if the node reaches a leader with a quorum", flag(has_quorum)),
+        ("leader", "1 if the node leads the cluster", flag(status.leader == status.node)),
         (
             "drained",
             "1 if an administrator has taken the node out of service",
-            is(status.withdrawn),
+            flag(status.withdrawn),
         ),
-        ("sessions", "Sessions of this node", own.map_or(0., |node| node.sessions as f64)),
+        ("sessions", "Sessions of this node", local_node.map_or(0., |node| node.sessions as f64)),
         (
             "open_files",
             "Files that are open through this node",
-            own.map_or(0., |node| node.opens as f64),
+            local_node.map_or(0., |node| node.opens as f64),
         ),
         (
             "applied_entries",
@@ -123,12 +132,12 @@ fn gauges(status: &pb::StatusReply) -> Vec<Gauge> {
         (
             "log_trouble",
             "1 if the node's log is slow or its disk is full",
-            is(!status.log_trouble.is_empty()),
+            flag(!status.log_trouble.is_empty()),
         ),
         (
             "listen_trouble",
             "1 if clients cannot connect to an address of the node",
-            is(!status.listen_trouble.is_empty()),
+            flag(!status.listen_trouble.is_empty()),
         ),
         (
             "missing_volumes",
@@ -164,7 +173,7 @@ fn gauges(status: &pb::StatusReply) -> Vec<Gauge> {
     ]
 }
 
-fn state_of(node: &pb::Node) -> &'static str {
+fn node_state_label(node: &pb::Node) -> &'static str {
     match node.standing() {
         Standing::Live => "live",
         Standing::Suspected => "suspected",
@@ -172,9 +181,9 @@ fn state_of(node: &pb::Node) -> &'static str {
     }
 }
 
-struct Writer<'e, 'w>(&'e mut DescriptorEncoder<'w>);
+struct MetricWriter<'e, 'w>(&'e mut DescriptorEncoder<'w>);
 
-impl Writer<'_, '_> {
+impl MetricWriter<'_, '_> {
     fn gauge(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
         self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
     }
@@ -184,9 +193,9 @@ impl Writer<'_, '_> {
         metric.encode_counter::<NoLabelSet, u64, f64>(&value, None)
     }
 
-    fn times(&mut self, name: &str, help: &str, counts: &DurationCounts) -> fmt::Result {
+    fn histogram(&mut self, name: &str, help: &str, counts: &DurationCounts) -> fmt::Result {
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        let (sum, count, buckets) = histogram(counts);
+        let (sum, count, buckets) = histogram_parts(counts);
         metric.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
 
@@ -208,7 +217,8 @@ impl Writer<'_, '_> {
         let members =
             status.nodes.iter().filter(|node| !["removed", "arbiter"].contains(&&*node.role));
         for node in members {
-            let labels = [("id", node.id.to_string()), ("state", state_of(node).to_owned())];
+            let labels =
+                [("id", node.id.to_string()), ("state", node_state_label(node).to_owned())];
             metric.encode_family(&labels)?.encode_gauge(&1_u64)?;
         }
         Ok(())
@@ -231,14 +241,14 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
-    fn requests(&mut self, counts: &Counts) -> fmt::Result {
+    fn requests(&mut self, counts: &MetricsSnapshot) -> fmt::Result {
         let rows = || counts.opcodes.iter().filter(|row| row.times.buckets.iter().any(|n| *n > 0));
         let help = "Time that requests of clients took, by command";
         let mut metric =
             self.0.encode_descriptor("request_seconds", help, None, MetricType::Histogram)?;
         for row in rows() {
             let labels = [("command", row.opcode.to_string().to_lowercase())];
-            let (sum, count, buckets) = histogram(&row.times);
+            let (sum, count, buckets) = histogram_parts(&row.times);
             metric
                 .encode_family(&labels)?
                 .encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
@@ -256,7 +266,7 @@ impl Writer<'_, '_> {
 }
 
 /// The sum in seconds, the number, and the buckets with their upper bounds in seconds.
-fn histogram(counts: &DurationCounts) -> (f64, u64, Vec<(f64, u64)>) {
+fn histogram_parts(counts: &DurationCounts) -> (f64, u64, Vec<(f64, u64)>) {
     let bounds = BOUNDS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(counts.buckets).collect();
     (counts.total.as_secs_f64(), counts.buckets.iter().sum(), buckets)
@@ -273,8 +283,8 @@ mod tests {
 
     #[test]
     fn the_page_is_in_the_format_of_prometheus() {
-        let times = Durations::default();
-        times.note(Duration::from_micros(75));
+        let times = DurationHistogram::default();
+        times.record(Duration::from_micros(75));
         let stalled =
             pb::VolumeTrouble { volume: 4, state: "stalled".to_owned(), why: String::new() };
         let node = pb::Node {
@@ -290,12 +300,13 @@ mod tests {
             nodes: vec![node],
             ..pb::StatusReply::default()
         };
-        let row = OpcodeCounts { opcode: Opcode::READ, times: times.read(), errors: 3 };
-        let counts = Counts { opcodes: vec![row], read_bytes: 7, ..Counts::default() };
-        let commits = times.read();
+        let row = OpcodeCounts { opcode: Opcode::READ, times: times.snapshot(), errors: 3 };
+        let counts =
+            MetricsSnapshot { opcodes: vec![row], read_bytes: 7, ..MetricsSnapshot::default() };
+        let commits = times.snapshot();
         let syncs = DurationCounts::default();
         let mut registry = Registry::with_prefix("holdfast");
-        registry.register_collector(Box::new(Page { status, counts, commits, syncs }));
+        registry.register_collector(Box::new(MetricsPage { status, counts, commits, syncs }));
         let mut page = String::new();
         prometheus_text::encode(&mut page, &registry).unwrap();
         for line in [

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::shared_ticks;
-use holdfast_cluster::state::{NodeEnd, NodeStatus, State};
+use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeStatus};
 use holdfast_node::Node;
 use tokio::time::Instant;
 
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Counts each node that is fenced, as long as the process runs.
-pub async fn time_takeovers(node: Arc<Node>) {
-    let mut last_live = LastLive::default();
+pub async fn measure_takeovers(node: Arc<Node>) {
+    let mut tracker = LivenessTracker::default();
     loop {
-        for took in last_live.look(&node.cluster.state(), Instant::now()) {
-            node.metrics.node_fenced(took);
+        for duration in tracker.update(&node.cluster.state(), Instant::now()) {
+            node.metrics.node_fenced(duration);
         }
         shared_ticks::sleep(STATE_POLL_INTERVAL).await;
     }
@@ -26,31 +26,31 @@ pub async fn time_takeovers(node: Arc<Node>) {
 
 /// When each incarnation was last seen to be live.
 #[derive(Default)]
-struct LastLive(BTreeMap<NodeLife, Instant>);
+struct LivenessTracker(BTreeMap<NodeIncarnation, Instant>);
 
-impl LastLive {
+impl LivenessTracker {
     /// Compares the state with the earlier ones. Returns for how long each node was lost that has been fenced since.
-    fn look(&mut self, state: &State, now: Instant) -> Vec<Duration> {
-        let mut fenced = Vec::new();
+    fn update(&mut self, state: &ClusterState, now: Instant) -> Vec<Duration> {
+        let mut takeover_times = Vec::new();
         for (id, record) in state.nodes() {
-            let life = record.life(id);
+            let incarnation = record.node_incarnation(id);
             match &record.status {
                 NodeStatus::Live => {
-                    self.0.insert(life, now);
+                    self.0.insert(incarnation, now);
                 }
                 NodeStatus::Suspected { .. } => {
-                    self.0.entry(life).or_insert(now);
+                    self.0.entry(incarnation).or_insert(now);
                 }
                 NodeStatus::Ended(end) => {
-                    let since = self.0.remove(&life);
-                    let is_fenced = matches!(end, NodeEnd::Fenced(_));
-                    fenced.extend(since.filter(|_| is_fenced).map(|since| now - since));
+                    let since = self.0.remove(&incarnation);
+                    let is_fenced = matches!(end, IncarnationEnd::Fenced(_));
+                    takeover_times.extend(since.filter(|_| is_fenced).map(|since| now - since));
                 }
             }
         }
         // A node that joined again has another incarnation.
-        self.0.retain(|life, _| state.is_current(*life));
-        fenced
+        self.0.retain(|incarnation, _| state.is_current(*incarnation));
+        takeover_times
     }
 }
 
@@ -58,26 +58,26 @@ impl LastLive {
 mod tests {
     use holdfast_cluster::command::{Command, FenceProof};
     use holdfast_cluster::handle::Cluster;
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
     use holdfast_proto::types::NodeId;
 
     use super::*;
 
     #[test]
     fn a_node_counts_as_lost_until_it_is_fenced() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         cluster.join(NodeId(2));
-        let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
-        let mut last_live = LastLive::default();
-        let begun = Instant::now();
-        let mut look =
-            |second| last_live.look(&cluster.state(), begun + Duration::from_secs(second));
-        assert!(look(0).is_empty());
-        cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
-        assert!(look(1).is_empty());
+        let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
+        let mut tracker = LivenessTracker::default();
+        let started_at = Instant::now();
+        let mut update =
+            |second| tracker.update(&cluster.state(), started_at + Duration::from_secs(second));
+        assert!(update(0).is_empty());
+        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        assert!(update(1).is_empty());
         let proof = FenceProof::Command { exit_status: 0 };
-        cluster.apply(Command::FenceNode { life, proof, volumes: Vec::new() });
-        assert_eq!(look(3), [Duration::from_secs(3)]);
-        assert!(look(4).is_empty());
+        cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+        assert_eq!(update(3), [Duration::from_secs(3)]);
+        assert!(update(4).is_empty());
     }
 }

@@ -3,10 +3,10 @@
 use holdfast_cluster::command::Command;
 use tonic::Status;
 
-use super::{AdminService, share_of};
-use crate::audit::Act;
+use super::{AdminService, share_to_proto};
+use crate::audit::AdminAction;
 use crate::names::{check_stored_group_name, check_stored_user_name};
-use crate::settings::{self, Plan, Problems, SettingsFile};
+use crate::settings::{self, ImportPlan, SettingsFile, SettingsProblems};
 use crate::{addresses, pb, volumes};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
@@ -20,39 +20,47 @@ impl AdminService {
         request: pb::ImportSettingsRequest,
     ) -> Result<pb::ImportSettingsReply, Status> {
         let pb::ImportSettingsRequest { text, replace, carry_out, list_problems } = request;
-        let file = match blocking(move || SettingsFile::parse(&text)).await? {
+        let file = match run_blocking(move || SettingsFile::parse(&text)).await? {
             Ok(file) => file,
-            Err(problems) => return refuse(problems, list_problems, Status::invalid_argument),
+            Err(problems) => {
+                return report_problems(problems, list_problems, Status::invalid_argument);
+            }
         };
         self.catch_up().await?;
         let state = self.cluster()?.state();
-        let (plan, mut problems) = blocking(move || Plan::draft(&file, &state, replace)).await?;
-        self.check_as_typed(&plan, &mut problems).await?;
+        let (plan, mut problems) =
+            run_blocking(move || ImportPlan::build(&file, &state, replace)).await?;
+        self.validate_plan(&plan, &mut problems).await?;
         if !problems.is_empty() {
-            return refuse(problems, list_problems, Status::failed_precondition);
+            return report_problems(problems, list_problems, Status::failed_precondition);
         }
         if carry_out {
             let auditor = &self.auditor().await;
             let cluster = self.cluster()?;
-            let node = &self.membership()?.node;
-            let submit = |command: Command, what: String| async move {
-                let act = Act::of_command(node, &command);
-                auditor.run(act, settings::submit(cluster, command, what)).await
+            let node = &self.joined()?.node;
+            let submit = |command: Command, subject: String| async move {
+                let action = AdminAction::for_command(node, &command);
+                auditor.run(action, settings::submit(cluster, command, subject)).await
             };
             let changes = format!("{} changes", plan.commands().count());
-            auditor.record_begun(Act::new("import settings", String::new()).change(changes));
-            settings::carry_out(&plan, submit).await?;
+            auditor
+                .record_started(AdminAction::new("import settings", String::new()).change(changes));
+            settings::execute(&plan, submit).await?;
         }
-        Ok(plan.reply())
+        Ok(plan.to_reply())
     }
 
     /// Checks what an import adds as if an administrator had typed it. Names need only be such that a cluster can have
     /// stored them.
-    async fn check_as_typed(&self, plan: &Plan, problems: &mut Problems) -> Result<(), Status> {
-        let node = &self.membership()?.node;
+    async fn validate_plan(
+        &self,
+        plan: &ImportPlan,
+        problems: &mut SettingsProblems,
+    ) -> Result<(), Status> {
+        let node = &self.joined()?.node;
         let state = self.cluster()?.state();
         for command in plan.commands() {
-            let (what, checked) = match command {
+            let (subject, result) = match command {
                 Command::PutUser { settings, .. } => (
                     format!("user \"{}\"", settings.name),
                     check_stored_user_name(&settings.name).map_err(Status::invalid_argument),
@@ -62,20 +70,25 @@ impl AdminService {
                     check_stored_group_name(name).map_err(Status::invalid_argument),
                 ),
                 Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
-                    let checked = match self.share_settings(share_of(settings)) {
-                        Ok(settings) => volumes::must_have_folder(node, &settings).await,
+                    let result = match self.validate_share(share_to_proto(settings)) {
+                        Ok(settings) => {
+                            volumes::ensure_share_directory_exists(node, &settings).await
+                        }
                         Err(status) => Err(status),
                     };
-                    (format!("share \"{}\"", settings.name), checked)
+                    (format!("share \"{}\"", settings.name), result)
                 }
                 Command::AddAddress { address } => {
                     let address = address.to_string();
-                    (format!("address {address}"), addresses::add(&state, &address).map(drop))
+                    (
+                        format!("address {address}"),
+                        addresses::add_command(&state, &address).map(drop),
+                    )
                 }
                 _ => continue,
             };
-            if let Err(status) = checked {
-                problems.push(format!("{what}: {}", status.message()));
+            if let Err(status) = result {
+                problems.push(format!("{subject}: {}", status.message()));
             }
         }
         Ok(())
@@ -83,8 +96,8 @@ impl AdminService {
 }
 
 /// Reports problems in the reply. Older clients would take such a reply for success, and get a status.
-fn refuse(
-    problems: Problems,
+fn report_problems(
+    problems: SettingsProblems,
     client_reads_list: bool,
     status: fn(String) -> Status,
 ) -> Result<pb::ImportSettingsReply, Status> {
@@ -96,7 +109,7 @@ fn refuse(
 }
 
 /// Keeps the work on a large file away from the threads that serve requests.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))

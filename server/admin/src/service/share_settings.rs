@@ -7,7 +7,7 @@ use tonic::Status;
 use crate::pb;
 
 /// The settings that a request names. Name, volume, path and timeout are left to the caller to check.
-pub(super) fn settings_of(share: pb::Share) -> Result<ShareSettings, Status> {
+pub(super) fn share_from_proto(share: pb::Share) -> Result<ShareSettings, Status> {
     let directory_leases =
         DirectoryLeases::from_number(share.directory_leases).ok_or_else(|| {
             Status::invalid_argument(
@@ -36,7 +36,7 @@ pub(super) fn settings_of(share: pb::Share) -> Result<ShareSettings, Status> {
     Ok(settings)
 }
 
-pub(super) fn share_of(settings: &ShareSettings) -> pb::Share {
+pub(super) fn share_to_proto(settings: &ShareSettings) -> pb::Share {
     pb::Share {
         name: settings.name.clone(),
         comment: settings.comment.clone(),

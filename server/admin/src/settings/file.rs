@@ -10,8 +10,8 @@ use holdfast_cluster::command::{
     DirectoryLeases, DomainSettings, KerberosKeys, Keytab, NtlmRule, ShareEntry, ShareSettings,
     UserSettings,
 };
-use holdfast_cluster::state::{GroupRecord, ShareRecord, State, UserRecord};
-use holdfast_node::auth::{groups_in_settings, keytab, sid_of, sid_of_group};
+use holdfast_cluster::state::{ClusterState, GroupRecord, ShareRecord, UserRecord};
+use holdfast_node::auth::{groups_in_settings, keytab, sid_of_group, sid_of_user};
 use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -20,15 +20,15 @@ use crate::audit;
 use crate::users::members_by_group;
 
 /// The version of the format. Files with another one are refused.
-pub(super) const FORMAT: u32 = 1;
-const HEADER: &str = "\
+pub(super) const FORMAT_VERSION: u32 = 1;
+const FILE_HEADER: &str = "\
 # Settings of a Holdfast cluster, for `holdfast cluster import`.
 # SECRET: whoever has this file can log on as any of these users.
 # You can change or remove whole parts before the import.
 
 ";
 /// The name of the last part of a file. A file without it was cut short.
-pub(super) const END: &str = "end";
+pub(super) const END_SECTION: &str = "end";
 
 /// Settings of a cluster, as the file has them.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -37,22 +37,22 @@ pub struct SettingsFile {
     format: u32,
     /// The version of the program that wrote the file.
     program: String,
-    cluster: ClusterPart,
+    cluster: ClusterSection,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) domain: Option<DomainPart>,
+    pub(super) domain: Option<DomainSection>,
     #[serde(default, rename = "user", skip_serializing_if = "Vec::is_empty")]
-    pub(super) users: Vec<UserPart>,
+    pub(super) users: Vec<UserSection>,
     #[serde(default, rename = "share", skip_serializing_if = "Vec::is_empty")]
-    pub(super) shares: Vec<SharePart>,
+    pub(super) shares: Vec<ShareSection>,
     #[serde(default, rename = "group", skip_serializing_if = "Vec::is_empty")]
-    pub(super) groups: Vec<GroupPart>,
+    pub(super) groups: Vec<GroupSection>,
     #[serde(default, rename = "address", skip_serializing_if = "Vec::is_empty")]
-    pub(super) addresses: Vec<AddressPart>,
+    pub(super) addresses: Vec<AddressSection>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ClusterPart {
+pub(super) struct ClusterSection {
     name: String,
     id: String,
     /// The last log entry that the settings contain.
@@ -66,12 +66,12 @@ pub(super) struct ClusterPart {
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct UserPart {
+pub(super) struct UserSection {
     pub name: String,
     #[serde(with = "hex")]
     password_hash: [u8; 16],
     disabled: bool,
-    #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
+    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
     pub sid: Sid,
     /// SIDs, as text.
     groups: Vec<String>,
@@ -82,7 +82,7 @@ pub(super) struct UserPart {
 /// The membership in a domain, with the keys of the cluster's account.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct DomainPart {
+pub(super) struct DomainSection {
     pub realm: String,
     short_name: String,
     #[serde(with = "hex_bytes")]
@@ -96,16 +96,16 @@ pub(super) struct DomainPart {
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct GroupPart {
+pub(super) struct GroupSection {
     pub name: String,
-    #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
+    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
     pub sid: Sid,
     pub members: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SharePart {
+pub(super) struct ShareSection {
     pub name: String,
     comment: String,
     volume: u64,
@@ -132,14 +132,14 @@ pub(super) struct SharePart {
     audit: Vec<String>,
     /// Who may use the share. Nobody is named: every user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    access: Vec<AccessPart>,
+    access: Vec<AccessSection>,
 }
 
 /// What a share lets a user or a group do. Imported users keep the SIDs of their old cluster.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-struct AccessPart {
-    #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
+struct AccessSection {
+    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
     sid: Sid,
     rights: u32,
     denied: bool,
@@ -147,33 +147,36 @@ struct AccessPart {
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct AddressPart {
+pub(super) struct AddressSection {
     pub address: IpAddr,
 }
 
 impl SettingsFile {
     /// The settings in a state, whose last entry is `entry`. None if the state has no cluster.
-    pub fn of(state: &State, entry: u64) -> Option<SettingsFile> {
+    pub fn from_state(state: &ClusterState, entry: u64) -> Option<SettingsFile> {
         let cluster = state.cluster()?;
         Some(SettingsFile {
-            format: FORMAT,
+            format: FORMAT_VERSION,
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster: ClusterPart {
+            cluster: ClusterSection {
                 name: cluster.name.clone(),
                 id: cluster.cluster_id.to_string(),
                 entry,
                 encryption_required: cluster.encrypt_data,
                 accept_unencrypted: cluster.accept_unencrypted,
-                audit: audit::names_of(cluster.audit),
+                audit: audit::names_from_mask(cluster.audit),
             },
-            domain: state.domain().map(DomainPart::of),
-            groups: GroupPart::all(state, cluster.cluster_id),
-            users: state.users().map(|user| UserPart::of(user, cluster.cluster_id)).collect(),
-            shares: state.shares().map(SharePart::of).collect(),
+            domain: state.domain().map(DomainSection::from_settings),
+            groups: GroupSection::all_from_state(state, cluster.cluster_id),
+            users: state
+                .users()
+                .map(|user| UserSection::from_record(user, cluster.cluster_id))
+                .collect(),
+            shares: state.shares().map(ShareSection::from_record).collect(),
             addresses: state
                 .addresses()
                 .iter()
-                .map(|(address, _)| AddressPart { address })
+                .map(|(address, _)| AddressSection { address })
                 .collect(),
         })
     }
@@ -183,8 +186,8 @@ impl SettingsFile {
     /// # Errors
     /// The settings cannot be written as TOML.
     pub fn to_text(&self) -> Result<String, String> {
-        let parts = toml::to_string(self).map_err(|error| error.to_string())?;
-        Ok(format!("{HEADER}{parts}\n[{END}]\n"))
+        let sections = toml::to_string(self).map_err(|error| error.to_string())?;
+        Ok(format!("{FILE_HEADER}{sections}\n[{END_SECTION}]\n"))
     }
 
     /// Says which secrets the file reveals.
@@ -197,27 +200,27 @@ impl SettingsFile {
         )
     }
 
-    pub(super) fn cluster(&self) -> &ClusterPart {
+    pub(super) fn cluster(&self) -> &ClusterSection {
         &self.cluster
     }
 }
 
-impl ClusterPart {
+impl ClusterSection {
     /// The kinds of events in the audit log, as a bit mask.
     pub fn audit(&self) -> Result<u32, String> {
-        audit::kinds_of(&self.audit)
+        audit::mask_from_names(&self.audit)
     }
 }
 
-impl UserPart {
-    fn of(record: &UserRecord, cluster_id: Guid) -> UserPart {
+impl UserSection {
+    fn from_record(record: &UserRecord, cluster_id: Guid) -> UserSection {
         // Access control lists keep the SID that the user has in the old cluster.
         let UserSettings { name, nt_hash, disabled, kerberos_keys, .. } = &record.settings;
-        UserPart {
+        UserSection {
             name: name.clone(),
             password_hash: *nt_hash,
             disabled: *disabled,
-            sid: sid_of(cluster_id, record),
+            sid: sid_of_user(cluster_id, record),
             groups: groups_in_settings(cluster_id, record).iter().map(Sid::to_string).collect(),
             kerberos_keys: kerberos_keys.0.clone(),
         }
@@ -250,9 +253,9 @@ pub fn ntlm_rule_name(rule: NtlmRule) -> &'static str {
     NTLM_RULES.iter().find(|(_, known)| *known == rule).map_or("", |(name, _)| name)
 }
 
-impl DomainPart {
-    fn of(settings: &DomainSettings) -> DomainPart {
-        DomainPart {
+impl DomainSection {
+    fn from_settings(settings: &DomainSettings) -> DomainSection {
+        DomainSection {
             realm: settings.realm.clone(),
             short_name: settings.short_name.clone(),
             keytab: settings.keytab.0.clone(),
@@ -279,23 +282,23 @@ impl DomainPart {
     }
 }
 
-impl GroupPart {
+impl GroupSection {
     /// All groups with their members. Access control lists keep the SID that a group has in the old cluster.
-    fn all(state: &State, cluster_id: Guid) -> Vec<GroupPart> {
+    fn all_from_state(state: &ClusterState, cluster_id: Guid) -> Vec<GroupSection> {
         let mut members = members_by_group(state);
-        let part = |group: &GroupRecord| GroupPart {
+        let section = |group: &GroupRecord| GroupSection {
             name: group.name.clone(),
             sid: sid_of_group(cluster_id, group),
             members: members.remove(&group.rid).unwrap_or_default(),
         };
-        state.groups().map(part).collect()
+        state.groups().map(section).collect()
     }
 }
 
-impl SharePart {
-    pub(super) fn of(record: &ShareRecord) -> SharePart {
+impl ShareSection {
+    pub(super) fn from_record(record: &ShareRecord) -> ShareSection {
         let settings = &record.settings;
-        SharePart {
+        ShareSection {
             name: settings.name.clone(),
             comment: settings.comment.clone(),
             volume: settings.volume.0,
@@ -312,19 +315,19 @@ impl SharePart {
             file_mode: settings.file_mode,
             directory_mode: settings.directory_mode,
             directory_leases: settings.directory_leases,
-            audit: audit::names_of(record.audit),
-            access: record.access.iter().map(AccessPart::of).collect(),
+            audit: audit::names_from_mask(record.audit),
+            access: record.access.iter().map(AccessSection::from_entry).collect(),
         }
     }
 
     /// Who may use the share.
     pub fn access(&self) -> Vec<ShareEntry> {
-        self.access.iter().map(AccessPart::entry).collect()
+        self.access.iter().map(AccessSection::to_entry).collect()
     }
 
     /// The kinds of events in the audit log, as a bit mask.
     pub fn audit(&self) -> Result<u32, String> {
-        audit::kinds_of(&self.audit)
+        audit::mask_from_names(&self.audit)
     }
 
     #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
@@ -351,21 +354,24 @@ impl SharePart {
     }
 }
 
-impl AccessPart {
-    fn of(entry: &ShareEntry) -> AccessPart {
-        AccessPart { sid: entry.sid.clone(), rights: entry.access.0, denied: entry.denied }
+impl AccessSection {
+    fn from_entry(entry: &ShareEntry) -> AccessSection {
+        AccessSection { sid: entry.sid.clone(), rights: entry.access.0, denied: entry.denied }
     }
 
-    fn entry(&self) -> ShareEntry {
+    fn to_entry(&self) -> ShareEntry {
         ShareEntry { sid: self.sid.clone(), access: AccessMask(self.rights), denied: self.denied }
     }
 }
 
-fn as_text<T: Display, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_display<T: Display, S: Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
 }
 
-fn from_text<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+fn deserialize_from_str<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: Display>,
     D: Deserializer<'de>,
@@ -455,12 +461,12 @@ mod hex {
 mod tests {
     use holdfast_cluster::command::Command;
     use holdfast_cluster::handle::Cluster;
-    use holdfast_node::testing::LocalCluster;
+    use holdfast_node::testing::SingleNodeCluster;
 
     use super::*;
 
     fn example() -> String {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         let settings = UserSettings {
             name: "Jörg \"J\"".to_owned(),
             nt_hash: std::array::from_fn(|at| at as u8),
@@ -476,7 +482,7 @@ mod tests {
             ..ShareSettings::default()
         };
         cluster.apply(Command::PutShare { settings, replace: false });
-        SettingsFile::of(&cluster.state(), 7).unwrap().to_text().unwrap()
+        SettingsFile::from_state(&cluster.state(), 7).unwrap().to_text().unwrap()
     }
 
     #[test]
@@ -500,19 +506,20 @@ mod tests {
         for length in (0..text.trim_end().len()).filter(|at| text.is_char_boundary(*at)) {
             assert!(SettingsFile::parse(&text[..length]).is_err(), "cut to {length} bytes");
         }
-        let told = |old: &str, new: &str| {
+        let error_after_edit = |old: &str, new: &str| {
             assert!(text.contains(old), "{old} in {text}");
             SettingsFile::parse(&text.replacen(old, new, 1)).unwrap_err().to_string()
         };
         assert!(SettingsFile::parse(&text[..300]).unwrap_err().to_string().contains("cut short"));
         assert!(SettingsFile::parse("hello").unwrap_err().to_string().contains("not a file of"));
-        let other = told("format = 1\nprogram = \"", "format = 2\nnews = 1\nprogram = \"9.");
+        let other =
+            error_after_edit("format = 1\nprogram = \"", "format = 2\nnews = 1\nprogram = \"9.");
         assert!(other.contains("format 2") && other.contains("Holdfast 9."), "{other}");
-        assert!(told("timed = ", "tamed = ").contains("tamed"));
-        assert!(told("\"0660\"", "\"0680\"").contains("in octal"));
-        assert!(told("\"never\"", "\"no\"").contains("always"));
-        assert!(told("sid = \"S-", "sid = \"T-").contains("line"));
-        assert!(told("0f\"", "0\"").contains("32 hexadecimal digits"));
+        assert!(error_after_edit("timed = ", "tamed = ").contains("tamed"));
+        assert!(error_after_edit("\"0660\"", "\"0680\"").contains("in octal"));
+        assert!(error_after_edit("\"never\"", "\"no\"").contains("always"));
+        assert!(error_after_edit("sid = \"S-", "sid = \"T-").contains("line"));
+        assert!(error_after_edit("0f\"", "0\"").contains("32 hexadecimal digits"));
     }
 
     #[test]

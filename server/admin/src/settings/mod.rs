@@ -6,7 +6,7 @@ mod import;
 mod parsing;
 mod problems;
 
-pub(super) use changes::share_change;
+pub(super) use changes::describe_share_change;
 pub(super) use file::{SettingsFile, ntlm_rule_name};
-pub(super) use import::{Plan, carry_out, submit};
-pub(super) use problems::Problems;
+pub(super) use import::{ImportPlan, execute, submit};
+pub(super) use problems::SettingsProblems;

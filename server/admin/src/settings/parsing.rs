@@ -5,8 +5,8 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 
-use super::file::{END, FORMAT, SettingsFile};
-use super::problems::Problems;
+use super::file::{END_SECTION, FORMAT_VERSION, SettingsFile};
+use super::problems::SettingsProblems;
 
 /// The most blanks, line ends and punctuation marks of a file. The parser's memory grows with them rather than with the
 /// file's size. An export of the most users that a cluster holds has about 3 million.
@@ -17,11 +17,11 @@ impl SettingsFile {
     ///
     /// # Errors
     /// The file is of another version, cut short, or has wrong parts.
-    pub fn parse(text: &str) -> Result<SettingsFile, Problems> {
+    pub fn parse(text: &str) -> Result<SettingsFile, SettingsProblems> {
         let is_separator = |byte: &u8| {
             byte.is_ascii() && !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')
         };
-        let body = before_end(text)?;
+        let body = strip_end_section(text)?;
         if body.bytes().filter(is_separator).count() > SEPARATORS_MAX {
             return Err(format!(
                 "too large: a settings file has at most {SEPARATORS_MAX} blanks, line ends and punctuation \
@@ -29,7 +29,8 @@ impl SettingsFile {
             )
             .into());
         }
-        let mut parser = Parser { lines: LineIndex::new(body), problems: Problems::default() };
+        let mut parser =
+            SectionParser { lines: LineIndex::new(body), problems: SettingsProblems::default() };
         let mut root = DeTable::parse(body)
             .map_err(|error| {
                 let offset = error.span().map_or(0, |span| span.start);
@@ -38,11 +39,11 @@ impl SettingsFile {
             })?
             .into_inner();
         check_format(&root)?;
-        let users = parser.parts(&mut root, "user");
-        let shares = parser.parts(&mut root, "share");
-        let groups = parser.parts(&mut root, "group");
-        let addresses = parser.parts(&mut root, "address");
-        match parser.value::<SettingsFile>(Spanned::new(0..0, DeValue::Table(root))) {
+        let users = parser.take_sections(&mut root, "user");
+        let shares = parser.take_sections(&mut root, "share");
+        let groups = parser.take_sections(&mut root, "group");
+        let addresses = parser.take_sections(&mut root, "address");
+        match parser.deserialize::<SettingsFile>(Spanned::new(0..0, DeValue::Table(root))) {
             Some(mut file) if parser.problems.is_empty() => {
                 file.users = users;
                 file.shares = shares;
@@ -56,27 +57,27 @@ impl SettingsFile {
 }
 
 /// The text before the line `[end]`, which only comments may follow.
-fn before_end(text: &str) -> Result<&str, String> {
+fn strip_end_section(text: &str) -> Result<&str, String> {
     let mut offset = text.len();
     // The first line after `[end]` that is neither blank nor a comment.
-    let mut surplus = None;
+    let mut trailing_offset = None;
     for line in text.split_inclusive('\n').rev() {
         offset -= line.len();
         let content = line.split_once('#').map_or(line, |(content, _)| content).trim();
         let section = content.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        if section.is_some_and(|section| section.trim() == END) {
-            let Some(surplus) = surplus else { return Ok(&text[..offset]) };
-            let line = 1 + text[..surplus].matches('\n').count();
+        if section.is_some_and(|section| section.trim() == END_SECTION) {
+            let Some(trailing_offset) = trailing_offset else { return Ok(&text[..offset]) };
+            let line = 1 + text[..trailing_offset].matches('\n').count();
             return Err(format!(
-                "line {line}: only comments may follow [{END}]: move this above it"
+                "line {line}: only comments may follow [{END_SECTION}]: move this above it"
             ));
         }
         if !content.is_empty() {
-            surplus = Some(offset);
+            trailing_offset = Some(offset);
         }
     }
     Err(match text.contains("format") && text.contains("[cluster]") {
-        true => format!("the file is cut short: its last line is not [{END}]"),
+        true => format!("the file is cut short: its last line is not [{END_SECTION}]"),
         false => "this is not a file of `holdfast cluster export`".to_owned(),
     })
 }
@@ -84,39 +85,40 @@ fn before_end(text: &str) -> Result<&str, String> {
 /// Refuses a file in the format of another version. A missing format is reported with the other fields.
 fn check_format(root: &DeTable<'_>) -> Result<(), String> {
     let number = |value: &Spanned<DeValue<'_>>| {
-        let written = value.get_ref().as_integer()?;
-        u32::from_str_radix(written.as_str(), written.radix()).ok()
+        let literal = value.get_ref().as_integer()?;
+        u32::from_str_radix(literal.as_str(), literal.radix()).ok()
     };
-    let Some(format) = root.get("format").and_then(number).filter(|format| *format != FORMAT)
+    let Some(format) =
+        root.get("format").and_then(number).filter(|format| *format != FORMAT_VERSION)
     else {
         return Ok(());
     };
     let program =
         root.get("program").and_then(|value| value.get_ref().as_str()).unwrap_or_default();
     Err(format!(
-        "the file has format {format}, and this program reads format {FORMAT}: import it with Holdfast {program}"
+        "the file has format {format}, and this program reads format {FORMAT_VERSION}: import it with Holdfast {program}"
     ))
 }
 
 /// Converts values of the file, and collects their problems.
-struct Parser {
+struct SectionParser {
     lines: LineIndex,
-    problems: Problems,
+    problems: SettingsProblems,
 }
 
-impl Parser {
+impl SectionParser {
     /// Takes the `[[name]]` parts out of the file, and returns the valid ones.
-    fn parts<T: DeserializeOwned>(&mut self, root: &mut DeTable<'_>, name: &str) -> Vec<T> {
+    fn take_sections<T: DeserializeOwned>(&mut self, root: &mut DeTable<'_>, name: &str) -> Vec<T> {
         let Some(value) = root.remove(name) else { return Vec::new() };
         let line = self.lines.line_of(value.span().start);
-        let DeValue::Array(parts) = value.into_inner() else {
+        let DeValue::Array(sections) = value.into_inner() else {
             self.problems.push(format!("line {line}: write [[{name}]], with two brackets"));
             return Vec::new();
         };
-        parts.into_iter().filter_map(|part| self.value(part)).collect()
+        sections.into_iter().filter_map(|section| self.deserialize(section)).collect()
     }
 
-    fn value<T: DeserializeOwned>(&mut self, value: Spanned<DeValue<'_>>) -> Option<T> {
+    fn deserialize<T: DeserializeOwned>(&mut self, value: Spanned<DeValue<'_>>) -> Option<T> {
         let start = value.span().start;
         let converted = T::deserialize(ValueDeserializer::from(value));
         converted.map_err(|error| self.problems.push(self.describe(&error, start))).ok()

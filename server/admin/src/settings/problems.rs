@@ -4,9 +4,9 @@ use std::fmt;
 
 /// The problems of a file, as text for people.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Problems(Vec<String>);
+pub struct SettingsProblems(Vec<String>);
 
-impl Problems {
+impl SettingsProblems {
     pub fn push(&mut self, problem: String) {
         self.0.push(problem);
     }
@@ -18,14 +18,14 @@ impl Problems {
     /// The problems that fit into so many bytes, and then a line that counts the others.
     pub fn into_lines(self, bytes_max: usize) -> Vec<String> {
         let total = self.0.len();
-        let mut room = bytes_max;
+        let mut budget = bytes_max;
         let mut lines = Vec::new();
         for mut problem in self.0 {
             if lines.is_empty() {
-                problem.truncate(problem.floor_char_boundary(room));
+                problem.truncate(problem.floor_char_boundary(budget));
             }
-            let Some(left) = room.checked_sub(problem.len()) else { break };
-            room = left;
+            let Some(remaining) = budget.checked_sub(problem.len()) else { break };
+            budget = remaining;
             lines.push(problem);
         }
         if lines.len() < total {
@@ -35,13 +35,13 @@ impl Problems {
     }
 }
 
-impl From<String> for Problems {
-    fn from(problem: String) -> Problems {
-        Problems(vec![problem])
+impl From<String> for SettingsProblems {
+    fn from(problem: String) -> SettingsProblems {
+        SettingsProblems(vec![problem])
     }
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for SettingsProblems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join("\n"))
     }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn problems_that_do_not_fit_are_counted() {
-        let problems = || Problems(vec!["ää".to_owned(); 3]);
+        let problems = || SettingsProblems(vec!["ää".to_owned(); 3]);
         assert_eq!(problems().into_lines(12), ["ää"; 3]);
         assert_eq!(problems().into_lines(11), ["ää", "ää", "and 1 more problems"]);
         assert_eq!(problems().into_lines(3), ["ä", "and 2 more problems"]);

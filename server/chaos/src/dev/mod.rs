@@ -19,17 +19,17 @@ use holdfast_cli::CommandResult;
 use holdfast_cli::password;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
-use holdfast_host::config::{FenceCommand, FenceMethod, FenceSettings, FenceUse, NODES_MAX};
-use holdfast_host::folder::write_whole;
+use holdfast_host::config::{FenceCommand, FenceMethod, FencePolicy, FenceSettings, NODES_MAX};
+use holdfast_host::data_directory::write_atomically;
 use tokio::sync::{mpsc, watch};
 
 use crate::child_nodes::ChildNodes;
-use crate::cluster::Cluster;
-use crate::local_cluster::layout::{Access, ClientPorts, Layout};
+use crate::fault_injector::FaultInjector;
+use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::local_cluster::supervisor::{Event, Processes, Supervisor};
-use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_WAIT};
-use crate::timeline::{Event as Happened, Timeline};
+use crate::local_cluster::supervisor::{ClusterSupervisor, NodeProcesses, SupervisorEvent};
+use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT};
+use crate::timeline::{RoundTimeline, TimelineEvent as Happened};
 use page::DevPage;
 
 /// Introduction of `holdfast dev --help`.
@@ -42,9 +42,9 @@ pub const LONG_ABOUT: &str = "Start a whole cluster on this machine, to try thin
     Ctrl-C ends all nodes. Without --dir everything is then gone; with it, the same cluster is \
     there the next time.";
 
-/// True if `folder` is a dev cluster's: no important data depends on it.
-pub fn is_dev_folder(folder: &Path) -> bool {
-    folder.join(crate::local_cluster::layout::REMEMBERED).is_file()
+/// True if `directory` is a dev cluster's: no important data depends on it.
+pub fn is_dev_directory(directory: &Path) -> bool {
+    directory.join(crate::local_cluster::layout::DEV_STATE_FILE).is_file()
 }
 
 /// Arguments of `holdfast dev`.
@@ -99,28 +99,28 @@ impl DevArguments {
         if self.fence_command.is_empty() {
             return Ok(FenceSettings::default());
         }
-        let mut command = FenceCommand::of_words(self.fence_command.clone())
+        let mut command = FenceCommand::from_argv(self.fence_command.clone())
             .map_err(|error| format!("--fence-command: {error}"))?;
         if let Some(seconds) = self.fence_timeout {
             command.timeout = Duration::from_secs(seconds);
         }
-        let used = FenceUse::Command;
+        let policy = FencePolicy::AlwaysUseMethod;
         let method = Some(FenceMethod::Command(command));
-        Ok(FenceSettings { method, used, ..FenceSettings::default() })
+        Ok(FenceSettings { method, policy, ..FenceSettings::default() })
     }
 }
 
-impl Access {
+impl RequestedLogin {
     /// Takes them from the command line, and checks them before anything is created.
-    fn chosen(arguments: &DevArguments) -> Result<Access, String> {
+    fn from_arguments(arguments: &DevArguments) -> Result<RequestedLogin, String> {
         check_share_name(&arguments.share)?;
         if let Some(user) = &arguments.user {
             check_user_name(user)?;
         }
         if let Some(password) = &arguments.password {
-            password::check(password)?;
+            password::validate(password)?;
         }
-        Ok(Access {
+        Ok(RequestedLogin {
             share: arguments.share.clone(),
             user: arguments.user.clone(),
             password: arguments.password.clone(),
@@ -131,13 +131,13 @@ impl Access {
 pub fn run(arguments: DevArguments) -> CommandResult {
     // One thread: the children's death signal is tied to the thread that starts them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(cluster(arguments))
+    runtime.block_on(run_cluster(arguments))
 }
 
-async fn cluster(arguments: DevArguments) -> CommandResult {
-    let access = Access::chosen(&arguments)?;
+async fn run_cluster(arguments: DevArguments) -> CommandResult {
+    let login = RequestedLogin::from_arguments(&arguments)?;
     let fence = arguments.fence()?;
-    let begun = HostClock.boot();
+    let started_at = HostClock.boot();
     if let Some(file) = &arguments.ready_file {
         remove_stale(file)?;
     }
@@ -148,57 +148,57 @@ async fn cluster(arguments: DevArguments) -> CommandResult {
         witness: arguments.witness_port,
         endpoint_mapper: arguments.endpoint_mapper,
     };
-    let layout = Layout::open(dir, arguments.nodes, ports, tls, fence).await?;
+    let layout = ClusterLayout::open(dir, arguments.nodes, ports, tls, fence).await?;
     let layout = Arc::new(layout);
     let mut stop_signals = StopSignals::listen()?;
     let (stop_tx, stop) = watch::channel(false);
     let (events_tx, events) = mpsc::unbounded_channel();
-    let supervisor = Supervisor::start(&layout, !arguments.no_respawn, &events_tx, &stop);
+    let supervisor = ClusterSupervisor::start(&layout, !arguments.no_respawn, &events_tx, &stop);
     drop(events_tx);
 
-    let done = {
+    let result = {
         let processes = Arc::clone(&supervisor.processes);
-        let life = whole_life(&layout, processes, access, &arguments, begun, events);
-        tokio::pin!(life);
+        let supervision = supervise(&layout, processes, login, &arguments, started_at, events);
+        tokio::pin!(supervision);
         tokio::select! {
             biased;
             () = stop_signals.received() => Ok(()),
-            done = &mut life => done,
+            result = &mut supervision => result,
         }
     };
     println!("Ending all nodes ...");
     // Sending fails if every node has ended already.
     let _ = stop_tx.send(true);
-    supervisor.ended(SHUTDOWN_WAIT).await;
-    done
+    supervisor.wait_for_exit(SHUTDOWN_TIMEOUT).await;
+    result
 }
 
 /// Runs the cluster from the first start to the end of all nodes.
-async fn whole_life(
-    layout: &Arc<Layout>,
-    processes: Processes,
-    access: Access,
+async fn supervise(
+    layout: &Arc<ClusterLayout>,
+    processes: NodeProcesses,
+    login: RequestedLogin,
     arguments: &DevArguments,
-    begun: Duration,
-    mut events: mpsc::UnboundedReceiver<Event>,
+    started_at: Duration,
+    mut events: mpsc::UnboundedReceiver<SupervisorEvent>,
 ) -> CommandResult {
-    let timeline = Arc::new(Timeline::new());
-    let getting_ready = async {
-        let access = crate::local_cluster::readiness::set_up(layout, &access).await?;
-        let states = crate::local_cluster::readiness::every_node_serves(layout, &access).await;
-        let took = HostClock.boot() - begun;
-        let password = access.password.clone().unwrap_or_default();
+    let timeline = Arc::new(RoundTimeline::new());
+    let startup = async {
+        let login = crate::local_cluster::readiness::set_up(layout, &login).await?;
+        let statuses = crate::local_cluster::readiness::wait_until_all_serve(layout, &login).await;
+        let elapsed = HostClock.boot() - started_at;
+        let password = login.password.clone().unwrap_or_default();
         let nodes = Arc::new(ChildNodes::new(Arc::clone(layout), processes));
-        let cluster = Arc::new(Cluster::whole(nodes, access));
+        let cluster = Arc::new(FaultInjector::dedicated(nodes, login));
         let page = DevPage::start(Arc::clone(&cluster), Arc::clone(&timeline), &password).await?;
-        print!("{}", screen::welcome(layout, &cluster.access, &states, &page, took));
+        print!("{}", screen::welcome(layout, &cluster.login, &statuses, &page, elapsed));
         if let Some(file) = &arguments.ready_file {
-            write_whole(file, screen::ready_note(layout, &states).as_bytes(), 0o644)
+            write_atomically(file, screen::ready_file_content(layout, &statuses).as_bytes(), 0o644)
                 .map_err(|error| format!("{}: {error}", file.display()))?;
         }
         Ok::<DevPage, Box<dyn std::error::Error + Send + Sync>>(page)
     };
-    tokio::pin!(getting_ready);
+    tokio::pin!(startup);
     // Kept as long as the cluster runs.
     let mut page = None;
     let mut failed_starts = 0;
@@ -207,26 +207,30 @@ async fn whole_life(
             biased;
             event = events.recv() => match event {
                 Some(event) => {
-                    failed_starts += u32::from(page.is_none() && event.is_refusal());
-                    tell(layout, event, page.is_some().then_some(&timeline));
+                    failed_starts += u32::from(page.is_none() && event.is_start_failure());
+                    report_event(layout, event, page.is_some().then_some(&timeline));
                     if failed_starts >= FAILED_STARTS_MAX {
                         return Err("the nodes do not start".into());
                     }
                 }
                 None => return Err("every node has ended".into()),
             },
-            started = &mut getting_ready, if page.is_none() => page = Some(started?),
+            started = &mut startup, if page.is_none() => page = Some(started?),
         }
     }
 }
 
 /// Prints an event. If a node has ended, this also starts to report its takeover.
 /// `timeline` is none while the cluster is not ready.
-fn tell(layout: &Layout, event: Event, timeline: Option<&Arc<Timeline>>) {
-    println!("{}", screen::event(layout, &event));
-    if let (Event::Ended { node, pid, .. }, Some(timeline)) = (event, timeline) {
-        timeline.note(Happened::NodeEnded { node });
-        tokio::spawn(takeover::tell(layout.folders(), Arc::clone(timeline), node, pid));
+fn report_event(
+    layout: &ClusterLayout,
+    event: SupervisorEvent,
+    timeline: Option<&Arc<RoundTimeline>>,
+) {
+    println!("{}", screen::format_event(layout, &event));
+    if let (SupervisorEvent::Exited { node, pid, .. }, Some(timeline)) = (event, timeline) {
+        timeline.record(Happened::NodeEnded { node });
+        tokio::spawn(takeover::report(layout.data_directories(), Arc::clone(timeline), node, pid));
     }
 }
 

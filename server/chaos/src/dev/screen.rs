@@ -7,54 +7,54 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use holdfast_admin::pb;
-use holdfast_host::fence::LAST_WORDS;
+use holdfast_host::fence::TERMINATION_MESSAGE;
 use holdfast_proto::types::NodeId;
 
 use super::page::DevPage;
-use super::takeover::running_as;
-use crate::local_cluster::layout::{Layout, ip};
-use crate::local_cluster::readiness::Settled;
-use crate::local_cluster::supervisor::Event;
-use crate::shell::quoted;
+use super::takeover::own_pid;
+use crate::local_cluster::layout::{ClusterLayout, node_ip};
+use crate::local_cluster::readiness::ShareLogin;
+use crate::local_cluster::supervisor::SupervisorEvent;
+use crate::shell::shell_quote;
 
 /// The text for the moment when every node serves.
 pub fn welcome(
-    layout: &Layout,
-    settled: &Settled,
-    states: &BTreeMap<NodeId, pb::StatusReply>,
+    layout: &ClusterLayout,
+    login: &ShareLogin,
+    statuses: &BTreeMap<NodeId, pb::StatusReply>,
     page: &DevPage,
-    took: Duration,
+    elapsed: Duration,
 ) -> String {
     let first = layout.address(NodeId(1));
     let second = layout.address(NodeId(2));
     let root = layout.root().display();
-    let share = &settled.share;
-    let user = &settled.user;
-    let password = settled.password.as_deref();
-    let shown = password.unwrap_or("(the one you chose)");
+    let share = &login.share;
+    let user = &login.user;
+    let password = login.password.as_deref();
+    let password_text = password.unwrap_or("(the one you chose)");
     let mut text = format!(
         "\nHoldfast: {} {} in {:.1} s\n\n",
-        count(states.len()),
+        format_node_count(statuses.len()),
         if layout.reopened { "again" } else { "ready" },
-        took.as_secs_f64()
+        elapsed.as_secs_f64()
     );
-    for (node, status) in states {
+    for (node, status) in statuses {
         text += &format!(
             "  node {}    {}   pid {}{}\n",
             node.0,
             layout.address(*node),
-            running_as(status).unwrap_or_default(),
+            own_pid(status).unwrap_or_default(),
             if status.leader == node.0 { "   leads" } else { "" }
         );
     }
     let credentials = match password {
-        Some(password) => quoted(&format!("{user}%{password}")),
-        None => quoted(user),
+        Some(password) => shell_quote(&format!("{user}%{password}")),
+        None => shell_quote(user),
     };
     // A comma ends a mount option, so a password with a comma is passed in the environment.
     let (environment, options) = match password {
         Some(password) if password.contains(',') => {
-            (format!("PASSWD={} ", quoted(password)), format!("username={user}"))
+            (format!("PASSWD={} ", shell_quote(password)), format!("username={user}"))
         }
         Some(password) => (String::new(), format!("username={user},password={password}")),
         None => (String::new(), format!("username={user}")),
@@ -64,22 +64,22 @@ pub fn welcome(
          \x20 watch     {}\n\
          \x20 share     {share} (continuously available)\n\
          \x20 user      {user}\n\
-         \x20 password  {shown}\n\
+         \x20 password  {password_text}\n\
          \x20 files     {root}/volume\n\
          \x20 logs      {root}/node1/log and so on\n\n\
          Connect:\n\
          \x20 smbclient {} -p {} -U {credentials}\n\
          \x20 sudo {environment}mount -t cifs {} /mnt -o {}\n\n",
-        page.shared_address,
+        page.proxy_address,
         page.address,
-        quoted(&format!("//{}/{share}", first.ip())),
+        shell_quote(&format!("//{}/{share}", first.ip())),
         first.port(),
-        quoted(&format!("//{}/{share}", first.ip())),
+        shell_quote(&format!("//{}/{share}", first.ip())),
         // Soft mounts, the default, return errors to programs. Hard mounts wait for the next node.
-        quoted(&format!("port={},vers=3.1.1,hard,persistenthandles,{options}", first.port()))
+        shell_quote(&format!("port={},vers=3.1.1,hard,persistenthandles,{options}", first.port()))
     );
     text += "Try:\n";
-    if states.len() >= 3 {
+    if statuses.len() >= 3 {
         text += &format!(
             "  Kill node 1 and watch: the others prove it dead and take over what it served,\n\
              \x20 and clients go on at {}:\n\
@@ -92,68 +92,77 @@ pub fn welcome(
     text += &format!(
         "  Ask a node about its cluster:\n    {} status --node-dir {root}/node{}\n\n\
          Ctrl-C ends all nodes.\n",
-        program(),
-        states.len()
+        program_name(),
+        statuses.len()
     );
     text
 }
 
 /// Content of the ready file.
-pub fn ready_note(layout: &Layout, states: &BTreeMap<NodeId, pb::StatusReply>) -> String {
-    states
+pub fn ready_file_content(
+    layout: &ClusterLayout,
+    statuses: &BTreeMap<NodeId, pb::StatusReply>,
+) -> String {
+    statuses
         .iter()
         .map(|(node, status)| {
-            let pid = running_as(status).unwrap_or_default();
+            let pid = own_pid(status).unwrap_or_default();
             format!("node {} {} pid {pid}\n", node.0, layout.address(*node))
         })
         .collect()
 }
 
 /// The line for a node that has ended or could not be started.
-pub fn event(layout: &Layout, event: &Event) -> String {
+pub fn format_event(layout: &ClusterLayout, event: &SupervisorEvent) -> String {
     match event {
-        Event::Ended { node, pid, how, again_in } => {
-            let then = match again_in {
+        SupervisorEvent::Exited { node, pid, status, restart_delay } => {
+            let next_step = match restart_delay {
                 Some(after) => format!("starting it again in {:.1} s", after.as_secs_f64()),
                 None => "it stays down (--no-respawn)".to_owned(),
             };
-            let said = last_words(layout, *node);
-            let by_itself = how.signal().is_none() || said.contains(LAST_WORDS);
-            let why = if by_itself { said } else { String::new() };
-            format!("node {} (pid {pid}) ended: {}; {then}{why}", node.0, manner(*how))
+            let log_tail = last_log_line(layout, *node);
+            let by_itself = status.signal().is_none() || log_tail.contains(TERMINATION_MESSAGE);
+            let reason = if by_itself { log_tail } else { String::new() };
+            format!(
+                "node {} (pid {pid}) ended: {}; {next_step}{reason}",
+                node.0,
+                format_exit_status(*status)
+            )
         }
-        Event::NotStarted { node, why } => format!("node {} cannot be started: {why}", node.0),
+        SupervisorEvent::StartFailed { node, reason } => {
+            format!("node {} cannot be started: {reason}", node.0)
+        }
     }
 }
 
 /// The line for the proof that a node has ended, which another node has brought.
-pub fn proof(by: NodeId, fencing: &pb::Fencing) -> String {
-    let (what, at) = match &fencing.command {
+pub fn format_proof(by: NodeId, fencing: &pb::Fencing) -> String {
+    let (state, at) = match &fencing.command {
         Some(run) => ("is cut off", run.ended_micros),
         None => ("is dead", fencing.lock_dropped_micros),
     };
-    let took = at.saturating_sub(fencing.asked_micros);
+    let elapsed = at.saturating_sub(fencing.asked_micros);
     format!(
-        "node {} has the proof that node {} (pid {}) {what}, {:.1} ms after it was asked for: \
+        "node {} has the proof that node {} (pid {}) {state}, {:.1} ms after it was asked for: \
          what was open there can go on at any other node",
         by.0,
         fencing.node,
         fencing.pid,
-        took as f64 / 1000.0
+        elapsed as f64 / 1000.0
     )
 }
 
 /// The line for a node that serves again.
-pub fn back(node: NodeId, pid: Option<u32>) -> String {
-    format!("node {} serves again at {} (pid {})", node.0, ip(node), pid.unwrap_or_default())
+pub fn format_node_back(node: NodeId, pid: Option<u32>) -> String {
+    format!("node {} serves again at {} (pid {})", node.0, node_ip(node), pid.unwrap_or_default())
 }
 
-fn count(nodes: usize) -> String {
+fn format_node_count(nodes: usize) -> String {
     if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") }
 }
 
-fn manner(how: ExitStatus) -> String {
-    match (how.signal(), how.code()) {
+fn format_exit_status(status: ExitStatus) -> String {
+    match (status.signal(), status.code()) {
         (Some(9), _) => "killed (signal 9)".to_owned(),
         (Some(6), _) => "it gave up (signal 6)".to_owned(),
         (Some(signal), _) => format!("signal {signal}"),
@@ -163,8 +172,8 @@ fn manner(how: ExitStatus) -> String {
 }
 
 /// The last line of a node's log, which may explain why the node has ended.
-fn last_words(layout: &Layout, node: NodeId) -> String {
-    let log = layout.log(node);
+fn last_log_line(layout: &ClusterLayout, node: NodeId) -> String {
+    let log = layout.log_path(node);
     let text = fs::read_to_string(&log).unwrap_or_default();
     match text.lines().last() {
         Some(line) => format!("\n  {}: {line}", log.display()),
@@ -173,7 +182,7 @@ fn last_words(layout: &Layout, node: NodeId) -> String {
 }
 
 /// The name by which this program was started.
-pub fn program() -> String {
+pub fn program_name() -> String {
     std::env::args().next().unwrap_or_else(|| "holdfast".to_owned())
 }
 
@@ -183,8 +192,8 @@ mod tests {
 
     #[test]
     fn words_are_quoted_for_the_shell() {
-        assert_eq!(quoted("//127.0.0.1/demo"), "//127.0.0.1/demo");
-        assert_eq!(quoted("demo%pa ss$"), "'demo%pa ss$'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
+        assert_eq!(shell_quote("//127.0.0.1/demo"), "//127.0.0.1/demo");
+        assert_eq!(shell_quote("demo%pa ss$"), "'demo%pa ss$'");
+        assert_eq!(shell_quote("it's"), r"'it'\''s'");
     }
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
-use holdfast_host::folder::NodeFolder;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::NodeId;
 use tokio::time::sleep;
 
 use super::screen;
 use crate::child_nodes::fencing_events;
-use crate::timeline::{Event, Timeline};
+use crate::timeline::{RoundTimeline, TimelineEvent};
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of polls before this gives up. If the node keeps ending, other lines report that.
@@ -22,31 +22,33 @@ const POLLS_MAX: usize = 300;
 
 /// Prints a line when another node has the proof that the process `pid` ended, and one when its
 /// node serves again.
-pub async fn tell(
-    folders: BTreeMap<NodeId, NodeFolder>,
-    timeline: Arc<Timeline>,
+pub async fn report(
+    directories: BTreeMap<NodeId, DataDirectory>,
+    timeline: Arc<RoundTimeline>,
     node: NodeId,
     pid: u32,
 ) {
-    let mut proved = false;
+    let mut is_proven = false;
     for _ in 0..POLLS_MAX {
-        for (other, folder) in &folders {
-            let Some(status) = status(folder).await else { continue };
+        for (other, directory) in &directories {
+            let Some(status) = query_status(directory).await else { continue };
             if *other != node
-                && !proved
-                && let Some(fencing) = fencing_of(&status, pid)
+                && !is_proven
+                && let Some(fencing) = find_fencing(&status, pid)
             {
-                println!("{}", screen::proof(*other, fencing));
-                let now = HostClock.wall();
+                println!("{}", screen::format_proof(*other, fencing));
+                let current = HostClock.wall();
                 for (at, event) in fencing_events(*other, fencing) {
-                    timeline.note_past(event, now.saturating_sub(at));
+                    timeline.record_past(event, current.saturating_sub(at));
                 }
-                proved = true;
+                is_proven = true;
             }
-            if *other == node && status.serving && running_as(&status).is_some_and(|now| now != pid)
+            if *other == node
+                && status.serving
+                && own_pid(&status).is_some_and(|current| current != pid)
             {
-                println!("{}", screen::back(node, running_as(&status)));
-                timeline.note(Event::NodeBack { node });
+                println!("{}", screen::format_node_back(node, own_pid(&status)));
+                timeline.record(TimelineEvent::NodeRecovered { node });
                 return;
             }
         }
@@ -54,15 +56,15 @@ pub async fn tell(
     }
 }
 
-async fn status(folder: &NodeFolder) -> Option<pb::StatusReply> {
-    AdminClient::connect(folder).await.ok()?.status().await.ok()
+async fn query_status(directory: &DataDirectory) -> Option<pb::StatusReply> {
+    AdminClient::connect(directory).await.ok()?.status().await.ok()
 }
 
-fn fencing_of(status: &pb::StatusReply, pid: u32) -> Option<&pb::Fencing> {
+fn find_fencing(status: &pb::StatusReply, pid: u32) -> Option<&pb::Fencing> {
     status.fencings.iter().rev().find(|fencing| fencing.pid == pid)
 }
 
 /// Process id of the node that answered.
-pub(super) fn running_as(status: &pb::StatusReply) -> Option<u32> {
+pub(super) fn own_pid(status: &pb::StatusReply) -> Option<u32> {
     status.nodes.iter().find(|node| node.id == status.node).map(|node| node.pid)
 }

@@ -2,10 +2,10 @@
 //!
 //! The page is served by `dev` or `chaos`, on loopback alone. Nodes have no such page.
 
-mod gate;
-mod hand;
-mod look;
+mod authorization;
+mod controls;
 mod sections;
+mod snapshot;
 
 use std::convert::Infallible;
 use std::io;
@@ -13,7 +13,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::ports::Random as _;
+use authorization::PageRequest;
+use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::random::HostRandom;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -30,21 +31,20 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::cluster::Cluster;
-use super::story::STYLE;
-use gate::Wish;
-pub use hand::Hand;
-use look::Looks;
-pub use sections::Board;
+use crate::failover::STYLE;
+use crate::fault_injector::FaultInjector;
+pub use controls::FaultControls;
+pub use sections::FailoverBoard;
+use snapshot::SnapshotCache;
 
 const PAGE: &str = include_str!("page.html");
 /// Connections at a time. Others wait in the kernel's queue.
 const CONNECTIONS_MAX: usize = 16;
 /// How long a connection may last, with its answer.
-const CONNECTION_WAIT: Duration = Duration::from_secs(15);
-const REQUEST_MAX: usize = 8_192;
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_BYTES_MAX: usize = 8_192;
 /// The pause after a connection could not be accepted.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The page. It ends when this is dropped.
 pub struct LivePage {
@@ -54,88 +54,90 @@ pub struct LivePage {
 }
 
 /// What the page shows, and what its buttons do.
-struct Subject {
+struct PageState {
     token: String,
-    looks: Looks,
-    board: Arc<Board>,
+    snapshots: SnapshotCache,
+    board: Arc<FailoverBoard>,
     /// None if the page has no buttons.
-    hand: Option<Hand>,
+    controls: Option<FaultControls>,
 }
 
 impl LivePage {
     /// Listens on a free port of 127.0.0.1. Without a hand, the page has no buttons.
     pub async fn start(
-        cluster: Arc<Cluster>,
-        board: Arc<Board>,
-        hand: Option<Hand>,
+        cluster: Arc<FaultInjector>,
+        board: Arc<FailoverBoard>,
+        controls: Option<FaultControls>,
     ) -> io::Result<LivePage> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let token = format!("{:016x}{:016x}", HostRandom.next_u64(), HostRandom.next_u64());
         let address = format!("http://{}/{token}/", listener.local_addr()?);
-        let looks = Looks::new(cluster);
-        let subject = Arc::new(Subject { token, looks, board, hand });
+        let snapshots = SnapshotCache::new(cluster);
+        let state = Arc::new(PageState { token, snapshots, board, controls });
         let mut acceptor = JoinSet::new();
-        acceptor.spawn(accept(listener, subject));
+        acceptor.spawn(accept(listener, state));
         Ok(LivePage { address, _acceptor: acceptor })
     }
 }
 
-async fn accept(listener: TcpListener, subject: Arc<Subject>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+async fn accept(listener: TcpListener, state: Arc<PageState>) {
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     // Dropped with this task, so that no connection outlives the page.
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&slots).acquire_owned().await else { return };
         let Ok((stream, _)) = listener.accept().await else {
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
             continue;
         };
-        let subject = Arc::clone(&subject);
+        let state = Arc::clone(&state);
         connections.spawn(async move {
             // A browser that does not read its answer asks again.
-            let _ = timeout(CONNECTION_WAIT, answer_one(stream, &subject)).await;
-            drop(place);
+            let _ = timeout(CONNECTION_TIMEOUT, serve_connection(stream, &state)).await;
+            drop(permit);
         });
     }
 }
 
-async fn answer_one(stream: TcpStream, subject: &Subject) {
-    let answer = service_fn(async |request| Ok::<_, Infallible>(subject.answer(&request).await));
+async fn serve_connection(stream: TcpStream, state: &PageState) {
+    let handler = service_fn(async |request| Ok::<_, Infallible>(state.handle(&request).await));
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .max_buf_size(REQUEST_MAX)
+        .max_buf_size(REQUEST_BYTES_MAX)
         .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), answer);
+        .serve_connection(TokioIo::new(stream), handler);
     // The browser has gone.
     let _ = served.await;
 }
 
-impl Subject {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-        match gate::wish(request, &self.token) {
-            Ok(Wish::Page) => self.page(),
-            Ok(Wish::Now) => {
-                let look = self.looks.latest().await;
-                respond(StatusCode::OK, HTML, sections::html(&look, &self.board))
+impl PageState {
+    async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+        match authorization::authorize(request, &self.token) {
+            Ok(PageRequest::Page) => self.page(),
+            Ok(PageRequest::Sections) => {
+                let snapshot = self.snapshots.latest().await;
+                respond(StatusCode::OK, HTML, sections::html(&snapshot, &self.board))
             }
-            Ok(Wish::Strike(fault, target)) => match &self.hand {
-                Some(hand) => respond(StatusCode::OK, TEXT, hand.strike(fault, target).await),
-                None => no_buttons(),
+            Ok(PageRequest::InjectFault(fault, target)) => match &self.controls {
+                Some(controls) => {
+                    respond(StatusCode::OK, TEXT, controls.inject(fault, target).await)
+                }
+                None => controls_disabled(),
             },
-            Ok(Wish::Heal) => match &self.hand {
-                Some(hand) => respond(StatusCode::OK, TEXT, hand.heal()),
-                None => no_buttons(),
+            Ok(PageRequest::Heal) => match &self.controls {
+                Some(controls) => respond(StatusCode::OK, TEXT, controls.heal()),
+                None => controls_disabled(),
             },
-            Err((status, why)) => respond(status, TEXT, why.to_owned()),
+            Err((status, reason)) => respond(status, TEXT, reason.to_owned()),
         }
     }
 
     fn page(&self) -> Response<Full<Bytes>> {
         let nonce = format!("{:016x}", HostRandom.next_u64());
-        let controls = self.hand.as_ref().map(Hand::controls).unwrap_or_default();
+        let controls_html = self.controls.as_ref().map(FaultControls::html).unwrap_or_default();
         let page = PAGE.replace("STYLE", STYLE).replace("NONCE", &nonce);
-        let mut response = respond(StatusCode::OK, HTML, page.replace("CONTROLS", &controls));
+        let mut response = respond(StatusCode::OK, HTML, page.replace("CONTROLS", &controls_html));
         // Nothing from elsewhere, no script but the page's own, and no place in other pages.
         let policy = format!(
             "default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-{nonce}'; \
@@ -148,18 +150,18 @@ impl Subject {
     }
 }
 
-fn no_buttons() -> Response<Full<Bytes>> {
+fn controls_disabled() -> Response<Full<Bytes>> {
     respond(StatusCode::FORBIDDEN, TEXT, "faults come from the plan here\n".to_owned())
 }
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-fn respond(status: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {
+fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     let headers: [(HeaderName, &'static str); 4] = [
-        (CONTENT_TYPE, kind),
+        (CONTENT_TYPE, content_type),
         (CACHE_CONTROL, "no-store"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),

@@ -9,12 +9,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use holdfast_cluster::ports::Random;
-use holdfast_host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NODE_DAYS};
+use holdfast_cluster::ports::RandomSource;
+use holdfast_host::certificates::{
+    CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
+};
 use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
-use holdfast_host::config::{FenceSettings, NodeConfig, Timers, WitnessSettings};
-use holdfast_host::folder::{Beginning, NodeFolder, write_whole};
+use holdfast_host::config::{FenceSettings, NodeConfig, NodeTimers, WitnessSettings};
+use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_proto::rpc::epm;
@@ -29,7 +31,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const NODES_DEFAULT: u8 = 3;
 /// File with the settings that a dev cluster keeps from one run to the next.
-pub const REMEMBERED: &str = "dev.toml";
+pub const DEV_STATE_FILE: &str = "dev.toml";
 const VOLUME: VolumeId = VolumeId(1);
 
 /// The ports for clients. They are the same on every node.
@@ -43,7 +45,7 @@ pub struct ClientPorts {
 }
 
 /// The share, user and password that the command line names.
-pub struct Access {
+pub struct RequestedLogin {
     pub share: String,
     pub user: Option<String>,
     pub password: Option<String>,
@@ -52,7 +54,7 @@ pub struct Access {
 /// Settings that a dev cluster keeps from one run to the next.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Remembered {
+pub struct DevState {
     nodes: u8,
     peer_port: u16,
     /// The nodes use TLS between each other.
@@ -66,25 +68,28 @@ pub struct Remembered {
 }
 
 /// The cluster's folder. A scratch folder is removed when this is dropped.
-struct Root {
+struct ClusterRoot {
     path: PathBuf,
-    scratch: bool,
+    is_temporary: bool,
 }
 
-impl Root {
-    fn make(dir: Option<&Path>) -> Result<Root, Error> {
-        let (wanted, scratch) = match dir {
+impl ClusterRoot {
+    fn create(dir: Option<&Path>) -> Result<ClusterRoot, Error> {
+        let (requested, is_temporary) = match dir {
             Some(dir) => (dir.to_owned(), false),
             None => (scratch_path(), true),
         };
-        make_folder(&wanted).map_err(at(&wanted))?;
-        Ok(Root { path: wanted.canonicalize().map_err(at(&wanted))?, scratch })
+        create_private_directory(&requested).map_err(with_path(&requested))?;
+        Ok(ClusterRoot {
+            path: requested.canonicalize().map_err(with_path(&requested))?,
+            is_temporary,
+        })
     }
 }
 
-impl Drop for Root {
+impl Drop for ClusterRoot {
     fn drop(&mut self) {
-        if self.scratch
+        if self.is_temporary
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
             eprintln!("holdfast: {}: {error}", self.path.display());
@@ -93,17 +98,17 @@ impl Drop for Root {
 }
 
 /// A dev cluster's folder, locked by this process.
-pub struct Layout {
-    root: Root,
+pub struct ClusterLayout {
+    root: ClusterRoot,
     ports: ClientPorts,
     fence: FenceSettings,
     /// True if the cluster existed before.
     pub reopened: bool,
-    remembered: Mutex<Remembered>,
+    state: Mutex<DevState>,
     _lock: File,
 }
 
-impl Layout {
+impl ClusterLayout {
     /// Opens the cluster in the folder, or creates one there. Without a folder, this uses a scratch
     /// folder.
     pub async fn open(
@@ -112,30 +117,30 @@ impl Layout {
         ports: ClientPorts,
         tls: bool,
         fence: FenceSettings,
-    ) -> Result<Layout, Error> {
-        let made = Root::make(dir)?;
-        let root = made.path.as_path();
+    ) -> Result<ClusterLayout, Error> {
+        let cluster_root = ClusterRoot::create(dir)?;
+        let root = cluster_root.path.as_path();
         let lock = take_lock(root)?;
-        let (remembered, reopened) = match read_remembered(&root.join(REMEMBERED))? {
-            Some(remembered) => (remembered, true),
+        let (state, reopened) = match read_state(&root.join(DEV_STATE_FILE))? {
+            Some(state) => (state, true),
             None => {
-                must_be_empty(root)?;
+                ensure_empty(root)?;
                 let nodes = nodes.unwrap_or(NODES_DEFAULT);
-                let peer_port = free_ports::free_for_peers(nodes, ports.smb)?;
+                let peer_port = free_ports::find_peer_port(nodes, ports.smb)?;
                 let passwords = BTreeMap::new();
-                (Remembered { nodes, peer_port, tls, user: None, passwords }, false)
+                (DevState { nodes, peer_port, tls, user: None, passwords }, false)
             }
         };
-        if let Some(nodes) = nodes.filter(|nodes| *nodes != remembered.nodes) {
+        if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
             return Err(format!(
                 "{}: the cluster in this folder has {} nodes, not {nodes}; leave --nodes out, or \
                  take another --dir",
                 root.display(),
-                remembered.nodes
+                state.nodes
             )
             .into());
         }
-        if tls && !remembered.tls {
+        if tls && !state.tls {
             return Err(format!(
                 "{}: the cluster in this folder was begun without --tls; leave it out, or take \
                  another --dir",
@@ -144,75 +149,77 @@ impl Layout {
             .into());
         }
         for port in [ports.smb].into_iter().chain(ports.witness) {
-            free_ports::must_be_free(remembered.nodes, port)?;
+            free_ports::ensure_free(state.nodes, port)?;
         }
-        free_ports::must_be_free(remembered.nodes, remembered.peer_port)?;
-        let layout = Layout {
-            root: made,
+        free_ports::ensure_free(state.nodes, state.peer_port)?;
+        let layout = ClusterLayout {
+            root: cluster_root,
             ports,
             fence,
             reopened,
-            remembered: Mutex::new(remembered),
+            state: Mutex::new(state),
             _lock: lock,
         };
-        layout.write_settings().await?;
+        layout.write_configs().await?;
         Ok(layout)
     }
 
     /// Writes the nodes' settings. Done at each start, because the port may have changed.
-    async fn write_settings(&self) -> Result<(), Error> {
+    async fn write_configs(&self) -> Result<(), Error> {
         let cluster_id = new_cluster_id(&HostRandom);
-        make_folder(&self.volume()).map_err(at(&self.volume()))?;
-        if !self.reopened && self.remembered().tls {
+        create_private_directory(&self.volume()).map_err(with_path(&self.volume()))?;
+        if !self.reopened && self.state().tls {
             let authority = self.root().join("authority");
-            let authority = Authority::begin(&authority, cluster_id, AUTHORITY_DAYS, &HostClock)?;
+            let authority =
+                CertificateAuthority::create(&authority, cluster_id, CA_VALIDITY_DAYS, &HostClock)?;
             for node in self.nodes() {
-                let folder = CertificateFolder::at(self.certificates(node));
-                authority.issue(node, &folder, NODE_DAYS, &HostClock)?;
+                let directory = CertificateDirectory::at(self.certificates(node));
+                authority.issue(node, &directory, NODE_VALIDITY_DAYS, &HostClock)?;
             }
         }
         for node in self.nodes() {
             let config = self.config(node);
             if !self.reopened {
-                self.folder(node)
-                    .begin(&config, cluster_id, DEFAULT_NAME, Beginning::Founds)
+                self.data_directory(node)
+                    .initialize(&config, cluster_id, DEFAULT_NAME, InitMode::Bootstrap)
                     .await?;
             }
-            let file = self.settings(node);
-            write_whole(&file, config.to_toml().as_bytes(), 0o644).map_err(at(&file))?;
+            let file = self.config_path(node);
+            write_atomically(&file, config.to_toml().as_bytes(), 0o644)
+                .map_err(with_path(&file))?;
         }
-        self.remember(|_| {})
+        self.update_state(|_| {})
     }
 
     fn config(&self, node: NodeId) -> NodeConfig {
-        let Remembered { peer_port, tls, .. } = self.remembered();
+        let DevState { peer_port, tls, .. } = self.state();
         NodeConfig {
             id: node,
             name: format!("node{}", node.0),
-            folder: self.folder(node).path().to_owned(),
+            data_directory: self.data_directory(node).path().to_owned(),
             smb_listen: vec![self.address(node)],
             address_interface: None,
             metrics: None,
             allow_faults: true,
             witness: self.ports.witness.map(|port| WitnessSettings {
-                listen: SocketAddr::from((ip(node), port)),
+                listen: SocketAddr::from((node_ip(node), port)),
                 endpoint_mapper_port: self.ports.endpoint_mapper.then_some(epm::PORT),
             }),
-            peer_listen: SocketAddr::from((ip(node), peer_port)),
-            peers: self.nodes().map(|node| (node, (ip(node), peer_port).into())).collect(),
+            peer_listen: SocketAddr::from((node_ip(node), peer_port)),
+            peers: self.nodes().map(|node| (node, (node_ip(node), peer_port).into())).collect(),
             arbiters: BTreeSet::new(),
             certificates: tls.then(|| self.certificates(node)),
             delegation: true,
             volumes: [(VOLUME, self.volume())].into(),
             snapshots: BTreeMap::new(),
-            timers: Timers::default(),
+            timers: NodeTimers::default(),
             fence: self.fence.clone(),
         }
     }
 
     /// Every node of the cluster.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
-        (1..=u64::from(self.remembered.lock().nodes)).map(NodeId)
+        (1..=u64::from(self.state.lock().nodes)).map(NodeId)
     }
 
     /// Path of the cluster's folder.
@@ -226,18 +233,18 @@ impl Layout {
     }
 
     /// A node's folder.
-    pub fn folder(&self, node: NodeId) -> NodeFolder {
-        NodeFolder::at(self.root.path.join(format!("node{}", node.0)))
+    pub fn data_directory(&self, node: NodeId) -> DataDirectory {
+        DataDirectory::at(self.root.path.join(format!("node{}", node.0)))
     }
 
     /// Every node's folder.
-    pub fn folders(&self) -> BTreeMap<NodeId, NodeFolder> {
-        self.nodes().map(|node| (node, self.folder(node))).collect()
+    pub fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory> {
+        self.nodes().map(|node| (node, self.data_directory(node))).collect()
     }
 
     /// A node's settings file.
-    pub fn settings(&self, node: NodeId) -> PathBuf {
-        self.folder(node).path().join("node.toml")
+    pub fn config_path(&self, node: NodeId) -> PathBuf {
+        self.data_directory(node).path().join("node.toml")
     }
 
     /// A node's certificates, if there are any.
@@ -246,32 +253,32 @@ impl Layout {
     }
 
     /// Path of a node's log file.
-    pub fn log(&self, node: NodeId) -> PathBuf {
-        self.folder(node).path().join("log")
+    pub fn log_path(&self, node: NodeId) -> PathBuf {
+        self.data_directory(node).path().join("log")
     }
 
     /// Address at which clients connect to a node.
     pub fn address(&self, node: NodeId) -> SocketAddr {
-        SocketAddr::from((ip(node), self.ports.smb))
+        SocketAddr::from((node_ip(node), self.ports.smb))
     }
 
     /// The settings that are kept from one run to the next.
-    pub fn remembered(&self) -> Remembered {
-        self.remembered.lock().clone()
+    pub fn state(&self) -> DevState {
+        self.state.lock().clone()
     }
 
     /// Changes the settings that are kept, and writes them to their file.
-    pub fn remember(&self, change: impl FnOnce(&mut Remembered)) -> Result<(), Error> {
-        let mut remembered = self.remembered.lock();
-        change(&mut remembered);
-        let file = self.root.path.join(REMEMBERED);
-        let text = toml::to_string(&*remembered)?;
-        write_whole(&file, text.as_bytes(), 0o600).map_err(at(&file))
+    pub fn update_state(&self, change: impl FnOnce(&mut DevState)) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let file = self.root.path.join(DEV_STATE_FILE);
+        let text = toml::to_string(&*state)?;
+        write_atomically(&file, text.as_bytes(), 0o600).map_err(with_path(&file))
     }
 }
 
 /// Loopback address of a node: 127.0.0.1 for node 1, 127.0.0.2 for node 2.
-pub fn ip(node: NodeId) -> Ipv4Addr {
+pub fn node_ip(node: NodeId) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, u8::try_from(node.0).unwrap_or(u8::MAX))
 }
 
@@ -279,7 +286,7 @@ fn scratch_path() -> PathBuf {
     std::env::temp_dir().join(format!("holdfast-dev-{:08x}", HostRandom.next_u64() as u32))
 }
 
-fn make_folder(path: &Path) -> io::Result<()> {
+fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
@@ -291,19 +298,19 @@ fn take_lock(root: &Path) -> Result<File, Error> {
         .truncate(false)
         .mode(0o600)
         .open(&path)
-        .map_err(at(&path))?;
+        .map_err(with_path(&path))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             Err(format!("{}: another «holdfast dev» runs in this folder", root.display()).into())
         }
-        Err(error) => Err(at(&path)(error.into())),
+        Err(error) => Err(with_path(&path)(error.into())),
     }
 }
 
-fn must_be_empty(root: &Path) -> Result<(), Error> {
-    for entry in fs::read_dir(root).map_err(at(root))? {
-        if entry.map_err(at(root))?.file_name() != "dev.lock" {
+fn ensure_empty(root: &Path) -> Result<(), Error> {
+    for entry in fs::read_dir(root).map_err(with_path(root))? {
+        if entry.map_err(with_path(root))?.file_name() != "dev.lock" {
             return Err(format!(
                 "{}: the folder holds something, and no whole dev cluster; take an empty one",
                 root.display()
@@ -314,18 +321,18 @@ fn must_be_empty(root: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn read_remembered(file: &Path) -> Result<Option<Remembered>, Error> {
+fn read_state(file: &Path) -> Result<Option<DevState>, Error> {
     match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(io::Error::from) {
         Ok(text) => match toml::from_str(&text) {
-            Ok(remembered) => Ok(Some(remembered)),
+            Ok(state) => Ok(Some(state)),
             Err(error) => Err(format!("{}: {error}", file.display()).into()),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(at(file)(error)),
+        Err(error) => Err(with_path(file)(error)),
     }
 }
 
 /// Adds the file's path to an error.
-fn at(path: &Path) -> impl Fn(io::Error) -> Error {
+fn with_path(path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| format!("{}: {error}", path.display()).into()
 }

@@ -9,7 +9,7 @@ pub mod supervisor;
 use std::time::Duration;
 
 /// How long the nodes may take to end in order.
-pub const SHUTDOWN_WAIT: Duration = Duration::from_secs(4);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Number of failed starts after which a command gives up, if the cluster was never ready. Further
 /// attempts would not help.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_cluster::ports::Random;
-use holdfast_host::folder::NodeFolder;
+use holdfast_cluster::ports::RandomSource;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::layout::{Access, Layout};
+use super::layout::{ClusterLayout, RequestedLogin};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -23,7 +23,7 @@ const PASSWORD_LENGTH: usize = 12;
 const CA_TIMEOUT_MILLIS: u64 = 180_000;
 
 /// Share, user and password of the running cluster.
-pub struct Settled {
+pub struct ShareLogin {
     pub share: String,
     pub user: String,
     /// None if the password was chosen in an earlier run: only generated ones are kept.
@@ -31,25 +31,30 @@ pub struct Settled {
 }
 
 /// Adds the share and the user if they are missing, through the first node that can.
-pub async fn set_up(layout: &Layout, wanted: &Access) -> Result<Settled, Error> {
+pub async fn set_up(
+    layout: &ClusterLayout,
+    requested: &RequestedLogin,
+) -> Result<ShareLogin, Error> {
     loop {
-        let mut client = first_with_quorum(&layout.folders()).await;
-        match try_set_up(layout, &mut client, wanted).await {
+        let mut client = connect_to_node_with_leader(&layout.data_directories()).await;
+        match try_set_up(layout, &mut client, requested).await {
             // The node has ended or lost its quorum, so another one continues. Steps that were done
             // already do no harm.
-            Err(SetUpError::Admin(AdminError::Unknown(_) | AdminError::NoNode { .. })) => {
+            Err(SetUpError::Admin(
+                AdminError::OutcomeUnknown(_) | AdminError::NodeUnreachable { .. },
+            )) => {
                 sleep(STATUS_POLL_INTERVAL).await;
             }
             Err(SetUpError::Admin(error)) => return Err(error.into()),
-            Err(SetUpError::Folder(error)) => return Err(error),
-            Ok(settled) => return Ok(settled),
+            Err(SetUpError::StateFile(error)) => return Err(error),
+            Ok(login) => return Ok(login),
         }
     }
 }
 
 enum SetUpError {
     Admin(AdminError),
-    Folder(Error),
+    StateFile(Error),
 }
 
 impl From<AdminError> for SetUpError {
@@ -59,49 +64,52 @@ impl From<AdminError> for SetUpError {
 }
 
 async fn try_set_up(
-    layout: &Layout,
+    layout: &ClusterLayout,
     client: &mut AdminClient,
-    wanted: &Access,
-) -> Result<Settled, SetUpError> {
-    add_share(client, &wanted.share).await?;
-    let remembered = layout.remembered();
-    let user = wanted.user.clone().or(remembered.user).unwrap_or_else(|| USER_DEFAULT.to_owned());
-    let there = client.users().await?.iter().any(|known| known.name.eq_ignore_ascii_case(&user));
-    let made_up = remembered.passwords.get(&user).cloned();
-    let password = match (&wanted.password, there) {
-        (Some(chosen), there) => {
-            let put = if there { pb::Put::Change } else { pb::Put::Add };
+    requested: &RequestedLogin,
+) -> Result<ShareLogin, SetUpError> {
+    add_share(client, &requested.share).await?;
+    let state = layout.state();
+    let user = requested.user.clone().or(state.user).unwrap_or_else(|| USER_DEFAULT.to_owned());
+    let user_exists =
+        client.users().await?.iter().any(|known| known.name.eq_ignore_ascii_case(&user));
+    let generated = state.passwords.get(&user).cloned();
+    let password = match (&requested.password, user_exists) {
+        (Some(chosen), user_exists) => {
+            let put = if user_exists { pb::Put::Change } else { pb::Put::Add };
             client.put_user(put, &user, chosen, None).await?;
             Some(chosen.clone())
         }
-        (None, true) => made_up.clone(),
+        (None, true) => generated.clone(),
         (None, false) => {
-            let password = made_up.clone().unwrap_or_else(|| make_up_password(&HostRandom));
+            let password = generated.clone().unwrap_or_else(|| generate_password(&HostRandom));
             // Stored before the user is added: afterwards the password could not be found out any
             // more.
-            let kept = layout.remember(|remembered| {
-                remembered.passwords.insert(user.clone(), password.clone());
+            let saved = layout.update_state(|state| {
+                state.passwords.insert(user.clone(), password.clone());
             });
-            kept.map_err(SetUpError::Folder)?;
+            saved.map_err(SetUpError::StateFile)?;
             client.put_user(pb::Put::Add, &user, &password, None).await?;
             Some(password)
         }
     };
-    let kept = layout.remember(|remembered| {
-        if wanted.password.is_some() {
-            remembered.passwords.remove(&user);
+    let saved = layout.update_state(|state| {
+        if requested.password.is_some() {
+            state.passwords.remove(&user);
         }
-        remembered.user = Some(user.clone());
+        state.user = Some(user.clone());
     });
-    kept.map_err(SetUpError::Folder)?;
-    Ok(Settled { share: wanted.share.clone(), user, password })
+    saved.map_err(SetUpError::StateFile)?;
+    Ok(ShareLogin { share: requested.share.clone(), user, password })
 }
 
 /// Connects to the first node that knows a leader.
-pub async fn first_with_quorum(folders: &BTreeMap<NodeId, NodeFolder>) -> AdminClient {
+pub async fn connect_to_node_with_leader(
+    directories: &BTreeMap<NodeId, DataDirectory>,
+) -> AdminClient {
     loop {
-        for folder in folders.values() {
-            if let Ok(mut client) = AdminClient::connect(folder).await
+        for directory in directories.values() {
+            if let Ok(mut client) = AdminClient::connect(directory).await
                 && client.status().await.is_ok_and(|status| status.leader != 0)
             {
                 return client;
@@ -129,38 +137,38 @@ async fn add_share(client: &mut AdminClient, name: &str) -> Result<(), AdminErro
 
 /// Waits until every node accepts clients and knows the share and the user. Returns the nodes'
 /// status.
-pub async fn every_node_serves(
-    layout: &Layout,
-    settled: &Settled,
+pub async fn wait_until_all_serve(
+    layout: &ClusterLayout,
+    login: &ShareLogin,
 ) -> BTreeMap<NodeId, pb::StatusReply> {
-    let mut states = BTreeMap::new();
+    let mut statuses = BTreeMap::new();
     for node in layout.nodes() {
         loop {
-            if let Some(status) = serves(&layout.folder(node), settled).await
+            if let Some(status) = status_if_ready(&layout.data_directory(node), login).await
                 && TcpStream::connect(layout.address(node)).await.is_ok()
             {
-                states.insert(node, status);
+                statuses.insert(node, status);
                 break;
             }
             sleep(STATUS_POLL_INTERVAL).await;
         }
     }
-    states
+    statuses
 }
 
 /// The status of a node that is ready. Any failure means that it is not ready yet.
-async fn serves(folder: &NodeFolder, settled: &Settled) -> Option<pb::StatusReply> {
-    let mut client = AdminClient::connect(folder).await.ok()?;
+async fn status_if_ready(directory: &DataDirectory, login: &ShareLogin) -> Option<pb::StatusReply> {
+    let mut client = AdminClient::connect(directory).await.ok()?;
     let status = client.status().await.ok().filter(|status| status.serving)?;
     let shares = client.shares().await.ok()?;
     let users = client.users().await.ok()?;
-    let ready = shares.iter().any(|share| share.name.eq_ignore_ascii_case(&settled.share))
-        && users.iter().any(|user| user.name.eq_ignore_ascii_case(&settled.user));
+    let ready = shares.iter().any(|share| share.name.eq_ignore_ascii_case(&login.share))
+        && users.iter().any(|user| user.name.eq_ignore_ascii_case(&login.user));
     ready.then_some(status)
 }
 
 /// A password of letters and digits, which needs no quotes in a shell.
-pub fn make_up_password(random: &dyn Random) -> String {
+pub fn generate_password(random: &dyn RandomSource) -> String {
     let mut bytes = [0; PASSWORD_LENGTH];
     random.fill(&mut bytes);
     // 256 is a multiple of 32, so all letters are equally likely.

@@ -12,118 +12,120 @@ use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
-use holdfast_host::fence::{Process, Signal};
+use holdfast_host::fence::{ProcessHandle, Signal};
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::layout::Layout;
+use super::layout::ClusterLayout;
 
 /// Pause before a node that ended is started again. It grows while the node keeps ending at once.
 const BACK_OFF_MIN: Duration = Duration::from_millis(200);
 /// Longest pause before a node is started again.
 const BACK_OFF_MAX: Duration = Duration::from_secs(1);
 /// A node that ran this long did not fail at once.
-const LONG_LIFE: Duration = Duration::from_secs(2);
+const STABLE_RUN_TIME: Duration = Duration::from_secs(2);
 /// How long a node may take to end in order.
-const TERMINATE_WAIT: Duration = Duration::from_secs(3);
+const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What happened to a node.
 #[derive(Clone, Debug)]
-pub enum Event {
-    /// The node ended without being asked to. `again_in` is the pause before its restart; none if
+pub enum SupervisorEvent {
+    /// The node ended without being asked to. `restart_delay` is the pause before its restart; none if
     /// it stays down.
-    Ended { node: NodeId, pid: u32, how: ExitStatus, again_in: Option<Duration> },
+    Exited { node: NodeId, pid: u32, status: ExitStatus, restart_delay: Option<Duration> },
     /// The node could not be started.
-    NotStarted { node: NodeId, why: String },
+    StartFailed { node: NodeId, reason: String },
 }
 
-impl Event {
+impl SupervisorEvent {
     /// True if the node itself reported that it cannot run.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_start_failure(&self) -> bool {
         match self {
-            Event::Ended { how, .. } => how.code().is_some_and(|code| code != 0),
-            Event::NotStarted { .. } => true,
+            SupervisorEvent::Exited { status, .. } => status.code().is_some_and(|code| code != 0),
+            SupervisorEvent::StartFailed { .. } => true,
         }
     }
 }
 
 /// The running processes of the nodes.
-pub type Processes = Arc<Mutex<BTreeMap<NodeId, Arc<Process>>>>;
+pub type NodeProcesses = Arc<Mutex<BTreeMap<NodeId, Arc<ProcessHandle>>>>;
 
 /// All nodes of a dev cluster.
-pub struct Supervisor {
-    keepers: JoinSet<()>,
-    pub processes: Processes,
+pub struct ClusterSupervisor {
+    tasks: JoinSet<()>,
+    pub processes: NodeProcesses,
 }
 
-impl Supervisor {
+impl ClusterSupervisor {
     /// Starts every node. Each ends when `stop` becomes true, or when this process ends.
     pub fn start(
-        layout: &Layout,
+        layout: &ClusterLayout,
         respawn: bool,
-        events: &mpsc::UnboundedSender<Event>,
+        events: &mpsc::UnboundedSender<SupervisorEvent>,
         stop: &watch::Receiver<bool>,
-    ) -> Supervisor {
-        let mut keepers = JoinSet::new();
-        let processes = Processes::default();
+    ) -> ClusterSupervisor {
+        let mut tasks = JoinSet::new();
+        let processes = NodeProcesses::default();
         for node in layout.nodes() {
-            let keeper = Keeper {
+            let supervisor = NodeSupervisor {
                 node,
-                settings: layout.settings(node),
-                log: layout.log(node),
+                config_path: layout.config_path(node),
+                log_path: layout.log_path(node),
                 respawn,
                 events: events.clone(),
                 stop: stop.clone(),
                 processes: Arc::clone(&processes),
             };
-            keepers.spawn(keeper.keep());
+            tasks.spawn(supervisor.run());
         }
-        Supervisor { keepers, processes }
+        ClusterSupervisor { tasks, processes }
     }
 
     /// Waits until every node has ended, or until the time is up.
-    pub async fn ended(mut self, within: Duration) {
-        let all = async { while self.keepers.join_next().await.is_some() {} };
-        if timeout(within, all).await.is_err() {
+    pub async fn wait_for_exit(mut self, limit: Duration) {
+        let all = async { while self.tasks.join_next().await.is_some() {} };
+        if timeout(limit, all).await.is_err() {
             eprintln!("holdfast: a node does not end; it will be killed with this process");
         }
     }
 }
 
 /// Keeps one node running.
-struct Keeper {
+struct NodeSupervisor {
     node: NodeId,
-    settings: PathBuf,
-    log: PathBuf,
+    config_path: PathBuf,
+    log_path: PathBuf,
     respawn: bool,
-    events: mpsc::UnboundedSender<Event>,
+    events: mpsc::UnboundedSender<SupervisorEvent>,
     stop: watch::Receiver<bool>,
-    processes: Processes,
+    processes: NodeProcesses,
 }
 
-impl Keeper {
-    async fn keep(mut self) {
+impl NodeSupervisor {
+    async fn run(mut self) {
         let mut back_off = BACK_OFF_MIN;
         while !*self.stop.borrow() {
             let started = HostClock.boot();
-            let event = match self.one_life().await {
+            let event = match self.run_once().await {
                 Ok(None) => return,
-                Ok(Some((pid, how))) => {
-                    if HostClock.boot() - started >= LONG_LIFE {
+                Ok(Some((pid, status))) => {
+                    if HostClock.boot() - started >= STABLE_RUN_TIME {
                         back_off = BACK_OFF_MIN;
                     }
-                    let again_in = self.respawn.then_some(back_off);
-                    Event::Ended { node: self.node, pid, how, again_in }
+                    let restart_delay = self.respawn.then_some(back_off);
+                    SupervisorEvent::Exited { node: self.node, pid, status, restart_delay }
                 }
-                Err(error) => Event::NotStarted { node: self.node, why: error.to_string() },
+                Err(error) => {
+                    SupervisorEvent::StartFailed { node: self.node, reason: error.to_string() }
+                }
             };
             if self.events.send(event).is_err() || !self.respawn {
                 return;
             }
-            let waited = timeout(back_off, asked_to_stop(&mut self.stop)).await;
+            let waited = timeout(back_off, stop_requested(&mut self.stop)).await;
             if waited.is_ok() {
                 return;
             }
@@ -132,20 +134,20 @@ impl Keeper {
     }
 
     /// Runs the node once. None if it was asked to end.
-    async fn one_life(&mut self) -> io::Result<Option<(u32, ExitStatus)>> {
+    async fn run_once(&mut self) -> io::Result<Option<(u32, ExitStatus)>> {
         let mut child = self.spawn()?;
         let pid = child.id();
-        let process = Arc::new(Process::of_child(pid)?);
+        let process = Arc::new(ProcessHandle::of_child(pid)?);
         self.processes.lock().insert(self.node, Arc::clone(&process));
         let ended = tokio::select! {
             biased;
-            () = asked_to_stop(&mut self.stop) => {
-                end(&process).await?;
+            () = stop_requested(&mut self.stop) => {
+                terminate(&process).await?;
                 child.wait()?;
                 None
             }
-            gone = process.exited() => {
-                gone?;
+            exited = process.exited() => {
+                exited?;
                 Some((pid, child.wait()?))
             }
         };
@@ -154,13 +156,13 @@ impl Keeper {
     }
 
     fn spawn(&self) -> io::Result<Child> {
-        let log = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.log)?;
+        let log = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.log_path)?;
         // The running program itself, even if its file was replaced by a newer one.
         Command::new("/proc/self/exe")
             .arg0("holdfast")
             .arg("serve")
             .arg("--config")
-            .arg(&self.settings)
+            .arg(&self.config_path)
             .arg("--parent")
             .arg(std::process::id().to_string())
             .stdin(Stdio::null())
@@ -173,15 +175,15 @@ impl Keeper {
 }
 
 /// Waits until the node is to end. A closed channel also means that.
-async fn asked_to_stop(stop: &mut watch::Receiver<bool>) {
+async fn stop_requested(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
 /// Ends a process by SIGTERM, or by SIGKILL if it does not end in time.
-async fn end(process: &Process) -> io::Result<()> {
-    process.send(Signal::TERM)?;
-    if let Ok(gone) = timeout(TERMINATE_WAIT, process.exited()).await {
-        return gone;
+async fn terminate(process: &ProcessHandle) -> io::Result<()> {
+    process.send_signal(Signal::TERM)?;
+    if let Ok(exited) = timeout(TERMINATE_TIMEOUT, process.exited()).await {
+        return exited;
     }
     process.kill()?;
     // A process that hangs in the kernel is not waited for any longer.

@@ -19,39 +19,39 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::conversation::{Conversation, Opened, request_message, response_message};
-use super::credits::Credits;
-use super::{Shared, frames};
-use crate::fault::{Fault, Place};
-use crate::moment::Message;
-use crate::strike::{Strike, Target};
-use crate::timeline::Event;
+use super::connection_crypto::{ConnectionCrypto, DecodedFrame, request_message, response_message};
+use super::credits::CreditThrottle;
+use super::{ProxyState, frames};
+use crate::fault::{Fault, FaultLayer};
+use crate::scheduled_fault::{FaultTarget, ScheduledFault};
+use crate::timeline::TimelineEvent;
+use crate::trigger_point::MessageKind;
 
 /// How late each message is on a slow connection.
-const DELAY: Duration = Duration::from_millis(100);
+const SLOW_MESSAGE_DELAY: Duration = Duration::from_millis(100);
 
 /// Longest frame that is examined for notifications. Each has one message of fixed length.
-const NOTIFICATION_MAX: usize = 256;
+const NOTIFICATION_BYTES_MAX: usize = 256;
 
 /// How a connection ends.
-enum Ending {
+enum ConnectionEnd {
     /// In order, or as the other side has ended it.
     Closed,
     /// By a reset.
     Reset,
 }
 
-impl From<io::Error> for Ending {
-    fn from(error: io::Error) -> Ending {
+impl From<io::Error> for ConnectionEnd {
+    fn from(error: io::Error) -> ConnectionEnd {
         match error.kind() {
-            io::ErrorKind::ConnectionReset => Ending::Reset,
-            _ => Ending::Closed,
+            io::ErrorKind::ConnectionReset => ConnectionEnd::Reset,
+            _ => ConnectionEnd::Closed,
         }
     }
 }
 
 /// What happens to the response to a request.
-enum Effect {
+enum ResponseAction {
     /// The connection is reset instead.
     Lose,
     /// The connection ends in the middle of the response.
@@ -65,7 +65,7 @@ enum Effect {
 
 /// How a frame reaches the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivery {
+enum FrameDelivery {
     Once,
     Twice,
     /// The first half, and then the end of the connection.
@@ -74,44 +74,44 @@ enum Delivery {
 }
 
 /// Frames that are to reach the client later, in their order.
-type Late = mpsc::UnboundedSender<(Instant, Bytes)>;
+type DelayedFrameSender = mpsc::UnboundedSender<(Instant, Bytes)>;
 /// The client's side of the connection, to which late frames are written, too.
-type Client = tokio::sync::Mutex<OwnedWriteHalf>;
+type ClientWriter = tokio::sync::Mutex<OwnedWriteHalf>;
 
-struct State {
-    conversation: Conversation,
-    credits: Credits,
+struct ConnectionState {
+    crypto: ConnectionCrypto,
+    credits: CreditThrottle,
     /// By message id.
-    effects: BTreeMap<u64, Effect>,
+    response_actions: BTreeMap<u64, ResponseAction>,
     /// The session that needs a new logon.
-    expired: Option<SessionId>,
+    expired_session: Option<SessionId>,
     silent_until: Option<Instant>,
     slow_until: Option<Instant>,
 }
 
 /// A connection of the command to a node.
-pub struct Connection {
-    shared: Arc<Shared>,
+pub struct ProxyConnection {
+    shared: Arc<ProxyState>,
     node: NodeId,
     /// Number of the connection.
     id: u64,
-    begun: Instant,
-    state: Mutex<State>,
+    connected_at: Instant,
+    state: Mutex<ConnectionState>,
 }
 
-impl Connection {
-    pub fn new(shared: Arc<Shared>, node: NodeId) -> Connection {
-        let state = State {
-            conversation: Conversation::new(shared.hash.clone()),
-            credits: Credits::new(),
-            effects: BTreeMap::new(),
-            expired: None,
+impl ProxyConnection {
+    pub fn new(shared: Arc<ProxyState>, node: NodeId) -> ProxyConnection {
+        let state = ConnectionState {
+            crypto: ConnectionCrypto::new(shared.nt_hash.clone()),
+            credits: CreditThrottle::new(),
+            response_actions: BTreeMap::new(),
+            expired_session: None,
             silent_until: None,
             slow_until: None,
         };
-        shared.observer.lock().connected();
-        let id = shared.connections.fetch_add(1, Ordering::Relaxed);
-        Connection { shared, node, id, begun: Instant::now(), state: Mutex::new(state) }
+        shared.observer.lock().on_connect();
+        let id = shared.connection_count.fetch_add(1, Ordering::Relaxed);
+        ProxyConnection { shared, node, id, connected_at: Instant::now(), state: Mutex::new(state) }
     }
 
     /// Passes frames on until one side closes the connection, or a fault does.
@@ -119,62 +119,62 @@ impl Connection {
         // Small messages must not wait for more data. A socket that is closed already shows when it is read.
         let _ = client.set_nodelay(true).and_then(|()| server.set_nodelay(true));
         let (mut client_reader, client_writer) = client.into_split();
-        let client_writer = Client::new(client_writer);
-        let (late, late_frames) = mpsc::unbounded_channel();
+        let client_writer = ClientWriter::new(client_writer);
+        let (delayed, delayed_frames) = mpsc::unbounded_channel();
         let (mut server_reader, mut server_writer) = server.into_split();
         let ending = tokio::select! {
-            ending = self.pass_requests(&mut client_reader, &mut server_writer) => ending,
-            ending = self.pass_responses(&mut server_reader, &client_writer, &late) => ending,
-            ending = pass_late_frames(late_frames, &client_writer) => ending,
+            ending = self.forward_requests(&mut client_reader, &mut server_writer) => ending,
+            ending = self.forward_responses(&mut server_reader, &client_writer, &delayed) => ending,
+            ending = forward_delayed_frames(delayed_frames, &client_writer) => ending,
         };
-        self.shared.observer.lock().disconnected(self.id);
-        if let Err(Ending::Reset) = ending {
+        self.shared.observer.lock().on_disconnect(self.id);
+        if let Err(ConnectionEnd::Reset) = ending {
             // The reset is sent when the sockets are closed. If that fails, they are closed in order.
             let client = client_writer.into_inner().as_ref().set_zero_linger();
             let _ = client.and_then(|()| server_writer.as_ref().set_zero_linger());
         }
     }
 
-    async fn pass_requests(
+    async fn forward_requests(
         &self,
         client: &mut OwnedReadHalf,
         server: &mut OwnedWriteHalf,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), ConnectionEnd> {
         while let Some(frame) = frames::read(client).await? {
             self.wait_if_slow().await;
-            let frame = self.request(frame).await?;
+            let frame = self.process_request(frame).await?;
             frames::write(server, &frame).await?;
         }
         Ok(())
     }
 
-    async fn pass_responses(
+    async fn forward_responses(
         &self,
         server: &mut OwnedReadHalf,
-        client: &Client,
-        late: &Late,
-    ) -> Result<(), Ending> {
+        client: &ClientWriter,
+        delayed: &DelayedFrameSender,
+    ) -> Result<(), ConnectionEnd> {
         while let Some(frame) = frames::read(server).await? {
             self.wait_if_slow().await;
-            self.notification(&frame).await?;
+            self.process_notification(&frame).await?;
             let silent_until = self.state.lock().silent_until;
             if let Some(until) = silent_until {
                 sleep_until(until).await;
             }
-            let (frame, delivery) = self.response(frame)?;
+            let (frame, delivery) = self.process_response(frame)?;
             let mut client = client.lock().await;
             match delivery {
-                Delivery::Once => frames::write(&mut *client, &frame).await?,
-                Delivery::Twice => {
+                FrameDelivery::Once => frames::write(&mut *client, &frame).await?,
+                FrameDelivery::Twice => {
                     frames::write(&mut *client, &frame).await?;
                     frames::write(&mut *client, &frame).await?;
                 }
-                Delivery::Half => {
+                FrameDelivery::Half => {
                     frames::write_half(&mut *client, &frame).await?;
                     return Ok(());
                 }
                 // The receiver lives as long as this connection.
-                Delivery::At(time) => drop(late.send((time, frame))),
+                FrameDelivery::At(time) => drop(delayed.send((time, frame))),
             }
         }
         Ok(())
@@ -183,102 +183,120 @@ impl Connection {
     async fn wait_if_slow(&self) {
         let slow_until = self.state.lock().slow_until;
         if slow_until.is_some_and(|until| Instant::now() < until) {
-            sleep(DELAY).await;
+            sleep(SLOW_MESSAGE_DELAY).await;
         }
     }
 
     /// Counts the requests of a frame, lets faults begin, and returns what the server gets.
-    async fn request(&self, frame: Bytes) -> Result<Bytes, Ending> {
-        let opened = {
+    async fn process_request(&self, frame: Bytes) -> Result<Bytes, ConnectionEnd> {
+        let decoded = {
             let mut state = self.state.lock();
-            let Some(opened) = state.conversation.open(&frame, Sender::Client) else {
+            let Some(decoded) = state.crypto.decode(&frame, Sender::Client) else {
                 return Ok(frame);
             };
-            for part in &opened.messages {
-                state.conversation.note_request(part);
+            for part in &decoded.messages {
+                state.crypto.observe_request(part);
                 if part.header.command != Opcode::CANCEL {
                     state.credits.spend(part.header.credit_charge);
                 }
             }
-            opened
+            decoded
         };
-        for part in &opened.messages {
-            self.count(Message::Request(part.header.command), part).await?;
+        for part in &decoded.messages {
+            self.count_and_trigger(MessageKind::Request(part.header.command), part).await?;
         }
-        Ok(self.with_refusals(&opened).unwrap_or(frame))
+        Ok(self.replace_refused_requests(&decoded).unwrap_or(frame))
     }
 
     /// Counts a frame of the server if it asks for a lease or an oplock back, and lets faults begin.
-    async fn notification(&self, frame: &Bytes) -> Result<(), Ending> {
-        if frame.len() > NOTIFICATION_MAX {
+    async fn process_notification(&self, frame: &Bytes) -> Result<(), ConnectionEnd> {
+        if frame.len() > NOTIFICATION_BYTES_MAX {
             return Ok(());
         }
-        let opened = self.state.lock().conversation.open(frame, Sender::Server);
-        for part in opened.iter().flat_map(|opened| &opened.messages) {
+        let decoded = self.state.lock().crypto.decode(frame, Sender::Server);
+        for part in decoded.iter().flat_map(|decoded| &decoded.messages) {
             if part.header.message_id == UNSOLICITED && part.header.command == Opcode::OPLOCK_BREAK
             {
-                self.shared.observer.lock().notification(self.id, part);
-                self.count(Message::Break, part).await?;
+                self.shared.observer.lock().on_break_notification(self.id, part);
+                self.count_and_trigger(MessageKind::Break, part).await?;
             }
         }
         Ok(())
     }
 
     /// Counts a message, and lets faults begin that wait for it.
-    async fn count(&self, message: Message, part: &Part) -> Result<(), Ending> {
-        let (moment, strikes) = self.shared.count(message);
-        if message != Message::Break {
-            self.shared.observer.lock().request(self.id, moment, part);
+    async fn count_and_trigger(
+        &self,
+        message: MessageKind,
+        part: &Part,
+    ) -> Result<(), ConnectionEnd> {
+        let (point, triggered) = self.shared.count_message(message);
+        if message != MessageKind::Break {
+            self.shared.observer.lock().on_request(self.id, point, part);
         }
-        for mut strike in strikes {
-            let fault = strike.fault;
+        for mut scheduled in triggered {
+            let fault = scheduled.fault;
             let mut node = self.node;
             if fault.has_target() {
-                node = self.shared.cluster.target(strike.node, node).await;
-                strike.node = Target::Node(node);
+                node = self.shared.cluster.resolve_target(scheduled.target, node).await;
+                scheduled.target = FaultTarget::Node(node);
             }
-            self.shared.timeline.note(Event::Struck { fault, moment: Some(moment), node });
-            self.shared.observer.lock().struck();
-            self.begin(&strike, &part.header).await?;
+            self.shared.timeline.record(TimelineEvent::FaultInjected {
+                fault,
+                point: Some(point),
+                node,
+            });
+            self.shared.observer.lock().on_fault();
+            self.inject(&scheduled, &part.header).await?;
         }
         Ok(())
     }
 
     /// Lets a fault begin with the request that has this header.
-    async fn begin(&self, strike: &Strike, header: &Header) -> Result<(), Ending> {
-        let until = Instant::now() + strike.lasts;
-        if strike.fault.place() == Place::Node {
-            let struck = match strike.node {
-                Target::Node(node) => node,
-                Target::Serving | Target::Leader => self.node,
+    async fn inject(
+        &self,
+        scheduled: &ScheduledFault,
+        header: &Header,
+    ) -> Result<(), ConnectionEnd> {
+        let until = Instant::now() + scheduled.duration;
+        if scheduled.fault.layer() == FaultLayer::Node {
+            let target = match scheduled.target {
+                FaultTarget::Node(node) => node,
+                FaultTarget::Serving | FaultTarget::Leader => self.node,
             };
-            self.shared.leave(struck);
+            self.shared.redirect_from(target);
             // A task of its own: the connection may end with its node, and the fault must go on.
             let cluster = Arc::clone(&self.shared.cluster);
-            let strike = *strike;
+            let scheduled = *scheduled;
             let node = self.node;
-            let _ = tokio::spawn(async move { cluster.strike(&strike, node).await }).await;
+            let _ = tokio::spawn(async move { cluster.inject(&scheduled, node).await }).await;
             return Ok(());
         }
         let mut state = self.state.lock();
-        match strike.fault {
-            Fault::ResponseLost => drop(state.effects.insert(header.message_id, Effect::Lose)),
-            Fault::Cut => drop(state.effects.insert(header.message_id, Effect::Cut)),
-            Fault::BreakLate => {
-                state.effects.insert(header.message_id, Effect::Delay(until));
+        match scheduled.fault {
+            Fault::ResponseLost => {
+                drop(state.response_actions.insert(header.message_id, ResponseAction::Lose))
             }
-            Fault::BreakTwice => drop(state.effects.insert(header.message_id, Effect::Repeat)),
+            Fault::Cut => {
+                drop(state.response_actions.insert(header.message_id, ResponseAction::Cut))
+            }
+            Fault::BreakLate => {
+                state.response_actions.insert(header.message_id, ResponseAction::Delay(until));
+            }
+            Fault::BreakTwice => {
+                drop(state.response_actions.insert(header.message_id, ResponseAction::Repeat))
+            }
             Fault::Silence => state.silent_until = Some(until),
             Fault::Slow => state.slow_until = Some(until),
             Fault::FewCredits => state.credits.withhold_until(until),
-            Fault::SessionExpired => state.expired = Some(header.session_id),
+            Fault::SessionExpired => state.expired_session = Some(header.session_id),
             Fault::DiskFull => self.shared.round.lock().disk_full_until = Some(until),
             Fault::HandleGone => {
                 drop(state);
                 // Until everything is closed, nobody can return and reclaim it.
-                let _closed = self.shared.entrance.write().await;
+                let _blocked = self.shared.admission_lock.write().await;
                 self.shared.cluster.close_files().await;
-                return Err(Ending::Reset);
+                return Err(ConnectionEnd::Reset);
             }
             Fault::Reset
             | Fault::Crash
@@ -286,7 +304,7 @@ impl Connection {
             | Fault::Restart
             | Fault::RestartAll
             | Fault::Drain => {
-                return Err(Ending::Reset);
+                return Err(ConnectionEnd::Reset);
             }
         }
         Ok(())
@@ -296,14 +314,14 @@ impl Connection {
     ///
     /// The server answers the ECHO with the credits that it would have granted anyway, so that both sides agree on
     /// message ids.
-    fn with_refusals(&self, opened: &Opened) -> Option<Bytes> {
-        let session = opened.session();
+    fn replace_refused_requests(&self, decoded: &DecodedFrame) -> Option<Bytes> {
+        let session = decoded.session();
         let mut state = self.state.lock();
         let disk_full_until = self.shared.round.lock().disk_full_until;
         let is_disk_full = disk_full_until.is_some_and(|until| Instant::now() < until);
-        let is_expired = state.expired == Some(session);
+        let is_expired = state.expired_session == Some(session);
         let mut refused = 0;
-        let messages = opened.messages.iter().map(|part| {
+        let messages = decoded.messages.iter().map(|part| {
             let command = part.header.command;
             let status = match command {
                 // A server goes on with these in an expired session ([MS-SMB2] 3.3.5.2.9).
@@ -315,67 +333,72 @@ impl Connection {
             };
             let Some(status) = status else { return part.message.to_vec() };
             refused += 1;
-            state.effects.insert(part.header.message_id, Effect::Refuse(command, status));
+            state
+                .response_actions
+                .insert(part.header.message_id, ResponseAction::Refuse(command, status));
             let mut header = Header { command: Opcode::ECHO, session_id: session, ..part.header };
             header.flags = header.flags.without(HeaderFlags::RELATED_OPERATIONS);
             request_message(&EchoRequest.into(), &header)
         });
         let messages: Vec<Vec<u8>> = messages.collect();
-        (refused > 0).then(|| state.conversation.close(opened, messages, Sender::Client))?
+        (refused > 0).then(|| state.crypto.encode(decoded, messages, Sender::Client))?
     }
 
     /// Returns what the client gets for a frame of the server, and how.
-    fn response(&self, frame: Bytes) -> Result<(Bytes, Delivery), Ending> {
+    fn process_response(&self, frame: Bytes) -> Result<(Bytes, FrameDelivery), ConnectionEnd> {
         let mut state = self.state.lock();
-        let Some(opened) = state.conversation.open(&frame, Sender::Server) else {
-            return Ok((frame, Delivery::Once));
+        let Some(decoded) = state.crypto.decode(&frame, Sender::Server) else {
+            return Ok((frame, FrameDelivery::Once));
         };
-        let mut delivery = Delivery::Once;
+        let mut delivery = FrameDelivery::Once;
         let mut is_changed = false;
         let mut served = Vec::new();
-        let mut messages = Vec::with_capacity(opened.messages.len());
-        for part in &opened.messages {
-            state.conversation.note_response(part);
+        let mut messages = Vec::with_capacity(decoded.messages.len());
+        for part in &decoded.messages {
+            state.crypto.observe_response(part);
             let mut header = part.header;
             let is_final = header.status != NtStatus::PENDING;
-            let effect = is_final.then(|| state.effects.remove(&header.message_id)).flatten();
+            let action =
+                is_final.then(|| state.response_actions.remove(&header.message_id)).flatten();
             header.credits = state.credits.grant(header.credits, Instant::now());
             is_changed |= header.credits != part.header.credits;
-            match effect {
-                Some(Effect::Lose) => {
-                    self.shared.observer.lock().response_lost(self.id, part);
-                    return Err(Ending::Reset);
+            match action {
+                Some(ResponseAction::Lose) => {
+                    self.shared.observer.lock().on_response_lost(self.id, part);
+                    return Err(ConnectionEnd::Reset);
                 }
-                Some(Effect::Cut) => delivery = Delivery::Half,
-                Some(Effect::Delay(until)) => delivery = Delivery::At(until),
-                Some(Effect::Repeat) => delivery = Delivery::Twice,
-                Some(Effect::Refuse(command, status)) => {
+                Some(ResponseAction::Cut) => delivery = FrameDelivery::Half,
+                Some(ResponseAction::Delay(until)) => delivery = FrameDelivery::At(until),
+                Some(ResponseAction::Repeat) => delivery = FrameDelivery::Twice,
+                Some(ResponseAction::Refuse(command, status)) => {
                     header.command = command;
                     header.status = status;
                     is_changed = true;
                     let message = response_message(&ErrorResponse::default().into(), &header);
                     let refusal = Part { header, message: message.clone().into() };
-                    self.shared.observer.lock().response(self.id, &refusal);
+                    self.shared.observer.lock().on_response(self.id, &refusal);
                     messages.push(message);
                     continue;
                 }
                 None => {
-                    self.shared.observer.lock().response(self.id, part);
-                    served.extend(is_service(&header).then_some(header.command));
+                    self.shared.observer.lock().on_response(self.id, part);
+                    served.extend(counts_as_service(&header).then_some(header.command));
                 }
             }
             if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
-                state.expired.take_if(|session| *session == header.session_id);
+                state.expired_session.take_if(|session| *session == header.session_id);
             }
             let mut message = part.message.to_vec();
             message[..holdfast_proto::header::HEADER_SIZE].copy_from_slice(&header.to_bytes());
             messages.push(message);
         }
         if !served.is_empty() {
-            self.shared.timeline.served(self.begun, served.contains(&Opcode::WRITE));
+            self.shared
+                .timeline
+                .record_response(self.connected_at, served.contains(&Opcode::WRITE));
         }
         let changed = match is_changed {
-            true => state.conversation.close(&opened, messages, Sender::Server),
+            true => state.crypto.encode(&decoded, messages, Sender::Server),
             false => None,
         };
         Ok((changed.unwrap_or(frame), delivery))
@@ -383,10 +406,10 @@ impl Connection {
 }
 
 /// Writes each frame at its time. Ends only if the client has gone.
-async fn pass_late_frames(
+async fn forward_delayed_frames(
     mut frames: mpsc::UnboundedReceiver<(Instant, Bytes)>,
-    client: &Client,
-) -> Result<(), Ending> {
+    client: &ClientWriter,
+) -> Result<(), ConnectionEnd> {
     while let Some((time, frame)) = frames.recv().await {
         sleep_until(time).await;
         frames::write(&mut *client.lock().await, &frame).await?;
@@ -395,7 +418,7 @@ async fn pass_late_frames(
 }
 
 /// True for a successful response to a request that works with the share.
-fn is_service(header: &Header) -> bool {
+fn counts_as_service(header: &Header) -> bool {
     let is_logon = matches!(
         header.command,
         Opcode::NEGOTIATE | Opcode::SESSION_SETUP | Opcode::TREE_CONNECT | Opcode::ECHO

@@ -2,7 +2,7 @@
 //! sends each new connection to a node that serves.
 
 mod connection;
-mod conversation;
+mod connection_crypto;
 mod credits;
 mod frames;
 mod observer;
@@ -21,114 +21,119 @@ use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::Cluster;
-use super::moment::{Message, Messages, Moment};
-use super::strike::{Begin, Strike};
-use super::timeline::{Event, Timeline};
-use connection::Connection;
-use observer::Observer;
+use super::timeline::{RoundTimeline, TimelineEvent};
+use crate::fault_injector::FaultInjector;
+use crate::scheduled_fault::{FaultTrigger, ScheduledFault};
+use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
+use connection::ProxyConnection;
+use observer::ClientObserver;
 
 /// Time limit for a node to accept a connection. A frozen one never does.
-const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long a client waits at most until a node serves.
-const HOME_LIMIT: Duration = Duration::from_secs(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const FIND_NODE_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// What all connections share.
-struct Shared {
-    cluster: Arc<Cluster>,
-    timeline: Arc<Timeline>,
-    hash: NtHash,
-    round: Mutex<Round>,
-    observer: Mutex<Observer>,
+struct ProxyState {
+    cluster: Arc<FaultInjector>,
+    timeline: Arc<RoundTimeline>,
+    nt_hash: NtHash,
+    round: Mutex<RoundState>,
+    observer: Mutex<ClientObserver>,
     /// Number of connections so far.
-    connections: AtomicU64,
+    connection_count: AtomicU64,
     /// Held while a fault changes what clients find when they return.
-    entrance: RwLock<()>,
+    admission_lock: RwLock<()>,
 }
 
 /// The state of the current round.
-struct Round {
+struct RoundState {
     /// The node to which new connections go.
-    home: NodeId,
-    messages: Messages,
+    preferred_node: NodeId,
+    message_counts: MessageCounts,
     /// Faults that have not begun.
-    strikes: Vec<Strike>,
+    pending_faults: Vec<ScheduledFault>,
     disk_full_until: Option<Instant>,
 }
 
 /// The proxy. It ends when this is dropped.
-pub struct Proxy {
+pub struct FaultProxy {
     pub address: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     _acceptor: JoinSet<()>,
 }
 
-impl Proxy {
+impl FaultProxy {
     /// Listens at an address. `password` is that of the cluster's user.
     pub async fn start(
         address: SocketAddr,
-        cluster: Arc<Cluster>,
-        timeline: Arc<Timeline>,
+        cluster: Arc<FaultInjector>,
+        timeline: Arc<RoundTimeline>,
         password: &str,
-    ) -> io::Result<Proxy> {
+    ) -> io::Result<FaultProxy> {
         let listener = TcpListener::bind(address).await?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyState {
             cluster,
             timeline,
-            hash: NtHash::of_password(password),
-            round: Mutex::new(Round::new(Vec::new())),
+            nt_hash: NtHash::of_password(password),
+            round: Mutex::new(RoundState::new(Vec::new())),
             observer: Mutex::default(),
-            connections: AtomicU64::new(0),
-            entrance: RwLock::new(()),
+            connection_count: AtomicU64::new(0),
+            admission_lock: RwLock::new(()),
         });
         let address = listener.local_addr()?;
         let mut acceptor = JoinSet::new();
         acceptor.spawn(accept(listener, Arc::clone(&shared)));
-        Ok(Proxy { address, shared, _acceptor: acceptor })
+        Ok(FaultProxy { address, shared, _acceptor: acceptor })
     }
 
     /// Begins a round with these faults. Connections of earlier rounds are no longer served.
-    pub fn begin_round(&self, strikes: Vec<Strike>) {
-        *self.shared.round.lock() = Round::new(strikes);
+    pub fn begin_round(&self, faults: Vec<ScheduledFault>) {
+        *self.shared.round.lock() = RoundState::new(faults);
         self.shared.observer.lock().restart();
     }
 
     /// Ends the round. Returns its messages, and the faults that did not begin.
-    pub fn end_round(&self) -> (Messages, Vec<Strike>) {
+    pub fn end_round(&self) -> (MessageCounts, Vec<ScheduledFault>) {
         let mut round = self.shared.round.lock();
-        (std::mem::take(&mut round.messages), std::mem::take(&mut round.strikes))
+        (std::mem::take(&mut round.message_counts), std::mem::take(&mut round.pending_faults))
     }
 
     /// What the server saw in the round, as far as it explains a failure.
-    pub fn server_saw(&self) -> Vec<String> {
+    pub fn take_observations(&self) -> Vec<String> {
         self.shared.observer.lock().finish()
     }
 
     /// Adds a fault to the current round.
-    pub fn add_strike(&self, strike: Strike) {
-        self.shared.round.lock().strikes.push(strike);
+    pub fn add_fault(&self, scheduled: ScheduledFault) {
+        self.shared.round.lock().pending_faults.push(scheduled);
     }
 
     /// The node to which new connections go.
-    pub fn serving(&self) -> NodeId {
-        self.shared.round.lock().home
+    pub fn preferred_node(&self) -> NodeId {
+        self.shared.round.lock().preferred_node
     }
 
     /// Sends new connections to another node than this one.
-    pub fn leave(&self, node: NodeId) {
-        self.shared.leave(node);
+    pub fn redirect_from(&self, node: NodeId) {
+        self.shared.redirect_from(node);
     }
 }
 
-impl Round {
-    fn new(strikes: Vec<Strike>) -> Round {
-        let messages = Messages::new();
-        Round { home: NodeId(1), messages, strikes, disk_full_until: None }
+impl RoundState {
+    fn new(pending_faults: Vec<ScheduledFault>) -> RoundState {
+        let message_counts = MessageCounts::new();
+        RoundState {
+            preferred_node: NodeId(1),
+            message_counts,
+            pending_faults,
+            disk_full_until: None,
+        }
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, shared: Arc<ProxyState>) {
     // Dropped with this task, so that no connection outlives the proxy.
     let mut connections = JoinSet::new();
     loop {
@@ -139,58 +144,59 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
                     connections.spawn(serve(client, Arc::clone(&shared)));
                 }
                 // Too many open files, for example. Connections that end give some back.
-                Err(_) => sleep(RETRY_PAUSE).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 }
 
-async fn serve(client: TcpStream, shared: Arc<Shared>) {
+async fn serve(client: TcpStream, shared: Arc<ProxyState>) {
     let Some((node, server)) = shared.connect().await else { return };
-    shared.timeline.note(Event::Connected { node });
-    Connection::new(Arc::clone(&shared), node).run(client, server).await;
-    shared.timeline.note(Event::Disconnected);
+    shared.timeline.record(TimelineEvent::Connected { node });
+    ProxyConnection::new(Arc::clone(&shared), node).run(client, server).await;
+    shared.timeline.record(TimelineEvent::Disconnected);
 }
 
-impl Shared {
+impl ProxyState {
     /// Connects to the node that serves clients now, or else to the next one.
     async fn connect(&self) -> Option<(NodeId, TcpStream)> {
-        let _open = self.entrance.read().await;
-        let deadline = Instant::now() + HOME_LIMIT;
+        let _admitted = self.admission_lock.read().await;
+        let deadline = Instant::now() + FIND_NODE_TIMEOUT;
         while Instant::now() < deadline {
-            let home = self.round.lock().home;
-            for (node, address) in self.cluster.addresses_from(home) {
-                if let Ok(Ok(server)) = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await {
-                    self.round.lock().home = node;
+            let preferred_node = self.round.lock().preferred_node;
+            for (node, address) in self.cluster.addresses_from(preferred_node) {
+                if let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
+                {
+                    self.round.lock().preferred_node = node;
                     return Some((node, server));
                 }
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         None
     }
 
     /// Counts a message. Returns its number, and the faults that begin with it.
-    fn count(&self, message: Message) -> (Moment, Vec<Strike>) {
+    fn count_message(&self, message: MessageKind) -> (TriggerPoint, Vec<ScheduledFault>) {
         let elapsed = self.timeline.elapsed();
         let mut round = self.round.lock();
-        let number = round.messages.entry(message).or_default();
+        let number = round.message_counts.entry(message).or_default();
         *number += 1;
-        let moment = Moment { message, number: *number };
-        let begins = |strike: &mut Strike| match strike.begin {
-            Begin::With(wanted) => wanted == moment,
-            Begin::After(time) => elapsed >= time && strike.fault.begins_with(message),
+        let point = TriggerPoint { message, number: *number };
+        let is_triggered = |scheduled: &mut ScheduledFault| match scheduled.trigger {
+            FaultTrigger::OnMessage(trigger_point) => trigger_point == point,
+            FaultTrigger::After(time) => elapsed >= time && scheduled.fault.can_trigger_on(message),
         };
-        (moment, round.strikes.extract_if(.., begins).collect())
+        (point, round.pending_faults.extract_if(.., is_triggered).collect())
     }
 
     /// Sends new connections to another node than this one.
-    fn leave(&self, node: NodeId) {
+    fn redirect_from(&self, node: NodeId) {
         let mut round = self.round.lock();
-        if round.home == node
+        if round.preferred_node == node
             && let Some((next, _)) = self.cluster.addresses_from(node).nth(1)
         {
-            round.home = next;
+            round.preferred_node = next;
         }
     }
 }

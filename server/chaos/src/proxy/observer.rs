@@ -11,89 +11,89 @@ use holdfast_proto::types::{FileId, LeaseKey, OplockLevel};
 use holdfast_proto::{NtStatus, Opcode};
 use tokio::time::Instant;
 
-use crate::moment::Moment;
-use crate::story::seconds;
+use crate::failover::format_seconds;
+use crate::trigger_point::TriggerPoint;
 
 /// How long a client may take to answer before that is worth telling.
-const ANSWER_WAIT: Duration = Duration::from_secs(1);
+const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// The most that is told of a round.
-const TOLD_MAX: usize = 8;
+const OBSERVATIONS_MAX: usize = 8;
 
 /// A request on its connection.
-type Key = (u64, u64);
+type RequestKey = (u64, u64);
 
 /// What the server saw in a round.
 #[derive(Default)]
-pub struct Observer {
+pub struct ClientObserver {
     /// By the part of their id that does not change.
-    opens: BTreeMap<u64, Open>,
-    asked: BTreeMap<Key, Asked>,
+    opens: BTreeMap<u64, ObservedOpen>,
+    pending_requests: BTreeMap<RequestKey, ObservedRequest>,
     /// Leases and oplocks that the server wants back.
-    breaks: Vec<Break>,
+    pending_breaks: Vec<PendingBreak>,
     /// Requests whose response never arrived.
-    lost: Vec<Asked>,
-    is_struck: bool,
-    has_returned: bool,
-    told: Vec<String>,
+    lost_requests: Vec<ObservedRequest>,
+    is_fault_injected: bool,
+    has_reconnected: bool,
+    observations: Vec<String>,
     errors: BTreeSet<(Opcode, NtStatus)>,
     /// Errors that rounds without faults have, too.
-    usual_errors: BTreeSet<(Opcode, NtStatus)>,
+    baseline_errors: BTreeSet<(Opcode, NtStatus)>,
 }
 
-struct Open {
+struct ObservedOpen {
     name: String,
     lease: Option<LeaseKey>,
     oplock: OplockLevel,
 }
 
 #[derive(Clone)]
-struct Asked {
-    moment: Moment,
+struct ObservedRequest {
+    point: TriggerPoint,
     command: Opcode,
     name: String,
     /// Where data is written. 0 for other requests.
     offset: u64,
     lease: Option<LeaseKey>,
     file: Option<u64>,
-    since: Instant,
+    sent_at: Instant,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum BreakTarget {
     Lease(LeaseKey),
     Oplock(u64),
 }
 
-struct Break {
-    wanted: Wanted,
+struct PendingBreak {
+    target: BreakTarget,
     connection: u64,
     name: String,
-    since: Instant,
+    sent_at: Instant,
 }
 
-impl Observer {
+impl ClientObserver {
     /// Begins a round. Errors of a round without faults are remembered.
     pub fn restart(&mut self) {
-        let mut usual_errors = std::mem::take(&mut self.usual_errors);
-        if !self.is_struck {
-            usual_errors.append(&mut self.errors);
+        let mut baseline_errors = std::mem::take(&mut self.baseline_errors);
+        if !self.is_fault_injected {
+            baseline_errors.append(&mut self.errors);
         }
-        *self = Observer { usual_errors, ..Observer::default() };
+        *self = ClientObserver { baseline_errors, ..ClientObserver::default() };
     }
 
     /// Notes that a fault begins.
-    pub fn struck(&mut self) {
-        self.is_struck = true;
-        self.has_returned = false;
+    pub fn on_fault(&mut self) {
+        self.is_fault_injected = true;
+        self.has_reconnected = false;
     }
 
     /// Notes that the client has made another connection.
-    pub fn connected(&mut self) {
-        self.has_returned = true;
+    pub fn on_connect(&mut self) {
+        self.has_reconnected = true;
     }
 
     /// Notes a request before the server gets it.
-    pub fn request(&mut self, connection: u64, moment: Moment, part: &Part) {
+    pub fn on_request(&mut self, connection: u64, point: TriggerPoint, part: &Part) {
         let command = part.header.command;
         let Ok(request) = Request::decode(command, &part.message) else { return };
         let mut file = None;
@@ -104,16 +104,18 @@ impl Observer {
             Request::Create(create) => {
                 name.clone_from(&create.name);
                 lease = create.contexts.lease.map(|lease| lease.lease_key);
-                self.check_reclaim(moment, create);
+                self.check_reclaim(point, create);
             }
             Request::Write(write) => (file, offset) = (Some(write.file_id), write.offset),
             Request::Close(close) => file = Some(close.file_id),
-            Request::OplockBreak(answer) => {
-                let given = match answer {
-                    OplockBreakAcknowledgment::Lease(lease) => Wanted::Lease(lease.lease_key),
-                    OplockBreakAcknowledgment::Oplock(it) => Wanted::Oplock(it.file_id.persistent),
+            Request::OplockBreak(acknowledgment) => {
+                let acknowledged = match acknowledgment {
+                    OplockBreakAcknowledgment::Lease(lease) => BreakTarget::Lease(lease.lease_key),
+                    OplockBreakAcknowledgment::Oplock(it) => {
+                        BreakTarget::Oplock(it.file_id.persistent)
+                    }
                 };
-                self.breaks.retain(|asked| asked.wanted != given);
+                self.pending_breaks.retain(|pending| pending.target != acknowledged);
             }
             _ => {}
         }
@@ -121,14 +123,14 @@ impl Observer {
         if let Some(open) = file.and_then(|file| self.opens.get(&file)) {
             name.clone_from(&open.name);
         }
-        let since = Instant::now();
-        let asked = Asked { moment, command, name, offset, lease, file, since };
-        self.lost.retain(|lost| !lost.is_repeated_by(&asked));
-        self.asked.insert((connection, part.header.message_id), asked);
+        let sent_at = Instant::now();
+        let pending = ObservedRequest { point, command, name, offset, lease, file, sent_at };
+        self.lost_requests.retain(|lost| !lost.is_repeated_by(&pending));
+        self.pending_requests.insert((connection, part.header.message_id), pending);
     }
 
     /// Compares the lease of a reclaimed open with that of the original one.
-    fn check_reclaim(&mut self, moment: Moment, create: &CreateRequest) {
+    fn check_reclaim(&mut self, point: TriggerPoint, create: &CreateRequest) {
         let contexts = &create.contexts;
         let reclaimed = contexts.durable_reconnect_v2.map(|reclaim| reclaim.file_id);
         let reclaimed = reclaimed.or(contexts.durable_reconnect.map(|reclaim| reclaim.file_id));
@@ -136,159 +138,169 @@ impl Observer {
             return;
         };
         let lease = contexts.lease.map(|lease| lease.lease_key);
-        let what = match (open.lease, lease) {
-            (Some(original), Some(now)) if original != now => {
+        let mismatch = match (open.lease, lease) {
+            (Some(original), Some(current)) if original != current => {
                 "with another lease key than the one with which"
             }
             (Some(_), None) => "without the lease key with which",
             _ => return,
         };
-        let told = format!("{moment} reclaims \"{}\" {what} it was opened", open.name);
-        self.tell(told);
+        let observation = format!("{point} reclaims \"{}\" {mismatch} it was opened", open.name);
+        self.report(observation);
     }
 
     /// Notes a response before the client gets it.
-    pub fn response(&mut self, connection: u64, part: &Part) {
+    pub fn on_response(&mut self, connection: u64, part: &Part) {
         let header = &part.header;
         let status = part.header.status;
         if status == NtStatus::PENDING {
             return;
         }
-        let Some(asked) = self.asked.remove(&(connection, header.message_id)) else { return };
+        let Some(pending) = self.pending_requests.remove(&(connection, header.message_id)) else {
+            return;
+        };
         if status.is_error() {
-            self.note_error(&asked, status);
+            self.record_error(&pending, status);
             return;
         }
         match Response::decode(header, &part.message) {
             Ok(Response::Create(created)) => {
-                let open =
-                    Open { name: asked.name, lease: asked.lease, oplock: created.oplock_level };
+                let open = ObservedOpen {
+                    name: pending.name,
+                    lease: pending.lease,
+                    oplock: created.oplock_level,
+                };
                 self.opens.insert(created.file_id.persistent, open);
             }
-            Ok(Response::Close(_)) => self.note_closed(asked.file),
+            Ok(Response::Close(_)) => self.record_close(pending.file),
             _ => {}
         }
     }
 
-    fn note_error(&mut self, asked: &Asked, status: NtStatus) {
-        let error = (asked.command, status);
-        let is_new = self.errors.insert(error) && !self.usual_errors.contains(&error);
-        if self.is_struck && is_new && status != NtStatus::MORE_PROCESSING_REQUIRED {
-            self.tell(format!("it answered {} with STATUS_{status}", asked.describe()));
+    fn record_error(&mut self, pending: &ObservedRequest, status: NtStatus) {
+        let error = (pending.command, status);
+        let is_new = self.errors.insert(error) && !self.baseline_errors.contains(&error);
+        if self.is_fault_injected && is_new && status != NtStatus::MORE_PROCESSING_REQUIRED {
+            self.report(format!("it answered {} with STATUS_{status}", pending.describe()));
         }
     }
 
     /// A lease ends with its last open.
-    fn note_closed(&mut self, file: Option<u64>) {
+    fn record_close(&mut self, file: Option<u64>) {
         let Some(open) = file.and_then(|file| self.opens.remove(&file)) else { return };
         let is_last = !self.opens.values().any(|other| other.lease == open.lease);
-        self.breaks.retain(|asked| match asked.wanted {
-            Wanted::Oplock(id) => Some(id) != file,
-            Wanted::Lease(key) => !is_last || Some(key) != open.lease,
+        self.pending_breaks.retain(|pending| match pending.target {
+            BreakTarget::Oplock(id) => Some(id) != file,
+            BreakTarget::Lease(key) => !is_last || Some(key) != open.lease,
         });
     }
 
     /// Notes that the server asks for a lease or an oplock back.
-    pub fn notification(&mut self, connection: u64, part: &Part) {
-        let wanted = match OplockBreakResponse::decode(&part.message) {
+    pub fn on_break_notification(&mut self, connection: u64, part: &Part) {
+        let target = match OplockBreakResponse::decode(&part.message) {
             Ok(OplockBreakResponse::LeaseNotification(lease)) if lease.flags.0 != 0 => {
-                Wanted::Lease(lease.lease_key)
+                BreakTarget::Lease(lease.lease_key)
             }
-            Ok(OplockBreakResponse::Oplock(oplock)) => Wanted::Oplock(oplock.file_id.persistent),
+            Ok(OplockBreakResponse::Oplock(oplock)) => {
+                BreakTarget::Oplock(oplock.file_id.persistent)
+            }
             _ => return,
         };
-        let open = self.opens.iter().find(|(id, open)| match wanted {
-            Wanted::Lease(key) => open.lease == Some(key),
-            Wanted::Oplock(file) => **id == file && open.oplock > OplockLevel::LEVEL_II,
+        let open = self.opens.iter().find(|(id, open)| match target {
+            BreakTarget::Lease(key) => open.lease == Some(key),
+            BreakTarget::Oplock(file) => **id == file && open.oplock > OplockLevel::LEVEL_II,
         });
         if let Some((_, open)) = open {
             let name = open.name.clone();
-            let since = Instant::now();
-            self.breaks.push(Break { wanted, connection, name, since });
+            let sent_at = Instant::now();
+            self.pending_breaks.push(PendingBreak { target, connection, name, sent_at });
         }
     }
 
     /// Notes that a response does not reach the client.
-    pub fn response_lost(&mut self, connection: u64, part: &Part) {
-        self.lost.extend(self.asked.remove(&(connection, part.header.message_id)));
+    pub fn on_response_lost(&mut self, connection: u64, part: &Part) {
+        self.lost_requests
+            .extend(self.pending_requests.remove(&(connection, part.header.message_id)));
     }
 
     /// Notes that a connection has ended, with everything that was under way on it.
-    pub fn disconnected(&mut self, connection: u64) {
-        let (ended, others) = std::mem::take(&mut self.asked)
+    pub fn on_disconnect(&mut self, connection: u64) {
+        let (ended, others) = std::mem::take(&mut self.pending_requests)
             .into_iter()
-            .partition::<BTreeMap<Key, Asked>, _>(|((on, _), _)| *on == connection);
-        self.asked = others;
-        for asked in ended.into_values() {
-            match asked.since.elapsed() {
-                waited if waited < ANSWER_WAIT => self.lost.push(asked),
+            .partition::<BTreeMap<RequestKey, ObservedRequest>, _>(|((on, _), _)| {
+                *on == connection
+            });
+        self.pending_requests = others;
+        for pending in ended.into_values() {
+            match pending.sent_at.elapsed() {
+                waited if waited < SLOW_RESPONSE_THRESHOLD => self.lost_requests.push(pending),
                 // Its answer comes when somebody changes the directory.
-                _ if asked.command == Opcode::CHANGE_NOTIFY => {}
-                waited => self.tell(format!(
+                _ if pending.command == Opcode::CHANGE_NOTIFY => {}
+                waited => self.report(format!(
                     "{} had no answer after {}, when the connection ended",
-                    asked.describe(),
-                    seconds(waited)
+                    pending.describe(),
+                    format_seconds(waited)
                 )),
             }
         }
-        let (ended, others) = std::mem::take(&mut self.breaks)
+        let (ended, others) = std::mem::take(&mut self.pending_breaks)
             .into_iter()
-            .partition::<Vec<Break>, _>(|asked| asked.connection == connection);
-        self.breaks = others;
-        ended.iter().for_each(|asked| self.tell_break(asked));
+            .partition::<Vec<PendingBreak>, _>(|pending| pending.connection == connection);
+        self.pending_breaks = others;
+        ended.iter().for_each(|pending| self.report_unacknowledged_break(pending));
     }
 
-    fn tell_break(&mut self, asked: &Break) {
-        let waited = asked.since.elapsed();
-        if waited >= ANSWER_WAIT {
-            self.tell(format!(
+    fn report_unacknowledged_break(&mut self, pending: &PendingBreak) {
+        let waited = pending.sent_at.elapsed();
+        if waited >= SLOW_RESPONSE_THRESHOLD {
+            self.report(format!(
                 "it asked for the lease on \"{}\" back, and had no answer after {}",
-                asked.name,
-                seconds(waited)
+                pending.name,
+                format_seconds(waited)
             ));
         }
     }
 
-    fn tell(&mut self, what: String) {
-        if self.told.len() < TOLD_MAX && !self.told.contains(&what) {
-            self.told.push(what);
+    fn report(&mut self, observation: String) {
+        if self.observations.len() < OBSERVATIONS_MAX && !self.observations.contains(&observation) {
+            self.observations.push(observation);
         }
     }
 
     /// Everything that was worth telling.
     pub fn finish(&mut self) -> Vec<String> {
-        for asked in std::mem::take(&mut self.breaks) {
-            self.tell_break(&asked);
+        for pending in std::mem::take(&mut self.pending_breaks) {
+            self.report_unacknowledged_break(&pending);
         }
-        let mut lost = std::mem::take(&mut self.lost);
-        lost.retain(Asked::needs_repetition);
-        for asked in &lost {
-            self.tell(format!(
+        let mut lost = std::mem::take(&mut self.lost_requests);
+        lost.retain(ObservedRequest::needs_replay);
+        for pending in &lost {
+            self.report(format!(
                 "the response to {} was lost, and the client did not send the request again",
-                asked.describe()
+                pending.describe()
             ));
         }
-        if self.is_struck && !lost.is_empty() && !self.has_returned {
-            self.tell("the client did not connect again".to_owned());
+        if self.is_fault_injected && !lost.is_empty() && !self.has_reconnected {
+            self.report("the client did not connect again".to_owned());
         }
-        std::mem::take(&mut self.told)
+        std::mem::take(&mut self.observations)
     }
 }
 
-impl Asked {
+impl ObservedRequest {
     fn describe(&self) -> String {
         match self.name.as_str() {
-            "" => self.moment.to_string(),
-            name => format!("{} (\"{name}\")", self.moment),
+            "" => self.point.to_string(),
+            name => format!("{} (\"{name}\")", self.point),
         }
     }
 
-    fn is_repeated_by(&self, other: &Asked) -> bool {
+    fn is_repeated_by(&self, other: &ObservedRequest) -> bool {
         (self.command, &self.name, self.offset) == (other.command, &other.name, other.offset)
     }
 
     /// True if something is missing unless the client sends the request again.
-    fn needs_repetition(&self) -> bool {
+    fn needs_replay(&self) -> bool {
         [Opcode::CREATE, Opcode::WRITE, Opcode::SET_INFO, Opcode::FLUSH].contains(&self.command)
     }
 }
@@ -304,7 +316,7 @@ mod tests {
     use holdfast_proto::types::Guid;
 
     use super::*;
-    use crate::proxy::conversation::{request_message, response_message};
+    use crate::proxy::connection_crypto::{request_message, response_message};
 
     const FILE: FileId = FileId { persistent: 7, volatile: 8 };
 
@@ -314,26 +326,26 @@ mod tests {
 
     /// A client that sends one request after the other on connection 1.
     #[derive(Default)]
-    struct Exchange {
-        observer: Observer,
+    struct TestClient {
+        observer: ClientObserver,
         messages: u64,
     }
 
-    impl Exchange {
-        fn ask(&mut self, request: impl Into<Request>) -> Header {
+    impl TestClient {
+        fn send(&mut self, request: impl Into<Request>) -> Header {
             let request = request.into();
             self.messages += 1;
             let header = Header::request(request.opcode(), self.messages);
-            let moment = format!("{}:{}", request.opcode(), self.messages).parse().unwrap();
-            self.observer.request(1, moment, &part(request_message(&request, &header)));
+            let point = format!("{}:{}", request.opcode(), self.messages).parse().unwrap();
+            self.observer.on_request(1, point, &part(request_message(&request, &header)));
             header
         }
 
         fn open(&mut self, lease: u8) {
-            let header = self.ask(create(lease));
+            let header = self.send(create(lease));
             let opened = CreateResponse { file_id: FILE, ..CreateResponse::default() };
             let header = header.response(NtStatus::SUCCESS);
-            self.observer.response(1, &part(response_message(&opened.into(), &header)));
+            self.observer.on_response(1, &part(response_message(&opened.into(), &header)));
         }
     }
 
@@ -346,28 +358,28 @@ mod tests {
 
     #[test]
     fn mistakes_of_clients_are_named() {
-        let mut exchange = Exchange::default();
-        exchange.open(1);
-        exchange.observer.struck();
+        let mut client = TestClient::default();
+        client.open(1);
+        client.observer.on_fault();
         let write = WriteRequest { file_id: FILE, offset: 5, ..WriteRequest::default() };
-        exchange.ask(write);
-        exchange.observer.disconnected(1);
-        exchange.observer.connected();
+        client.send(write);
+        client.observer.on_disconnect(1);
+        client.observer.on_connect();
         let mut reclaim = create(2);
         let again = DurableHandleReconnectV2 { file_id: FILE, ..Default::default() };
         reclaim.contexts.durable_reconnect_v2 = Some(again);
-        exchange.ask(reclaim);
-        let wanted = LeaseBreakNotification {
+        client.send(reclaim);
+        let target = LeaseBreakNotification {
             flags: LeaseBreakFlags::ACK_REQUIRED,
             lease_key: Guid([1; 16]),
             ..LeaseBreakNotification::default()
         };
         let header = Header::request(Opcode::OPLOCK_BREAK, UNSOLICITED).response(NtStatus::SUCCESS);
-        let wanted = OplockBreakResponse::LeaseNotification(wanted);
-        exchange.observer.notification(1, &part(response_message(&wanted.into(), &header)));
-        exchange.observer.breaks[0].since -= Duration::from_secs(3);
+        let target = OplockBreakResponse::LeaseNotification(target);
+        client.observer.on_break_notification(1, &part(response_message(&target.into(), &header)));
+        client.observer.pending_breaks[0].sent_at -= Duration::from_secs(3);
         assert_eq!(
-            exchange.observer.finish(),
+            client.observer.finish(),
             [
                 "create:3 reclaims \"plan\" with another lease key than the one with which it was opened",
                 "it asked for the lease on \"plan\" back, and had no answer after 3.0 s",
@@ -378,14 +390,14 @@ mod tests {
 
     #[test]
     fn a_client_that_repeats_its_request_is_not_blamed() {
-        let mut exchange = Exchange::default();
-        exchange.open(1);
-        exchange.observer.struck();
+        let mut client = TestClient::default();
+        client.open(1);
+        client.observer.on_fault();
         let write = WriteRequest { file_id: FILE, offset: 5, ..WriteRequest::default() };
-        exchange.ask(write.clone());
-        exchange.observer.disconnected(1);
-        exchange.observer.connected();
-        exchange.ask(write);
-        assert!(exchange.observer.finish().is_empty());
+        client.send(write.clone());
+        client.observer.on_disconnect(1);
+        client.observer.on_connect();
+        client.send(write);
+        assert!(client.observer.finish().is_empty());
     }
 }

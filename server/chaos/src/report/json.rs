@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{Report, Setup};
+use super::{ChaosReport, RunSetup};
 use crate::fault::Fault;
-use crate::moment::Message;
-use crate::rounds::{Rehearsed, Round, Verdict};
-use crate::timeline::{Event, outage};
+use crate::rounds::{BaselineRun, RoundResult, RoundVerdict};
+use crate::timeline::{TimelineEvent, outage};
+use crate::trigger_point::MessageKind;
 
 /// A line. Fields are only ever added.
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-enum Line<'r> {
+enum ReportLine<'r> {
     Begin {
         seed: u64,
         command: Vec<String>,
@@ -62,73 +62,73 @@ struct EventLine {
     node: Option<u64>,
 }
 
-fn text(line: &Line<'_>) -> Result<String, serde_json::Error> {
+fn to_line(line: &ReportLine<'_>) -> Result<String, serde_json::Error> {
     serde_json::to_string(line).map(|text| text + "\n")
 }
 
-pub fn beginning(
-    report: &Report,
-    setup: &Setup,
-    rehearsed: &Rehearsed,
+pub fn begin_line(
+    report: &ChaosReport,
+    setup: &RunSetup,
+    baseline: &BaselineRun,
 ) -> Result<String, serde_json::Error> {
-    let requests = rehearsed.messages.iter().filter_map(|(message, count)| match message {
-        Message::Request(command) => Some((command.to_string(), *count)),
-        Message::Break => None,
+    let requests = baseline.messages.iter().filter_map(|(message, count)| match message {
+        MessageKind::Request(command) => Some((command.to_string(), *count)),
+        MessageKind::Break => None,
     });
     let impossible = setup.impossible.map(|(fault, _)| fault);
-    let left_out = setup.unfit.iter().copied().chain(impossible);
-    text(&Line::Begin {
+    let left_out = setup.inapplicable.iter().copied().chain(impossible);
+    to_line(&ReportLine::Begin {
         seed: setup.seed,
         command: report.command.iter().map(|word| word.to_string_lossy().into_owned()).collect(),
         requests: requests.collect(),
-        breaks: rehearsed.messages.get(&Message::Break).copied().unwrap_or_default(),
+        breaks: baseline.messages.get(&MessageKind::Break).copied().unwrap_or_default(),
         left_out: left_out.map(Fault::name).collect(),
     })
 }
 
-pub fn round(report: &Report, round: &Round) -> Result<String, serde_json::Error> {
-    let faults = round.strikes.iter().map(|strike| FaultLine {
-        fault: strike.fault.name(),
-        moment: strike.begin.to_string(),
-        began: !round.missed.contains(strike),
+pub fn round_line(report: &ChaosReport, round: &RoundResult) -> Result<String, serde_json::Error> {
+    let faults = round.faults.iter().map(|scheduled| FaultLine {
+        fault: scheduled.fault.name(),
+        moment: scheduled.trigger.to_string(),
+        began: !round.untriggered.contains(scheduled),
     });
-    text(&Line::Round {
+    to_line(&ReportLine::Round {
         round: round.number,
         survived: !round.verdict.is_failure(),
         reason: match &round.verdict {
-            Verdict::Failed(why) => Some(why),
-            Verdict::Survived | Verdict::Reported => None,
+            RoundVerdict::Failed(reason) => Some(reason),
+            RoundVerdict::Survived | RoundVerdict::ExpectedFailure => None,
         },
         faults: faults.collect(),
-        seconds: round.took.as_secs_f64(),
+        seconds: round.duration.as_secs_f64(),
         outage_seconds: outage(&round.events).map(|outage| outage.as_secs_f64()),
-        left_behind: round.outcome.left_behind,
-        server_saw: &round.server_saw,
+        left_behind: round.outcome.leaked_processes,
+        server_saw: &round.observations,
         output: &round.outcome.output,
-        repeat: report.repetition(round),
+        repeat: report.repeat_command(round),
         events: round
             .events
             .iter()
-            .map(|entry| event(entry.at.as_secs_f64(), entry.event))
+            .map(|entry| event_line(entry.at.as_secs_f64(), entry.event))
             .collect(),
     })
 }
 
-fn event(seconds: f64, event: Event) -> EventLine {
+fn event_line(seconds: f64, event: TimelineEvent) -> EventLine {
     let (event, node) = match event {
-        Event::Struck { node, .. } => ("fault", Some(node)),
-        Event::Disconnected => ("disconnected", None),
-        Event::Connected { node } => ("connected", Some(node)),
-        Event::Served => ("served", None),
-        Event::Written => ("written", None),
-        Event::NodeEnded { node } => ("node_ended", Some(node)),
-        Event::NodeBack { node } => ("node_back", Some(node)),
-        Event::Missed { node, .. } => ("missed", Some(node)),
-        Event::Fenced { node, .. } => ("fenced", Some(node)),
+        TimelineEvent::FaultInjected { node, .. } => ("fault", Some(node)),
+        TimelineEvent::Disconnected => ("disconnected", None),
+        TimelineEvent::Connected { node } => ("connected", Some(node)),
+        TimelineEvent::Served => ("served", None),
+        TimelineEvent::Written => ("written", None),
+        TimelineEvent::NodeEnded { node } => ("node_ended", Some(node)),
+        TimelineEvent::NodeRecovered { node } => ("node_back", Some(node)),
+        TimelineEvent::FenceStarted { node, .. } => ("missed", Some(node)),
+        TimelineEvent::Fenced { node, .. } => ("fenced", Some(node)),
     };
     EventLine { seconds, event, node: node.map(|node| node.0) }
 }
 
-pub fn end(report: &Report) -> Result<String, serde_json::Error> {
-    text(&Line::End { rounds: report.rounds.len(), failed: report.failures() })
+pub fn end_line(report: &ChaosReport) -> Result<String, serde_json::Error> {
+    to_line(&ReportLine::End { rounds: report.rounds.len(), failed: report.failure_count() })
 }

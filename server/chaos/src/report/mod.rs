@@ -15,15 +15,15 @@ use clap::Args;
 use holdfast_cli::CommandResult;
 
 use super::fault::Fault;
-use super::rounds::{Rehearsed, Round};
-use super::strike::{Begin, Strike, Target};
-use super::test_cluster::Impossible;
-use crate::dev::screen::program;
-use crate::shell::quoted;
+use super::rounds::{BaselineRun, RoundResult};
+use super::test_cluster::ImpossibleFault;
+use crate::dev::screen::program_name;
+use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
+use crate::shell::shell_quote;
 
 /// The forms in which results are wanted.
 #[derive(Args, Clone)]
-pub struct Forms {
+pub struct OutputFormats {
     /// Print a JSON object for each round, for programs
     #[arg(long)]
     json: bool,
@@ -36,53 +36,53 @@ pub struct Forms {
 }
 
 /// How a run was set up.
-pub struct Setup {
+pub struct RunSetup {
     pub seed: u64,
     /// Time until the first round with faults could begin.
     pub ready_in: Duration,
     /// Faults that cannot happen to the command.
-    pub unfit: Vec<Fault>,
+    pub inapplicable: Vec<Fault>,
     /// The fault that cannot happen to the cluster.
-    pub impossible: Option<Impossible>,
+    pub impossible: Option<ImpossibleFault>,
 }
 
 /// The results so far.
-pub struct Report {
-    forms: Forms,
+pub struct ChaosReport {
+    formats: OutputFormats,
     command: Vec<OsString>,
     /// Options that a repetition needs, with a space before each.
-    options: String,
+    repeat_options: String,
     plan: Option<PathBuf>,
-    setup: Option<Setup>,
-    rounds: Vec<Round>,
+    setup: Option<RunSetup>,
+    rounds: Vec<RoundResult>,
 }
 
-impl Report {
+impl ChaosReport {
     /// Checks that the files can be written, before anybody waits for their content.
     pub fn new(
-        forms: Forms,
+        formats: OutputFormats,
         command: Vec<OsString>,
-        options: String,
+        repeat_options: String,
         plan: Option<PathBuf>,
-    ) -> Result<Report, String> {
-        for file in [&forms.junit, &forms.html].into_iter().flatten() {
+    ) -> Result<ChaosReport, String> {
+        for file in [&formats.junit, &formats.html].into_iter().flatten() {
             File::create(file).map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        Ok(Report { forms, command, options, plan, setup: None, rounds: Vec::new() })
+        Ok(ChaosReport { formats, command, repeat_options, plan, setup: None, rounds: Vec::new() })
     }
 
     /// Reports what happens before the rounds with faults.
-    pub fn starting(&self, title: &str) -> CommandResult {
-        match self.forms.json {
+    pub fn print_title(&self, title: &str) -> CommandResult {
+        match self.formats.json {
             true => Ok(()),
             false => print(&format!("{title}\n")),
         }
     }
 
     /// Shows where the live page is. Its address stays out of the results for programs.
-    pub fn watch_at(&self, address: &str) -> CommandResult {
+    pub fn print_live_address(&self, address: &str) -> CommandResult {
         let line = format!("watch it at {address}\n");
-        if !self.forms.json {
+        if !self.formats.json {
             return print(&line);
         }
         eprint!("{line}");
@@ -90,69 +90,69 @@ impl Report {
     }
 
     /// Reports that the rounds with faults begin.
-    pub fn begin(&mut self, setup: Setup, rehearsed: &Rehearsed) -> CommandResult {
-        print(&match self.forms.json {
-            true => json::beginning(self, &setup, rehearsed)?,
-            false => text::beginning(&setup, rehearsed),
+    pub fn begin(&mut self, setup: RunSetup, baseline: &BaselineRun) -> CommandResult {
+        print(&match self.formats.json {
+            true => json::begin_line(self, &setup, baseline)?,
+            false => text::header(&setup, baseline),
         })?;
         self.setup = Some(setup);
         Ok(())
     }
 
     /// Shows on a terminal what the current round tries.
-    pub fn trying(&self, number: u32, strikes: &[Strike]) {
-        if !self.forms.json && io::stderr().is_terminal() {
+    pub fn print_progress(&self, number: u32, faults: &[ScheduledFault]) {
+        if !self.formats.json && io::stderr().is_terminal() {
             // Progress that nobody can see does not matter.
-            let line = format!("{number:>4}  {} ...", text::titles(strikes));
+            let line = format!("{number:>4}  {} ...", text::format_faults(faults));
             let _ = write!(io::stderr(), "{line}\r").and_then(|()| io::stderr().flush());
         }
     }
 
-    pub fn round(&mut self, round: Round) -> CommandResult {
-        let text = match self.forms.json {
-            true => json::round(self, &round)?,
-            false => text::round(&round),
+    pub fn add_round(&mut self, round: RoundResult) -> CommandResult {
+        let text = match self.formats.json {
+            true => json::round_line(self, &round)?,
+            false => text::round_line(&round),
         };
         self.rounds.push(round);
         print(&text)
     }
 
     /// Reports the whole run, as far as it came.
-    pub fn end(&self) -> CommandResult {
-        if let Some(file) = &self.forms.junit {
-            fs::write(file, junit::file(self)?)
+    pub fn finish(&self) -> CommandResult {
+        if let Some(file) = &self.formats.junit {
+            fs::write(file, junit::render(self)?)
                 .map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        if let Some(file) = &self.forms.html {
+        if let Some(file) = &self.formats.html {
             fs::write(file, html::page(self))
                 .map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        print(&match self.forms.json {
-            true => json::end(self)?,
+        print(&match self.formats.json {
+            true => json::end_line(self)?,
             false => text::summary(self),
         })
     }
 
     /// Number of rounds that the command did not survive.
-    pub fn failures(&self) -> usize {
+    pub fn failure_count(&self) -> usize {
         self.rounds.iter().filter(|round| round.verdict.is_failure()).count()
     }
 
     /// The command line that repeats a round.
-    fn repetition(&self, round: &Round) -> String {
+    fn repeat_command(&self, round: &RoundResult) -> String {
         let seed = self.setup.as_ref().map_or(0, |setup| setup.seed);
         let command: Vec<String> =
-            self.command.iter().map(|word| quoted(&word.to_string_lossy())).collect();
-        let what = match &self.plan {
+            self.command.iter().map(|word| shell_quote(&word.to_string_lossy())).collect();
+        let selection = match &self.plan {
             // A plan has settings that --faults does not have.
             Some(plan) => {
-                let plan = quoted(&plan.to_string_lossy());
+                let plan = shell_quote(&plan.to_string_lossy());
                 format!("--plan {plan} --seed {seed} --round {}", round.number)
             }
-            None => format!("--seed {seed} --rounds 1 --faults {}", list(&round.strikes)),
+            None => format!("--seed {seed} --rounds 1 --faults {}", faults_argument(&round.faults)),
         };
-        let program = quoted(&program());
-        format!("{program} chaos{} {what} -- {}", self.options, command.join(" "))
+        let program = shell_quote(&program_name());
+        format!("{program} chaos{} {selection} -- {}", self.repeat_options, command.join(" "))
     }
 }
 
@@ -164,10 +164,12 @@ fn print(text: &str) -> CommandResult {
 }
 
 /// The faults in the form that `--faults` reads.
-fn list(strikes: &[Strike]) -> String {
-    let usual =
-        |strike: &&Strike| matches!(strike.begin, Begin::With(_)) && strike.node == Target::Serving;
-    strikes.iter().filter(usual).map(ToString::to_string).collect::<Vec<_>>().join(",")
+fn faults_argument(faults: &[ScheduledFault]) -> String {
+    let is_expressible = |scheduled: &&ScheduledFault| {
+        matches!(scheduled.trigger, FaultTrigger::OnMessage(_))
+            && scheduled.target == FaultTarget::Serving
+    };
+    faults.iter().filter(is_expressible).map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -178,42 +180,46 @@ mod tests {
     use holdfast_proto::types::NodeId;
 
     use super::*;
-    use crate::program::{End, Outcome};
-    use crate::rounds::Verdict;
-    use crate::timeline::{Entry, Event};
+    use crate::program::{ProgramExit, ProgramResult};
+    use crate::rounds::RoundVerdict;
+    use crate::timeline::{TimelineEntry, TimelineEvent};
 
     /// A run with one failed round, whose texts try to break out of every form.
-    fn report() -> Report {
+    fn report() -> ChaosReport {
         let moment = "write:2".parse().unwrap();
-        let strike = Strike::new(Fault::Crash, Begin::With(moment));
-        let struck = Event::Struck { fault: strike.fault, moment: Some(moment), node: NodeId(1) };
-        let entry = |millis, event| Entry { at: Duration::from_millis(millis), event };
-        let round = Round {
-            number: 3,
-            strikes: vec![strike],
-            missed: Vec::new(),
-            outcome: Outcome {
-                end: End::Exited(ExitStatus::from_raw(256)),
-                output: "</failure><script>\"]]>\u{1b}[31m\n".to_owned(),
-                left_behind: 0,
-            },
-            verdict: Verdict::Failed("\"a<b&c\" is missing".to_owned()),
-            took: Duration::from_millis(1500),
-            events: vec![
-                entry(100, struck),
-                entry(110, Event::Disconnected),
-                entry(150, Event::Fenced { node: NodeId(1), by: NodeId(2) }),
-                entry(160, Event::Connected { node: NodeId(2) }),
-                entry(200, Event::Served),
-            ],
-            server_saw: vec!["it answered write:3 (\"<b>\") with STATUS_FILE_CLOSED".to_owned()],
+        let scheduled = ScheduledFault::new(Fault::Crash, FaultTrigger::OnMessage(moment));
+        let injected = TimelineEvent::FaultInjected {
+            fault: scheduled.fault,
+            point: Some(moment),
+            node: NodeId(1),
         };
-        let forms = Forms { json: false, junit: None, html: None };
+        let entry = |millis, event| TimelineEntry { at: Duration::from_millis(millis), event };
+        let round = RoundResult {
+            number: 3,
+            faults: vec![scheduled],
+            untriggered: Vec::new(),
+            outcome: ProgramResult {
+                exit: ProgramExit::Exited(ExitStatus::from_raw(256)),
+                output: "</failure><script>\"]]>\u{1b}[31m\n".to_owned(),
+                leaked_processes: 0,
+            },
+            verdict: RoundVerdict::Failed("\"a<b&c\" is missing".to_owned()),
+            duration: Duration::from_millis(1500),
+            events: vec![
+                entry(100, injected),
+                entry(110, TimelineEvent::Disconnected),
+                entry(150, TimelineEvent::Fenced { node: NodeId(1), by: NodeId(2) }),
+                entry(160, TimelineEvent::Connected { node: NodeId(2) }),
+                entry(200, TimelineEvent::Served),
+            ],
+            observations: vec!["it answered write:3 (\"<b>\") with STATUS_FILE_CLOSED".to_owned()],
+        };
+        let formats = OutputFormats { json: false, junit: None, html: None };
         let command = vec!["sh".into(), "-c".into(), "echo '<ROUNDS>'".into()];
-        let mut report = Report::new(forms, command, String::new(), None).unwrap();
+        let mut report = ChaosReport::new(formats, command, String::new(), None).unwrap();
         let ready_in = Duration::from_secs(1);
-        let unfit = Vec::new();
-        report.setup = Some(Setup { seed: 7, ready_in, unfit, impossible: None });
+        let inapplicable = Vec::new();
+        report.setup = Some(RunSetup { seed: 7, ready_in, inapplicable, impossible: None });
         report.rounds.push(round);
         report
     }
@@ -221,7 +227,7 @@ mod tests {
     #[test]
     fn a_failed_round_can_be_repeated() {
         let report = report();
-        let line = report.repetition(&report.rounds[0]);
+        let line = report.repeat_command(&report.rounds[0]);
         let expected =
             " chaos --seed 7 --rounds 1 --faults crash@write:2 -- sh -c 'echo '\\''<ROUNDS>'\\'''";
         assert!(line.ends_with(expected), "{line}");
@@ -232,7 +238,7 @@ mod tests {
     #[test]
     fn texts_stay_texts_in_every_form() {
         let report = report();
-        let junit = String::from_utf8(junit::file(&report).unwrap()).unwrap();
+        let junit = String::from_utf8(junit::render(&report).unwrap()).unwrap();
         let mut reader = quick_xml::Reader::from_str(&junit);
         let mut names = Vec::new();
         loop {
@@ -250,7 +256,7 @@ mod tests {
         let page = html::page(&report);
         assert!(!page.contains("<script>") && page.contains("echo &apos;&lt;ROUNDS&gt;"), "{page}");
 
-        let line = json::round(&report, &report.rounds[0]).unwrap();
+        let line = json::round_line(&report, &report.rounds[0]).unwrap();
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(value["output"], report.rounds[0].outcome.output.as_str());
         assert_eq!(value["outage_seconds"], 0.1);
@@ -262,7 +268,7 @@ mod tests {
         let page = html::page(&report());
         let steps =
             ["<b>Fault", "<b>Noticed", "<b>Fenced</b> node 2", "<b>Taken over", "<b>Served"];
-        let places: Vec<usize> = steps.iter().map(|step| page.find(step).expect(step)).collect();
-        assert!(places.is_sorted(), "{page}");
+        let positions: Vec<usize> = steps.iter().map(|step| page.find(step).expect(step)).collect();
+        assert!(positions.is_sorted(), "{page}");
     }
 }

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::OnceLock;
 
-use holdfast_admin::monitoring::LogTimes;
-use holdfast_admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
+use holdfast_admin::monitoring::LogLatencies;
+use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, VolumesView, serve};
 use holdfast_cluster::handle::Cluster as _;
-use holdfast_cluster::members::Member;
-use holdfast_host::certificates::Validity;
-use holdfast_host::fence::FenceLog;
+use holdfast_cluster::members::MemberInfo;
+use holdfast_host::certificates::CertificateExpiry;
+use holdfast_host::fence::FenceHistory;
 use holdfast_node::Node;
 use holdfast_node::doctor::network::PathLimits;
-use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
-use holdfast_node::testing::{LocalCluster, node};
+use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
+use holdfast_node::testing::{SingleNodeCluster, node};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};
@@ -25,10 +25,10 @@ use tempfile::TempDir;
 use super::*;
 
 /// A node that leads and serves.
-struct Leader;
+struct LeaderView;
 
 #[async_trait]
-impl NodeView for Leader {
+impl NodeView for LeaderView {
     async fn leader(&self) -> Option<NodeId> {
         Some(NodeId(1))
     }
@@ -53,11 +53,11 @@ impl NodeView for Leader {
         false
     }
 
-    async fn unreached(&self) -> Vec<(Member, String)> {
+    async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
         Vec::new()
     }
 
-    fn certificates(&self) -> Option<Validity> {
+    fn certificate_validity(&self) -> Option<CertificateExpiry> {
         None
     }
 }
@@ -67,7 +67,7 @@ struct OneVolume(PathBuf);
 
 #[async_trait]
 impl VolumesView for OneVolume {
-    fn are_found(&self) -> bool {
+    fn are_all_found(&self) -> bool {
         true
     }
 
@@ -85,26 +85,26 @@ impl VolumesView for OneVolume {
 }
 
 /// A process to which no fault ever happens.
-struct Indestructible;
+struct NoFaults;
 
-impl FaultPort for Indestructible {
-    fn begin(&self, _fault: NodeFault) -> Result<(), String> {
+impl NodeFaultInjector for NoFaults {
+    fn inject(&self, _fault: NodeFault) -> Result<(), String> {
         Err("it is a test".to_owned())
     }
 
-    fn fenced(&self) -> Vec<FencedNode> {
+    fn fenced_nodes(&self) -> Vec<FencedNode> {
         Vec::new()
     }
 }
 
-struct Running {
+struct TestNode {
     node: Arc<Node>,
-    cluster: Arc<LocalCluster>,
+    cluster: Arc<SingleNodeCluster>,
     scratch: TempDir,
 }
 
-impl Running {
-    fn start() -> Running {
+impl TestNode {
+    fn start() -> TestNode {
         let scratch = TempDir::new().unwrap();
         let volume = scratch.path().join("volume");
         fs::create_dir(&volume).unwrap();
@@ -112,34 +112,34 @@ impl Running {
         let opened: Arc<dyn Vfs> = Arc::new(LocalVolume::open(&volume, VolumeId(1)).unwrap());
         let (node, cluster) = node(BTreeMap::from([(VolumeId(1), opened)]));
         let second = Duration::from_secs(1);
-        let membership = Arc::<OnceLock<Membership>>::default();
-        let joined = Membership {
+        let membership = Arc::<OnceLock<JoinedNode>>::default();
+        let joined = JoinedNode {
             cluster: cluster.clone(),
-            view: Arc::new(Leader),
+            view: Arc::new(LeaderView),
             node: node.clone(),
             path_limits: PathLimits { heartbeat: second, election: second, lease: second },
-            log_times: LogTimes::default(),
+            log_latencies: LogLatencies::default(),
         };
         assert!(membership.set(joined).is_ok());
         let service = AdminService::new(
             NodeId(1),
             membership,
-            Arc::<FenceLog>::default(),
+            Arc::<FenceHistory>::default(),
             BTreeSet::from([VolumeId(1)]),
             false,
             Arc::new(OneVolume(volume)),
-            BeforeJoin::default(),
+            PreJoinState::default(),
         );
-        let running = Running { node, cluster, scratch };
-        let folder = running.folder();
+        let test_node = TestNode { node, cluster, scratch };
+        let directory = test_node.directory();
         tokio::spawn(
-            async move { serve(&folder, Arc::new(service), std::future::pending()).await },
+            async move { serve(&directory, Arc::new(service), std::future::pending()).await },
         );
-        running
+        test_node
     }
 
-    fn folder(&self) -> NodeFolder {
-        NodeFolder::at(self.scratch.path().join("node"))
+    fn directory(&self) -> DataDirectory {
+        DataDirectory::at(self.scratch.path().join("node"))
     }
 
     async fn find(&self) -> Result<RunningCluster, Error> {
@@ -147,7 +147,7 @@ impl Running {
         while !self.scratch.path().join("node/admin.sock").exists() {
             tokio::task::yield_now().await;
         }
-        RunningCluster::find(self.folder(), &Arc::new(Timeline::new())).await
+        RunningCluster::find(self.directory(), &Arc::new(RoundTimeline::new())).await
     }
 
     /// Shares, users, open files, and what the volume contains.
@@ -179,37 +179,38 @@ impl Running {
 
 #[tokio::test]
 async fn a_cluster_that_allows_no_faults_is_refused_and_stays_as_it_is() {
-    let running = Running::start();
-    let before = running.content();
-    let refused = running.find().await.err().expect("a refusal").to_string();
-    for told in ["node 1 (one): its configuration does not", "[testing]\n  allow_faults = true"] {
-        assert!(refused.contains(told), "{refused}");
+    let test_node = TestNode::start();
+    let before = test_node.content();
+    let refused = test_node.find().await.err().expect("a refusal").to_string();
+    for expected in ["node 1 (one): its configuration does not", "[testing]\n  allow_faults = true"]
+    {
+        assert!(refused.contains(expected), "{refused}");
     }
-    assert_eq!(running.content(), before);
+    assert_eq!(test_node.content(), before);
 }
 
 #[tokio::test]
 async fn only_files_of_the_run_are_closed_and_removed() {
-    let running = Running::start();
-    running.node.allow_faults(Arc::new(Indestructible));
-    let _other = running.open("alice", "secret", "data").await;
-    let before = running.content();
-    let found = running.find().await.unwrap();
-    assert_eq!(running.content(), before, "finding a cluster creates nothing");
+    let test_node = TestNode::start();
+    test_node.node.allow_faults(Arc::new(NoFaults));
+    let _other = test_node.open("alice", "secret", "data").await;
+    let before = test_node.content();
+    let found = test_node.find().await.unwrap();
+    assert_eq!(test_node.content(), before, "finding a cluster creates nothing");
 
-    found.ready().await.unwrap();
-    let folder = found.share().empty().await.unwrap();
-    let Settled { share, user, password } = &found.cluster().access;
-    let _own = running.open(user, password.as_ref().unwrap(), share).await;
-    assert!(folder.join("plan.txt").exists());
-    let mut stranger = WireClient::logged_on(&running.node).await;
-    assert_eq!(stranger.tree_connect(share).await, NtStatus::ACCESS_DENIED);
-    assert_eq!(running.cluster.state().opens().count(), 2);
-    found.cluster().close_files().await;
-    assert_eq!(running.cluster.state().opens().count(), 1, "the file of the other client");
-    let next = found.share().empty().await.unwrap();
-    assert!(next != folder && !folder.exists() && next.exists());
+    found.prepare().await.unwrap();
+    let directory = found.share().reset().await.unwrap();
+    let ShareLogin { share, user, password } = &found.injector().login;
+    let _own = test_node.open(user, password.as_ref().unwrap(), share).await;
+    assert!(directory.join("plan.txt").exists());
+    let mut other_user = WireClient::logged_on(&test_node.node).await;
+    assert_eq!(other_user.tree_connect(share).await, NtStatus::ACCESS_DENIED);
+    assert_eq!(test_node.cluster.state().opens().count(), 2);
+    found.injector().close_files().await;
+    assert_eq!(test_node.cluster.state().opens().count(), 1, "the file of the other client");
+    let next = found.share().reset().await.unwrap();
+    assert!(next != directory && !directory.exists() && next.exists());
 
-    found.remove_made().await.unwrap();
-    assert_eq!(running.content(), before);
+    found.remove_test_resources().await.unwrap();
+    assert_eq!(test_node.content(), before);
 }

@@ -5,29 +5,29 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::writer::Lines;
+use super::writer::LineSink;
 
 /// The largest file, in bytes.
 const FILE_MAX: u64 = 64 << 20;
 /// Number of full files that are kept beside the current one.
-const FULL_FILES: u32 = 4;
+const ROTATED_FILES: u32 = 4;
 
 /// Files `audit.jsonl`, `audit.1.jsonl` (the youngest full one), and so on.
 #[derive(Debug)]
 pub(super) struct AuditFile {
-    folder: PathBuf,
-    largest: u64,
+    directory: PathBuf,
+    size_max: u64,
     /// The current file and its size. None until the first line, and after an error.
     current: Option<(File, u64)>,
 }
 
 impl AuditFile {
-    pub(super) fn new(folder: &Path) -> AuditFile {
-        AuditFile { folder: folder.to_owned(), largest: FILE_MAX, current: None }
+    pub(super) fn new(directory: &Path) -> AuditFile {
+        AuditFile { directory: directory.to_owned(), size_max: FILE_MAX, current: None }
     }
 
     fn path(&self, number: u32) -> PathBuf {
-        self.folder.join(match number {
+        self.directory.join(match number {
             0 => "audit.jsonl".to_owned(),
             number => format!("audit.{number}.jsonl"),
         })
@@ -35,14 +35,14 @@ impl AuditFile {
 
     /// Opens the current file. Only the node's own user may read it.
     fn open(&self) -> io::Result<(File, u64)> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(self.path(0))?;
         let size = file.metadata()?.len();
         Ok((file, size))
     }
 
     fn rotate(&self) -> io::Result<()> {
-        for number in (0..FULL_FILES).rev() {
+        for number in (0..ROTATED_FILES).rev() {
             match fs::rename(self.path(number), self.path(number + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -52,14 +52,14 @@ impl AuditFile {
     }
 }
 
-impl Lines for AuditFile {
+impl LineSink for AuditFile {
     fn append(&mut self, lines: &str) -> io::Result<()> {
         let (mut file, mut size) = match self.current.take() {
             Some(current) => current,
             None => self.open()?,
         };
         let length = lines.len() as u64;
-        if size > 0 && size + length > self.largest {
+        if size > 0 && size + length > self.size_max {
             self.rotate()?;
             (file, size) = self.open()?;
         }
@@ -80,8 +80,8 @@ mod tests {
     #[test]
     fn full_files_are_renamed_and_the_oldest_is_deleted() {
         let scratch = tempfile::TempDir::new().unwrap();
-        let folder = scratch.path().join("audit");
-        let file = || AuditFile { largest: 8, ..AuditFile::new(&folder) };
+        let directory = scratch.path().join("audit");
+        let file = || AuditFile { size_max: 8, ..AuditFile::new(&directory) };
         let mut log = file();
         for number in 0..8 {
             if number == 5 {

@@ -15,7 +15,7 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 
 /// The directory of the log, within the data directory.
 pub const DIRECTORY: &str = "audit";
@@ -64,7 +64,7 @@ impl AuditKind {
     }
 
     /// True if these events are recorded for the whole cluster.
-    pub fn is_enabled(self, state: &State) -> bool {
+    pub fn is_enabled(self, state: &ClusterState) -> bool {
         state.cluster().is_some_and(|cluster| cluster.audit & self.bit() != 0)
     }
 }
@@ -99,7 +99,7 @@ pub struct AuditRecord {
 #[derive(Debug, Default)]
 pub struct AuditLog {
     /// The folder for the files. Without one, nothing is recorded.
-    folder: OnceLock<PathBuf>,
+    directory: OnceLock<PathBuf>,
     /// The thread that writes them, once there was an event. None if it could not be started.
     writer: OnceLock<Option<SyncSender<AuditRecord>>>,
     dropped: Arc<AtomicU64>,
@@ -107,9 +107,9 @@ pub struct AuditLog {
 
 impl AuditLog {
     /// Sets the folder for the files. The first event creates it.
-    pub fn write_to(&self, folder: PathBuf) {
+    pub fn set_directory(&self, directory: PathBuf) {
         // A node has one data directory, so that a second call can only repeat the first one.
-        let _ = self.folder.set(folder);
+        let _ = self.directory.set(directory);
     }
 
     /// Records an event without waiting.
@@ -119,22 +119,22 @@ impl AuditLog {
 
     /// Records an event with further fields without waiting.
     pub fn record_with_fields(&self, record: AuditRecord) {
-        let Some(folder) = self.folder.get() else { return };
-        let writer = self.writer.get_or_init(|| self.start(folder));
+        let Some(directory) = self.directory.get() else { return };
+        let writer = self.writer.get_or_init(|| self.start(directory));
         if writer.as_ref().is_none_or(|writer| writer.try_send(record).is_err()) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     #[cfg(not(madsim))]
-    fn start(&self, folder: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
-        let started = writer::start(file::AuditFile::new(folder), Arc::clone(&self.dropped));
+    fn start(&self, directory: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
+        let started = writer::start(file::AuditFile::new(directory), Arc::clone(&self.dropped));
         started.inspect_err(|error| tracing::error!(%error, "cannot write the audit log")).ok()
     }
 
     /// The simulation has no files beside its volumes.
     #[cfg(madsim)]
-    fn start(&self, _folder: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
+    fn start(&self, _directory: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
         None
     }
 }
@@ -143,7 +143,7 @@ impl AuditLog {
 /// does not run. As there, a failure is logged and does not undo the act.
 #[cfg(not(madsim))]
 pub fn append(directory: &std::path::Path, record: &AuditRecord) {
-    use writer::Lines;
+    use writer::LineSink;
     let mut line = String::new();
     writer::push_line(&mut line, record);
     if let Err(error) = file::AuditFile::new(directory).append(&line) {
@@ -152,7 +152,7 @@ pub fn append(directory: &std::path::Path, record: &AuditRecord) {
 }
 
 /// Writes a text as JSON.
-pub fn write_json_text(to: &mut impl fmt::Write, text: &str) -> fmt::Result {
+pub fn write_json_string(to: &mut impl fmt::Write, text: &str) -> fmt::Result {
     to.write_str("\"")?;
     for c in text.chars() {
         match c {

@@ -9,30 +9,30 @@ use std::time::Duration;
 
 use time::OffsetDateTime;
 
-use super::{AuditRecord, write_json_text};
+use super::{AuditRecord, write_json_string};
 
 /// The most events that wait for the disk. Some megabytes with usual paths.
-const WAITING_MAX: usize = 8_192;
+const QUEUE_MAX: usize = 8_192;
 /// The text that is written at once, in bytes.
-const BATCH: usize = 1 << 16;
+const BATCH_SIZE: usize = 1 << 16;
 
 /// Where lines are appended.
-pub(super) trait Lines: Send + 'static {
+pub(super) trait LineSink: Send + 'static {
     fn append(&mut self, lines: &str) -> io::Result<()>;
 }
 
 /// Starts the thread. It ends with the process.
 pub(super) fn start(
-    to: impl Lines,
+    sink: impl LineSink,
     dropped: Arc<AtomicU64>,
 ) -> io::Result<SyncSender<AuditRecord>> {
-    let (sender, events) = sync_channel(WAITING_MAX);
-    let write = move || write(&events, &dropped, to);
+    let (sender, events) = sync_channel(QUEUE_MAX);
+    let write = move || write(&events, &dropped, sink);
     std::thread::Builder::new().name("audit-log".to_owned()).spawn(write)?;
     Ok(sender)
 }
 
-fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut to: impl Lines) {
+fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut sink: impl LineSink) {
     let mut is_failing = false;
     while let Ok(first) = events.recv() {
         let mut lines = String::new();
@@ -43,13 +43,13 @@ fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut to: impl Lines
             time = record.event.time;
             count += 1;
             push_line(&mut lines, &record);
-            next = if lines.len() < BATCH { events.try_recv().ok() } else { None };
+            next = if lines.len() < BATCH_SIZE { events.try_recv().ok() } else { None };
         }
         let missing = dropped.swap(0, Ordering::Relaxed);
         if missing > 0 {
-            push_gap(&mut lines, time, missing);
+            push_dropped_notice(&mut lines, time, missing);
         }
-        match to.append(&lines) {
+        match sink.append(&lines) {
             Ok(()) => is_failing = false,
             Err(error) => {
                 // Told with the next events that can be written.
@@ -74,19 +74,19 @@ pub(super) fn push_line(lines: &mut String, record: &AuditRecord) {
         ("detail", &event.detail),
     ];
     push_time(lines, event.time);
-    let further = record.fields.iter().map(|(name, value)| (*name, value.as_str()));
-    for (name, value) in fields.into_iter().chain(further) {
+    let extra_fields = record.fields.iter().map(|(name, value)| (*name, value.as_str()));
+    for (name, value) in fields.into_iter().chain(extra_fields) {
         if !value.is_empty() {
             // Writing to a string does not fail.
             let _ = write!(lines, ", \"{name}\": ");
-            let _ = write_json_text(lines, value);
+            let _ = write_json_string(lines, value);
         }
     }
     lines.push_str("}\n");
 }
 
 /// Tells that events are missing.
-fn push_gap(lines: &mut String, time: Duration, missing: u64) {
+fn push_dropped_notice(lines: &mut String, time: Duration, missing: u64) {
     push_time(lines, time);
     let _ = writeln!(lines, ", \"kind\": \"log\", \"event\": \"dropped\", \"events\": {missing}}}");
 }
@@ -117,7 +117,7 @@ mod tests {
     /// Accepts a batch only when the test takes it.
     struct SlowDisk(SyncSender<String>);
 
-    impl Lines for SlowDisk {
+    impl LineSink for SlowDisk {
         fn append(&mut self, lines: &str) -> io::Result<()> {
             self.0.send(lines.to_owned()).map_err(io::Error::other)
         }
@@ -155,27 +155,27 @@ mod tests {
         let (disk, written) = mpsc::sync_channel(0);
         let dropped = Arc::new(AtomicU64::new(0));
         let log = start(SlowDisk(disk), Arc::clone(&dropped)).unwrap();
-        let all = 3 * WAITING_MAX;
-        let began = Instant::now();
+        let all = 3 * QUEUE_MAX;
+        let started_at = Instant::now();
         for _ in 0..all {
             if log.try_send(event("f")).is_err() {
                 dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
-        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
         drop(log);
         let text: String = written.iter().collect();
-        let mut told = 0;
+        let mut recorded = 0;
         let mut missing = 0;
         for line in text.lines() {
             match line.split_once("\"events\": ") {
                 Some((_, count)) => {
                     missing += count.trim_end_matches('}').parse::<usize>().unwrap()
                 }
-                None => told += 1,
+                None => recorded += 1,
             }
         }
-        assert!(missing >= WAITING_MAX, "{missing}");
-        assert_eq!(told + missing, all);
+        assert!(missing >= QUEUE_MAX, "{missing}");
+        assert_eq!(recorded + missing, all);
     }
 }

@@ -10,25 +10,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
-use holdfast_cluster::raft::{ParcelId, Parcels};
+use holdfast_cluster::raft::{ParcelId, ParcelStore};
 
-use super::{CertificatesError, at, make_private};
-use crate::folder::{with_path, write_whole};
+use super::{CertificateError, ensure_private_directory, io_error_at};
+use crate::data_directory::{with_path, write_atomically};
 
 /// Length of the head of a file. It has the time until which the parcel may be sent, in seconds
 /// since 1970, big endian.
-const HEAD: usize = 8;
+const HEADER_SIZE: usize = 8;
 
 /// A node's folder of parcels.
-pub struct ParcelFolder {
+pub struct ParcelDirectory {
     path: PathBuf,
     clock: Arc<dyn Clock>,
 }
 
-impl ParcelFolder {
+impl ParcelDirectory {
     /// The folder at `path`, whether it exists or not.
-    pub fn at(path: PathBuf, clock: Arc<dyn Clock>) -> ParcelFolder {
-        ParcelFolder { path, clock }
+    pub fn at(path: PathBuf, clock: Arc<dyn Clock>) -> ParcelDirectory {
+        ParcelDirectory { path, clock }
     }
 
     /// Stores a parcel for a limited time. Parcels that have expired are removed.
@@ -36,30 +36,30 @@ impl ParcelFolder {
         &self,
         id: &ParcelId,
         sealed: &[u8],
-        good_for: Duration,
-    ) -> Result<(), CertificatesError> {
-        make_private(&self.path)?;
-        self.forget_old().map_err(at(&self.path))?;
-        let until = (self.clock.wall() + good_for).as_secs();
-        let path = self.file(id);
-        let content = [&until.to_be_bytes()[..], sealed].concat();
-        write_whole(&path, &content, 0o600).map_err(at(&path))
+        lifetime: Duration,
+    ) -> Result<(), CertificateError> {
+        ensure_private_directory(&self.path)?;
+        self.remove_expired().map_err(io_error_at(&self.path))?;
+        let expires_at = (self.clock.wall() + lifetime).as_secs();
+        let path = self.path_of(id);
+        let content = [&expires_at.to_be_bytes()[..], sealed].concat();
+        write_atomically(&path, &content, 0o600).map_err(io_error_at(&path))
     }
 
-    fn file(&self, id: &ParcelId) -> PathBuf {
+    fn path_of(&self, id: &ParcelId) -> PathBuf {
         self.path.join(id.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
     }
 
-    fn is_over(&self, until: &[u8]) -> bool {
-        let until = until.try_into().map_or(0, u64::from_be_bytes);
-        self.clock.wall().as_secs() >= until
+    fn is_expired(&self, expires_at: &[u8]) -> bool {
+        let expires_at = expires_at.try_into().map_or(0, u64::from_be_bytes);
+        self.clock.wall().as_secs() >= expires_at
     }
 
-    fn forget_old(&self) -> io::Result<()> {
+    fn remove_expired(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.path)? {
             let path = entry?.path();
             let content = fs::read(&path)?;
-            if self.is_over(content.get(..HEAD).unwrap_or_default()) {
+            if self.is_expired(content.get(..HEADER_SIZE).unwrap_or_default()) {
                 fs::remove_file(&path)?;
             }
         }
@@ -67,23 +67,25 @@ impl ParcelFolder {
     }
 }
 
-impl Parcels for ParcelFolder {
+impl ParcelStore for ParcelDirectory {
     fn take(&self, id: &ParcelId) -> io::Result<Option<Vec<u8>>> {
-        let path = self.file(id);
-        let named = |error: io::Error| with_path(&path, &error);
-        let Some(content) = there(fs::read(&path)).map_err(named)? else { return Ok(None) };
-        if there(fs::remove_file(&path)).map_err(named)?.is_none() {
+        let path = self.path_of(id);
+        let with_file_name = |error: io::Error| with_path(&path, &error);
+        let Some(content) = none_if_missing(fs::read(&path)).map_err(with_file_name)? else {
+            return Ok(None);
+        };
+        if none_if_missing(fs::remove_file(&path)).map_err(with_file_name)?.is_none() {
             return Ok(None);
         }
-        sync(&self.path).map_err(named)?;
-        match content.split_at_checked(HEAD) {
-            Some((until, sealed)) if !self.is_over(until) => Ok(Some(sealed.to_vec())),
+        sync_directory(&self.path).map_err(with_file_name)?;
+        match content.split_at_checked(HEADER_SIZE) {
+            Some((expires_at, sealed)) if !self.is_expired(expires_at) => Ok(Some(sealed.to_vec())),
             _ => Ok(None),
         }
     }
 }
 
-fn there<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_missing<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -91,8 +93,8 @@ fn there<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
@@ -102,9 +104,9 @@ mod tests {
 
     use super::*;
 
-    struct SetClock(Mutex<Duration>);
+    struct ManualClock(Mutex<Duration>);
 
-    impl Clock for SetClock {
+    impl Clock for ManualClock {
         fn boot(&self) -> Duration {
             self.wall()
         }
@@ -117,9 +119,9 @@ mod tests {
     #[test]
     fn a_parcel_is_handed_out_once_before_it_expires() {
         let scratch = TempDir::new().unwrap();
-        let clock = Arc::new(SetClock(Mutex::new(Duration::from_secs(1_000_000))));
+        let clock = Arc::new(ManualClock(Mutex::new(Duration::from_secs(1_000_000))));
         let path = scratch.path().join("parcels");
-        let parcels = ParcelFolder::at(path.clone(), clock.clone());
+        let parcels = ParcelDirectory::at(path.clone(), clock.clone());
         let first = [1; 16];
         let second = [2; 16];
         let third = [3; 16];
@@ -127,7 +129,7 @@ mod tests {
         parcels.put(&first, b"one", Duration::from_secs(60)).unwrap();
         parcels.put(&second, b"two", Duration::from_secs(60)).unwrap();
         // Parcels outlive the process that has stored them.
-        let again = ParcelFolder::at(path.clone(), clock.clone());
+        let again = ParcelDirectory::at(path.clone(), clock.clone());
         assert_eq!(again.take(&first).unwrap().as_deref(), Some(&b"one"[..]));
         assert_eq!(again.take(&first).unwrap(), None);
         assert_eq!(parcels.take(&first).unwrap(), None);

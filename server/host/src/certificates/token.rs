@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-use holdfast_cluster::ports::Random;
+use holdfast_cluster::ports::RandomSource;
 use holdfast_cluster::raft::ParcelId;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -16,45 +16,45 @@ use zeroize::Zeroizing;
 
 /// First word of every token.
 const PREFIX: &str = "holdfast1";
-const SECRET: usize = 32;
+const SECRET_SIZE: usize = 32;
 
 /// The token of a new node.
-pub struct Token {
+pub struct JoinToken {
     /// Address of the node that stores the parcel.
     pub address: SocketAddr,
-    secret: Zeroizing<[u8; SECRET]>,
+    secret: Zeroizing<[u8; SECRET_SIZE]>,
 }
 
 /// Content of a parcel, in PEM.
 #[derive(PartialEq, Eq)]
-pub struct Parcel {
+pub struct CertificateParcel {
     /// The node's key and certificate.
     pub identity: Zeroizing<String>,
     /// The authorities that the node must trust.
-    pub authorities: Vec<u8>,
+    pub trust_bundle: Vec<u8>,
 }
 
-impl Token {
+impl JoinToken {
     /// Creates a token for a parcel that will be stored at the node with this address.
-    pub fn new(address: SocketAddr, random: &dyn Random) -> Token {
-        let mut secret = Zeroizing::new([0; SECRET]);
+    pub fn new(address: SocketAddr, random: &dyn RandomSource) -> JoinToken {
+        let mut secret = Zeroizing::new([0; SECRET_SIZE]);
         random.fill(&mut *secret);
-        Token { address, secret }
+        JoinToken { address, secret }
     }
 
     /// The id of the parcel, derived from the secret.
     pub fn parcel_id(&self) -> ParcelId {
         let mut id = ParcelId::default();
-        id.copy_from_slice(&self.derived(b"parcel id")[..size_of::<ParcelId>()]);
+        id.copy_from_slice(&self.derive(b"parcel id")[..size_of::<ParcelId>()]);
         id
     }
 
     /// Encrypts a parcel, in the form in which it is stored and sent.
-    pub fn seal(&self, parcel: &Parcel) -> Vec<u8> {
+    pub fn seal(&self, parcel: &CertificateParcel) -> Vec<u8> {
         let identity = parcel.identity.as_bytes();
         let mut content = (identity.len() as u64).to_be_bytes().to_vec();
         content.extend_from_slice(identity);
-        content.extend_from_slice(&parcel.authorities);
+        content.extend_from_slice(&parcel.trust_bundle);
         // Sealing fails only for lengths that exceed any memory.
         self.key()
             .seal_in_place_append_tag(nonce(), Aad::from(self.parcel_id()), &mut content)
@@ -66,31 +66,31 @@ impl Token {
     ///
     /// # Errors
     /// The parcel was not sealed with this token.
-    pub fn open(&self, mut sealed: Vec<u8>) -> Result<Parcel, &'static str> {
-        const WRONG: &str = "the data that the node sent does not belong to this token";
+    pub fn open(&self, mut sealed: Vec<u8>) -> Result<CertificateParcel, &'static str> {
+        const INVALID: &str = "the data that the node sent does not belong to this token";
         let content = self
             .key()
             .open_in_place(nonce(), Aad::from(self.parcel_id()), &mut sealed)
-            .map_err(|_| WRONG)?;
-        let (length, rest) = content.split_first_chunk().ok_or(WRONG)?;
-        let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| WRONG)?;
-        let (identity, authorities) = rest.split_at_checked(length).ok_or(WRONG)?;
-        let identity = std::str::from_utf8(identity).map_err(|_| WRONG)?;
-        Ok(Parcel {
+            .map_err(|_| INVALID)?;
+        let (length, rest) = content.split_first_chunk().ok_or(INVALID)?;
+        let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| INVALID)?;
+        let (identity, trust_bundle) = rest.split_at_checked(length).ok_or(INVALID)?;
+        let identity = std::str::from_utf8(identity).map_err(|_| INVALID)?;
+        Ok(CertificateParcel {
             identity: Zeroizing::new(identity.to_owned()),
-            authorities: authorities.to_vec(),
+            trust_bundle: trust_bundle.to_vec(),
         })
     }
 
     fn key(&self) -> LessSafeKey {
-        let bytes = Zeroizing::new(self.derived(b"parcel key"));
+        let bytes = Zeroizing::new(self.derive(b"parcel key"));
         let key = UnboundKey::new(&AES_256_GCM, &*bytes);
         LessSafeKey::new(key.expect("SHA-256 gives as many bytes as AES-256 takes"))
     }
 
-    fn derived(&self, what: &[u8]) -> [u8; 32] {
+    fn derive(&self, label: &[u8]) -> [u8; 32] {
         let mut text = Zeroizing::new(b"holdfast token, ".to_vec());
-        text.extend_from_slice(what);
+        text.extend_from_slice(label);
         text.extend_from_slice(&*self.secret);
         let mut derived = [0; 32];
         derived.copy_from_slice(digest(&SHA256, &text).as_ref());
@@ -103,7 +103,7 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
 
-impl fmt::Display for Token {
+impl fmt::Display for JoinToken {
     /// The text contains the secret, and is meant for the new node alone.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{PREFIX},{},", self.address)?;
@@ -111,26 +111,27 @@ impl fmt::Display for Token {
     }
 }
 
-impl FromStr for Token {
+impl FromStr for JoinToken {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Token, &'static str> {
-        const WRONG: &str = "this is not a token. «holdfast cluster certificates token» prints \
+    fn from_str(text: &str) -> Result<JoinToken, &'static str> {
+        const INVALID: &str = "this is not a token. «holdfast cluster certificates token» prints \
                              tokens, such as holdfast1,192.0.2.1:14451,0123…";
         let mut parts = text.trim().split(',');
         if parts.next() != Some(PREFIX) {
-            return Err(WRONG);
+            return Err(INVALID);
         }
-        let address = parts.next().and_then(|part| part.parse().ok()).ok_or(WRONG)?;
-        let digits = parts.next().filter(|digits| digits.len() == 2 * SECRET).ok_or(WRONG)?;
-        let mut secret = Zeroizing::new([0; SECRET]);
+        let address = parts.next().and_then(|part| part.parse().ok()).ok_or(INVALID)?;
+        let digits =
+            parts.next().filter(|digits| digits.len() == 2 * SECRET_SIZE).ok_or(INVALID)?;
+        let mut secret = Zeroizing::new([0; SECRET_SIZE]);
         for (byte, digits) in secret.iter_mut().zip(digits.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| WRONG)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| WRONG)?;
+            let digits = std::str::from_utf8(digits).map_err(|_| INVALID)?;
+            *byte = u8::from_str_radix(digits, 16).map_err(|_| INVALID)?;
         }
         match parts.next() {
-            None => Ok(Token { address, secret }),
-            Some(_) => Err(WRONG),
+            None => Ok(JoinToken { address, secret }),
+            Some(_) => Err(INVALID),
         }
     }
 }
@@ -140,24 +141,24 @@ mod tests {
     use super::*;
     use crate::random::HostRandom;
 
-    fn parcel() -> Parcel {
-        Parcel {
+    fn parcel() -> CertificateParcel {
+        CertificateParcel {
             identity: Zeroizing::new("key and certificate".to_owned()),
-            authorities: b"authorities".to_vec(),
+            trust_bundle: b"authorities".to_vec(),
         }
     }
 
     #[test]
     fn a_token_opens_its_parcel_and_no_other() {
         let address = "192.0.2.1:14451".parse().unwrap();
-        let token = Token::new(address, &HostRandom);
-        let read: Token = format!("{token}\n").parse().unwrap();
+        let token = JoinToken::new(address, &HostRandom);
+        let read: JoinToken = format!("{token}\n").parse().unwrap();
         assert_eq!(read.address, address);
         assert_eq!(read.parcel_id(), token.parcel_id());
         let sealed = token.seal(&parcel());
         assert!(read.open(sealed.clone()).is_ok_and(|opened| opened == parcel()));
 
-        let other = Token::new(address, &HostRandom);
+        let other = JoinToken::new(address, &HostRandom);
         assert_ne!(other.parcel_id(), token.parcel_id());
         assert!(other.open(sealed.clone()).is_err());
         for at in 0..sealed.len() {
@@ -170,8 +171,8 @@ mod tests {
 
     #[test]
     fn malformed_tokens_are_refused() {
-        let good = Token::new("[::1]:9".parse().unwrap(), &HostRandom).to_string();
-        assert!(good.parse::<Token>().is_ok());
+        let good = JoinToken::new("[::1]:9".parse().unwrap(), &HostRandom).to_string();
+        assert!(good.parse::<JoinToken>().is_ok());
         for wrong in [
             String::new(),
             good.replace(PREFIX, "holdfast2"),
@@ -181,7 +182,7 @@ mod tests {
             good.clone() + ",",
             good[..good.len() - 1].to_owned() + "g",
         ] {
-            assert!(wrong.parse::<Token>().is_err(), "{wrong}");
+            assert!(wrong.parse::<JoinToken>().is_err(), "{wrong}");
         }
     }
 }

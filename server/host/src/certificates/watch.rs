@@ -9,19 +9,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use super::{CertificateFolder, CertificatesError, Validity, date};
+use super::{CertificateDirectory, CertificateError, CertificateExpiry, format_date};
 
 /// How often the files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the log warns that a certificate expires soon.
-const WARN_EVERY: Duration = Duration::from_secs(12 * 60 * 60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 /// The log warns if a certificate is valid for less than this time.
-pub const ENDS_SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+pub const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Keeps `credentials` equal to the content of the folder. Files that cannot be used change
 /// nothing. Returns only if signals cannot be received.
-pub async fn keep_current(
-    folder: CertificateFolder,
+pub async fn reload_on_change(
+    directory: CertificateDirectory,
     credentials: Arc<PeerCredentials>,
     clock: Arc<dyn Clock>,
 ) {
@@ -34,38 +34,38 @@ pub async fn keep_current(
             );
         }
     };
-    let mut stamp = folder.stamp();
-    let mut warned = clock.boot();
-    warn_of_ends(&credentials, clock.as_ref());
+    let mut stamp = directory.file_stamps();
+    let mut warned_at = clock.boot();
+    warn_of_expiry(&credentials, clock.as_ref());
     loop {
-        let asked = tokio::select! {
+        let got_sighup = tokio::select! {
             biased;
             _ = hangup.recv() => true,
-            () = sleep(LOOK_EVERY) => false,
+            () = sleep(POLL_INTERVAL) => false,
         };
-        let now = folder.stamp();
-        if asked || (now.is_some() && now != stamp) {
+        let current_stamp = directory.file_stamps();
+        if got_sighup || (current_stamp.is_some() && current_stamp != stamp) {
             // The stamp was taken before the files are read, so that later changes are found the next time.
-            stamp = now;
-            take(&folder, &credentials);
-            warned = clock.boot();
-            warn_of_ends(&credentials, clock.as_ref());
+            stamp = current_stamp;
+            reload(&directory, &credentials);
+            warned_at = clock.boot();
+            warn_of_expiry(&credentials, clock.as_ref());
         }
-        if clock.boot() >= warned + WARN_EVERY {
-            warned = clock.boot();
-            warn_of_ends(&credentials, clock.as_ref());
+        if clock.boot() >= warned_at + WARNING_INTERVAL {
+            warned_at = clock.boot();
+            warn_of_expiry(&credentials, clock.as_ref());
         }
     }
 }
 
-fn take(folder: &CertificateFolder, credentials: &PeerCredentials) {
-    let taken = folder.read().and_then(|(identity, authorities)| {
-        credentials.replace(identity.as_bytes(), &authorities).map_err(|error| {
-            CertificatesError::Unusable { folder: folder.path().to_owned(), error }
+fn reload(directory: &CertificateDirectory, credentials: &PeerCredentials) {
+    let reloaded = directory.read().and_then(|(identity, trust_bundle)| {
+        credentials.replace(identity.as_bytes(), &trust_bundle).map_err(|error| {
+            CertificateError::Unusable { directory: directory.path().to_owned(), error }
         })
     });
-    match taken {
-        Ok(()) => info!(folder = %folder.path().display(), "loaded the certificates again"),
+    match reloaded {
+        Ok(()) => info!(folder = %directory.path().display(), "loaded the certificates again"),
         Err(failure) => error!(
             %failure,
             "cannot load the new certificates: the previous ones stay in use"
@@ -74,13 +74,13 @@ fn take(folder: &CertificateFolder, credentials: &PeerCredentials) {
 }
 
 /// Warns if certificates in use expire soon. Those in the files may not have been accepted.
-fn warn_of_ends(credentials: &PeerCredentials, clock: &dyn Clock) {
-    let Some(validity) = Validity::of(credentials) else { return };
-    for (what, until) in [("node's", validity.node), ("authority's", validity.authority)] {
-        if until < clock.wall() + ENDS_SOON {
+fn warn_of_expiry(credentials: &PeerCredentials, clock: &dyn Clock) {
+    let Some(expiry) = CertificateExpiry::of(credentials) else { return };
+    for (owner, until) in [("node's", expiry.node), ("authority's", expiry.ca)] {
+        if until < clock.wall() + EXPIRY_WARNING_PERIOD {
             warn!(
-                until = date(until),
-                "the {what} certificate expires soon. Other nodes then refuse this node: see \
+                until = format_date(until),
+                "the {owner} certificate expires soon. Other nodes then refuse this node: see \
                  «holdfast cluster certificates --help»"
             );
         }

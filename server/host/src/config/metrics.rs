@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use super::quoted;
-use super::reader::Section;
+use super::reader::ConfigSection;
 
 /// A shorter token could be guessed.
 const TOKEN_MIN: usize = 16;
@@ -19,14 +19,14 @@ pub struct MetricsSettings {
 
 impl MetricsSettings {
     /// Reads the section. The outer value is None if something is wrong, the inner one if there is no such section.
-    pub(super) fn read(section: &Section<'_>) -> Option<Option<MetricsSettings>> {
-        if section.absent("listen") && section.absent("token") {
-            section.finish();
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<Option<MetricsSettings>> {
+        if section.is_absent("listen") && section.is_absent("token") {
+            section.reject_unknown_keys();
             return Some(None);
         }
         let listen = section.required("listen", |value| value.address());
         let token = section.required("token", |value| token(value.text()?));
-        section.finish();
+        section.reject_unknown_keys();
         Some(Some(MetricsSettings { listen: listen?, token: token? }))
     }
 
@@ -44,8 +44,8 @@ impl fmt::Debug for MetricsSettings {
 
 /// Checks a token, which is sent in the header of a request.
 fn token(text: String) -> Result<String, String> {
-    let fits = text.len() >= TOKEN_MIN && text.bytes().all(|byte| byte.is_ascii_graphic());
-    match fits {
+    let is_valid = text.len() >= TOKEN_MIN && text.bytes().all(|byte| byte.is_ascii_graphic());
+    match is_valid {
         true => Ok(text),
         false => Err(format!(
             "a token has at least {TOKEN_MIN} characters and no spaces: `openssl rand -hex 16` makes one"

@@ -7,7 +7,7 @@
 //! Invariants of a [`NodeConfig`] that [`NodeConfig::parse`] has returned:
 //! - the node is one of its own peers, and listens for other nodes at the address in that entry;
 //! - ids and addresses are used once;
-//! - the timers pass [`Timers::conflicts`].
+//! - the timers pass [`NodeTimers::conflicts`].
 //!
 //! All problems of a file are reported at once, each with its line, the setting and a remedy.
 
@@ -26,17 +26,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 pub use fence::{
-    AgentParameters, CephFsFence, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse,
-    VolumeFence, WatchdogSettings,
+    AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
+    FenceSettings, VolumeFence, WatchdogSettings,
 };
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::SnapshotPattern;
 pub use metrics::MetricsSettings;
-pub use problem::{ConfigError, Problem};
-use reader::{Document, Section};
-pub use suggestion::nearest;
-pub use timers::{StorageTimers, Timers};
+pub use problem::{ConfigError, ConfigProblem};
+use reader::{ConfigDocument, ConfigSection};
+pub use suggestion::closest_match;
+pub use timers::{NodeTimers, StorageTimers};
 pub use witness::WitnessSettings;
 
 /// Address at which a node serves clients if its file does not contain one.
@@ -52,7 +52,7 @@ pub struct NodeConfig {
     /// Name of the node for people.
     pub name: String,
     /// Data directory: identity, log, snapshots, locks, the admin socket.
-    pub folder: PathBuf,
+    pub data_directory: PathBuf,
     /// Addresses at which clients connect.
     pub smb_listen: Vec<SocketAddr>,
     /// Address at which other nodes connect.
@@ -71,7 +71,7 @@ pub struct NodeConfig {
     /// Paths of the snapshots of those volumes that have any.
     pub snapshots: BTreeMap<VolumeId, SnapshotPattern>,
     /// How fast the node detects failures.
-    pub timers: Timers,
+    pub timers: NodeTimers,
     /// How other nodes are fenced.
     pub fence: FenceSettings,
     /// The network interface that carries the cluster's floating addresses. `None`: this node takes none.
@@ -91,8 +91,12 @@ impl NodeConfig {
         let text = match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION) {
             Ok(text) => text,
             Err(InputError::Encoding { line, problem }) => {
-                let problem = Problem { line, setting: String::new(), what: problem.to_string() };
-                return Err(ConfigError::Wrong { file: file.to_owned(), problems: vec![problem] });
+                let problem =
+                    ConfigProblem { line, setting: String::new(), message: problem.to_string() };
+                return Err(ConfigError::Invalid {
+                    file: file.to_owned(),
+                    problems: vec![problem],
+                });
             }
             Err(error) => return Err(unreadable(error.into())),
         };
@@ -108,14 +112,14 @@ impl NodeConfig {
 
     /// Checks the text of a configuration file. Problems are reported for `file`. Relative paths start at `base`.
     fn parse_at(file: &Path, text: &str, base: &Path) -> Result<NodeConfig, ConfigError> {
-        let document = Document::parse(text).map_err(|problem| ConfigError::Wrong {
+        let document = ConfigDocument::parse(text).map_err(|problem| ConfigError::Invalid {
             file: file.to_owned(),
             problems: vec![problem],
         })?;
-        let config = read(&document.root(), base);
+        let config = read_config(&document.root(), base);
         match (config, document.into_problems()) {
             (Some(config), problems) if problems.is_empty() => Ok(config),
-            (_, problems) => Err(ConfigError::Wrong { file: file.to_owned(), problems }),
+            (_, problems) => Err(ConfigError::Invalid { file: file.to_owned(), problems }),
         }
     }
 
@@ -130,7 +134,7 @@ impl NodeConfig {
             "[node]\nid = {}\nname = {}\nfolder = {}\n",
             self.id.0,
             quoted(&self.name),
-            quoted(&self.folder.to_string_lossy()),
+            quoted(&self.data_directory.to_string_lossy()),
         );
         if !self.is_arbiter() {
             let listen: Vec<String> =
@@ -138,8 +142,8 @@ impl NodeConfig {
             text += &format!("\n[smb]\nlisten = [{}]\n", listen.join(", "));
         }
         text += &format!("\n[cluster]\nlisten = \"{}\"\n", self.peer_listen);
-        if let Some(folder) = &self.certificates {
-            text += &format!("certificates = {}\n", quoted(&folder.to_string_lossy()));
+        if let Some(directory) = &self.certificates {
+            text += &format!("certificates = {}\n", quoted(&directory.to_string_lossy()));
         }
         if !self.delegation {
             text += "delegation = false\n";
@@ -180,55 +184,56 @@ fn quoted(text: &str) -> String {
 }
 
 /// Reads the whole file. Problems are recorded in the document.
-fn read(root: &Section<'_>, base: &Path) -> Option<NodeConfig> {
+fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let node = root.section("node");
     let id = node.required("id", |v| v.number(1..=u64::from(u16::MAX))).map(NodeId);
     let name = node.optional("name", |v| v.text());
-    let folder = node.required("folder", |v| v.path(base));
-    node.finish();
+    let data_directory = node.required("folder", |v| v.path(base));
+    node.reject_unknown_keys();
 
     let cluster = root.section("cluster");
     let peer_listen = cluster.required("listen", |v| v.node_address());
-    let plain = cluster.absent("certificates");
+    let is_plain_text = cluster.is_absent("certificates");
     let certificates = cluster.optional("certificates", |v| v.path(base));
     let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(true);
-    let (peers, arbiters) = read_peers(&cluster, plain);
-    cluster.finish();
-    let arbiter = id.is_some_and(|id| arbiters.contains(&id));
+    let (peers, arbiters) = read_peers(&cluster, is_plain_text);
+    cluster.reject_unknown_keys();
+    let is_arbiter = id.is_some_and(|id| arbiters.contains(&id));
 
     let smb = root.section("smb");
     let smb_listen = smb.optional("listen", |v| v.addresses()).or_else(|| {
-        smb.absent("listen").then(|| DEFAULT_SMB_LISTEN.parse().ok().into_iter().collect())
+        smb.is_absent("listen").then(|| DEFAULT_SMB_LISTEN.parse().ok().into_iter().collect())
     });
-    if arbiter && !smb.absent("listen") {
-        smb.wrong("listen", "this node is an arbiter and takes no clients: leave the setting out");
+    if is_arbiter && !smb.is_absent("listen") {
+        smb.reject("listen", "this node is an arbiter and takes no clients: leave the setting out");
     }
-    smb.finish();
+    smb.reject_unknown_keys();
 
     let mut fence = FenceSettings::read(&root.section("fence"));
     let mut snapshots = BTreeMap::new();
-    let volumes = read_volumes(root, base, arbiter, &mut fence, &mut snapshots);
-    let timers = Timers::read(&root.section("timers"));
+    let volumes = read_volumes(root, base, is_arbiter, &mut fence, &mut snapshots);
+    let timers = NodeTimers::read(&root.section("timers"));
     let addresses = root.section("addresses");
-    let carries = !addresses.absent("interface");
+    let has_interface = !addresses.is_absent("interface");
     let address_interface = addresses.optional("interface", |v| interface_name(v.text()?));
-    addresses.finish();
+    addresses.reject_unknown_keys();
     let metrics = MetricsSettings::read(&root.section("metrics"));
     let witness = WitnessSettings::read(&root.section("witness"));
     let testing = root.section("testing");
     let allow_faults = testing.optional("allow_faults", |v| v.flag()).unwrap_or(false);
-    testing.finish();
-    root.finish();
+    testing.reject_unknown_keys();
+    root.reject_unknown_keys();
 
     let id = id?;
-    if (!plain && certificates.is_none()) || (carries && address_interface.is_none()) {
+    if (!is_plain_text && certificates.is_none()) || (has_interface && address_interface.is_none())
+    {
         return None;
     }
     let config = NodeConfig {
         id,
         name: name.unwrap_or_else(|| format!("node{}", id.0)),
-        folder: folder?,
-        smb_listen: if arbiter { Vec::new() } else { smb_listen? },
+        data_directory: data_directory?,
+        smb_listen: if is_arbiter { Vec::new() } else { smb_listen? },
         peer_listen: peer_listen?,
         peers: peers?,
         arbiters,
@@ -244,30 +249,30 @@ fn read(root: &Section<'_>, base: &Path) -> Option<NodeConfig> {
         allow_faults,
     };
     check_membership(&config, &cluster);
-    check_places(&config, root);
+    check_paths_disjoint(&config, root);
     Some(config)
 }
 
 /// Checks that no volume contains another one, or files of the node itself. Clients must reach a
 /// file by one path only, and the files of the node by none.
-fn check_places(config: &NodeConfig, root: &Section<'_>) {
+fn check_paths_disjoint(config: &NodeConfig, root: &ConfigSection<'_>) {
     // Paths are ordered by their components, so that everything within a directory follows it directly.
-    let mut places: Vec<(&Path, Option<VolumeId>, String)> = Vec::new();
+    let mut paths: Vec<(&Path, Option<VolumeId>, String)> = Vec::new();
     for (id, path) in &config.volumes {
-        places.push((path, Some(*id), format!("volume {}", id.0)));
+        paths.push((path, Some(*id), format!("volume {}", id.0)));
     }
-    places.push((&config.folder, None, "node.folder".to_owned()));
+    paths.push((&config.data_directory, None, "node.folder".to_owned()));
     if let Some(path) = &config.certificates {
-        places.push((path, None, "cluster.certificates".to_owned()));
+        paths.push((path, None, "cluster.certificates".to_owned()));
     }
-    places.sort_by_key(|(path, ..)| *path);
+    paths.sort_by_key(|(path, ..)| *path);
     let mut outer: Option<(&Path, VolumeId)> = None;
-    for (inner, volume, what) in places {
+    for (inner, volume, description) in paths {
         match outer {
-            Some((path, id)) if inner.starts_with(path) => root.wrong(
+            Some((path, id)) if inner.starts_with(path) => root.reject(
                 "volume",
                 &format!(
-                    "{what} ({}) lies in volume {} ({}), where clients could reach it: give it a \
+                    "{description} ({}) lies in volume {} ({}), where clients could reach it: give it a \
                      place of its own",
                     inner.display(),
                     id.0,
@@ -281,23 +286,23 @@ fn check_places(config: &NodeConfig, root: &Section<'_>) {
 
 /// Checks a name by the kernel's rules for interfaces.
 fn interface_name(name: String) -> Result<String, String> {
-    let fits = name.len() < 16 && !name.chars().any(|c| c.is_whitespace() || "/:".contains(c));
-    match fits {
+    let is_valid = name.len() < 16 && !name.chars().any(|c| c.is_whitespace() || "/:".contains(c));
+    match is_valid {
         true => Ok(name),
         false => Err(format!("«{name}» names no interface; `ip link` lists them: \"eth0\"")),
     }
 }
 
-/// Reads the peers, and the arbiters among them. `plain` is true if there are no certificates.
+/// Reads the peers, and the arbiters among them. `is_plain_text` is true if there are no certificates.
 fn read_peers(
-    cluster: &Section<'_>,
-    plain: bool,
+    cluster: &ConfigSection<'_>,
+    is_plain_text: bool,
 ) -> (Option<BTreeMap<NodeId, SocketAddr>>, BTreeSet<NodeId>) {
     let mut peers = BTreeMap::new();
     let mut arbiters = BTreeSet::new();
     let entries = cluster.sections("peer");
     if entries.is_empty() {
-        cluster.wrong(
+        cluster.reject(
             "peer",
             "name every node of the cluster, this one included: \
              [[cluster.peer]] with id = 1 and address = \"127.0.0.1:14451\"",
@@ -311,15 +316,15 @@ fn read_peers(
         match entry.optional("role", |v| v.text()).as_deref() {
             Some("arbiter") => arbiters.extend(id),
             Some("storage") | None => {}
-            Some(_) => entry.wrong(
+            Some(_) => entry.reject(
                 "role",
                 "write \"storage\" for a node that serves clients, as nodes do if this is left out, \
                  or \"arbiter\" for one that only votes",
             ),
         }
         if let (Some(id), Some(address)) = (id, address) {
-            if plain && !address.ip().is_loopback() {
-                entry.wrong(
+            if is_plain_text && !address.ip().is_loopback() {
+                entry.reject(
                     "address",
                     "without certificates nodes talk in plain text, and only over loopback: add \
                      certificates = \"/etc/holdfast/certificates\" to [cluster] (see `holdfast \
@@ -328,36 +333,41 @@ fn read_peers(
                 );
             }
             if !addresses.insert(address) {
-                entry
-                    .wrong("address", &format!("{address} is used by two nodes; each has its own"));
+                entry.reject(
+                    "address",
+                    &format!("{address} is used by two nodes; each has its own"),
+                );
             }
             if peers.insert(id, address).is_some() {
-                entry.wrong("id", &format!("node {} is listed twice; each has its own id", id.0));
+                entry.reject("id", &format!("node {} is listed twice; each has its own id", id.0));
             }
         }
-        entry.finish();
+        entry.reject_unknown_keys();
     }
     if entries.len() > NODES_MAX {
         cluster
-            .wrong("peer", &format!("{} nodes; a cluster has at most {NODES_MAX}", entries.len()));
+            .reject("peer", &format!("{} nodes; a cluster has at most {NODES_MAX}", entries.len()));
     }
     (Some(peers), arbiters)
 }
 
 fn read_volumes(
-    root: &Section<'_>,
+    root: &ConfigSection<'_>,
     base: &Path,
-    arbiter: bool,
+    is_arbiter: bool,
     fence: &mut Option<FenceSettings>,
     snapshots: &mut BTreeMap<VolumeId, SnapshotPattern>,
 ) -> Option<BTreeMap<VolumeId, PathBuf>> {
     let mut volumes = BTreeMap::new();
     let entries = root.sections("volume");
-    if arbiter && !entries.is_empty() {
-        root.wrong("volume", "this node is an arbiter and holds no storage: leave the volumes out");
+    if is_arbiter && !entries.is_empty() {
+        root.reject(
+            "volume",
+            "this node is an arbiter and holds no storage: leave the volumes out",
+        );
     }
-    if entries.is_empty() && !arbiter {
-        root.wrong(
+    if entries.is_empty() && !is_arbiter {
+        root.reject(
             "volume",
             "say where the shared storage lies on this host: [[volume]] with id = 1 and \
              path = \"/srv/holdfast\"",
@@ -370,29 +380,32 @@ fn read_volumes(
         if let (Some(id), Some(path)) = (id, path)
             && volumes.insert(id, path).is_some()
         {
-            entry.wrong("id", &format!("volume {} is listed twice; each has its own id", id.0));
+            entry.reject("id", &format!("volume {} is listed twice; each has its own id", id.0));
         }
         let pattern = |text: String| {
             SnapshotPattern::parse(&text)
-                .map_err(|why| format!("{why}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
+                .map_err(|reason| format!("{reason}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
         };
         let pattern = entry.optional("snapshots", |v| pattern(v.text()?));
         snapshots.extend(id.zip(pattern));
-        let own = entry.section("fence");
-        if !entry.absent("fence") {
+        let fence_section = entry.section("fence");
+        if !entry.is_absent("fence") {
             // The section is checked even if it cannot be stored, so that all problems are reported at once.
-            let mut unkept = FenceSettings::default();
-            fence.as_mut().unwrap_or(&mut unkept).read_volume(id.unwrap_or_default(), &own);
+            let mut discarded = FenceSettings::default();
+            fence
+                .as_mut()
+                .unwrap_or(&mut discarded)
+                .read_volume(id.unwrap_or_default(), &fence_section);
         }
-        entry.finish();
+        entry.reject_unknown_keys();
     }
     Some(volumes)
 }
 
 /// Checks that the node is one of the peers, with the address at which it listens.
-fn check_membership(config: &NodeConfig, cluster: &Section<'_>) {
+fn check_membership(config: &NodeConfig, cluster: &ConfigSection<'_>) {
     match config.peers.get(&config.id) {
-        None => cluster.wrong(
+        None => cluster.reject(
             "peer",
             &format!(
                 "this node is number {0}, and no [[cluster.peer]] has id = {0}; every node is \
@@ -400,7 +413,7 @@ fn check_membership(config: &NodeConfig, cluster: &Section<'_>) {
                 config.id.0
             ),
         ),
-        Some(address) if *address != config.peer_listen => cluster.wrong(
+        Some(address) if *address != config.peer_listen => cluster.reject(
             "listen",
             &format!(
                 "this node listens on {}, but its own [[cluster.peer]] says {address}, where the \

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 /// One problem that must be fixed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Problem {
+pub struct ConfigProblem {
     /// Number of the line, from 1.
     pub line: usize,
     /// The setting, with its sections: `smb.listen`. Empty if the file is not TOML.
     pub setting: String,
     /// Description of the problem, with a remedy.
-    pub what: String,
+    pub message: String,
 }
 
 /// Reason why a configuration file cannot be used.
@@ -22,11 +22,11 @@ pub enum ConfigError {
     #[error("{}: {error}{}", file.display(), remedy(error))]
     Unreadable { file: PathBuf, error: std::io::Error },
     /// The file has problems that must be fixed.
-    #[error("{}", Listed { file, problems })]
-    Wrong {
+    #[error("{}", ProblemList { file, problems })]
+    Invalid {
         file: PathBuf,
         /// At least one, in the order of lines.
-        problems: Vec<Problem>,
+        problems: Vec<ConfigProblem>,
     },
 }
 
@@ -42,12 +42,12 @@ fn remedy(error: &std::io::Error) -> &'static str {
 }
 
 /// Prints one line for each problem, in a form that editors recognise.
-struct Listed<'a> {
+struct ProblemList<'a> {
     file: &'a PathBuf,
-    problems: &'a [Problem],
+    problems: &'a [ConfigProblem],
 }
 
-impl fmt::Display for Listed<'_> {
+impl fmt::Display for ProblemList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, problem) in self.problems.iter().enumerate() {
             if index > 0 {
@@ -57,7 +57,7 @@ impl fmt::Display for Listed<'_> {
             if !problem.setting.is_empty() {
                 write!(f, "{}: ", problem.setting)?;
             }
-            write!(f, "{}", problem.what)?;
+            write!(f, "{}", problem.message)?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Reads settings from a TOML document, and records every problem with its line.
 //!
-//! A [`Section`] remembers which settings were read. [`Section::finish`] reports all others in the
+//! A [`ConfigSection`] remembers which settings were read. [`ConfigSection::reject_unknown_keys`] reports all others in the
 //! file. Reading continues after a problem, so that all of them are reported.
 
 use std::cell::RefCell;
@@ -12,43 +12,43 @@ use holdfast_input::LineIndex;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::problem::Problem;
-use super::suggestion::{elsewhere, nearest};
+use super::problem::ConfigProblem;
+use super::suggestion::{closest_match, misplaced_setting_hint};
 
 /// A parsed file, and its problems so far.
-pub struct Document<'t> {
+pub struct ConfigDocument<'t> {
     lines: LineIndex,
     table: Spanned<DeTable<'t>>,
-    problems: RefCell<Vec<Problem>>,
+    problems: RefCell<Vec<ConfigProblem>>,
 }
 
-impl<'t> Document<'t> {
+impl<'t> ConfigDocument<'t> {
     /// Parses a file. Fails if the text is not TOML.
-    pub fn parse(text: &'t str) -> Result<Document<'t>, Problem> {
+    pub fn parse(text: &'t str) -> Result<ConfigDocument<'t>, ConfigProblem> {
         let lines = LineIndex::new(text);
         let table = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let line = lines.line_of(offset);
             let message = holdfast_input::explain_syntax_error(text, offset, error.message());
-            let what = syntax_problem(text, line, &message);
-            Problem { line, setting: String::new(), what }
+            let explanation = syntax_problem(text, line, &message);
+            ConfigProblem { line, setting: String::new(), message: explanation }
         })?;
-        Ok(Document { lines, table, problems: RefCell::default() })
+        Ok(ConfigDocument { lines, table, problems: RefCell::default() })
     }
 
     /// The whole file as a section.
-    pub fn root(&self) -> Section<'_> {
-        Section {
+    pub fn root(&self) -> ConfigSection<'_> {
+        ConfigSection {
             document: self,
             name: String::new(),
             table: Some(self.table.get_ref()),
             line: 1,
-            asked: RefCell::default(),
+            known_keys: RefCell::default(),
         }
     }
 
     /// All recorded problems, in the order of lines.
-    pub fn into_problems(self) -> Vec<Problem> {
+    pub fn into_problems(self) -> Vec<ConfigProblem> {
         let mut problems = self.problems.into_inner();
         problems.sort_by_key(|problem| problem.line);
         problems
@@ -72,26 +72,30 @@ fn syntax_problem(text: &str, line: usize, message: &str) -> String {
 }
 
 /// A `[section]`, which may be missing from the file.
-pub struct Section<'d> {
-    document: &'d Document<'d>,
+pub struct ConfigSection<'d> {
+    document: &'d ConfigDocument<'d>,
     /// Name with the sections above, joined by dots. Empty for the file itself.
     name: String,
     table: Option<&'d DeTable<'d>>,
     /// Line of the section. If it is missing, that of the section above it.
     line: usize,
-    asked: RefCell<Vec<&'static str>>,
+    known_keys: RefCell<Vec<&'static str>>,
 }
 
-impl<'d> Section<'d> {
+impl<'d> ConfigSection<'d> {
     /// Reads a setting that must exist. `None` if it is missing or wrong, which is recorded.
     pub fn required<T>(
         &self,
         key: &'static str,
-        read: impl FnOnce(&Value<'d>) -> Result<T, String>,
+        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, String>,
     ) -> Option<T> {
-        if self.absent(key) {
-            self.asked.borrow_mut().push(key);
-            self.note(self.line, key, "this setting is needed and is not there".to_owned());
+        if self.is_absent(key) {
+            self.known_keys.borrow_mut().push(key);
+            self.record_problem(
+                self.line,
+                key,
+                "this setting is needed and is not there".to_owned(),
+            );
             return None;
         }
         self.optional(key, read)
@@ -101,41 +105,45 @@ impl<'d> Section<'d> {
     pub fn optional<T>(
         &self,
         key: &'static str,
-        read: impl FnOnce(&Value<'d>) -> Result<T, String>,
+        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, String>,
     ) -> Option<T> {
-        self.asked.borrow_mut().push(key);
+        self.known_keys.borrow_mut().push(key);
         let (line, value) = self.entry(key)?;
-        match read(&Value(value)) {
+        match read(&ConfigValue(value)) {
             Ok(value) => Some(value),
-            Err(what) => {
-                self.note(line, key, what);
+            Err(message) => {
+                self.record_problem(line, key, message);
                 None
             }
         }
     }
 
     /// True if the setting is missing.
-    pub fn absent(&self, key: &str) -> bool {
+    pub fn is_absent(&self, key: &str) -> bool {
         self.entry(key).is_none()
     }
 
     /// The section `[key]` below this one.
-    pub fn section(&self, key: &'static str) -> Section<'d> {
-        self.asked.borrow_mut().push(key);
+    pub fn section(&self, key: &'static str) -> ConfigSection<'d> {
+        self.known_keys.borrow_mut().push(key);
         let (line, table) = match self.entry(key) {
             None => (self.line, None),
             Some((line, DeValue::Table(table))) => (line, Some(table)),
             Some((line, _)) => {
-                self.note(line, key, format!("this is a section: write [{}]", self.full(key)));
+                self.record_problem(
+                    line,
+                    key,
+                    format!("this is a section: write [{}]", self.qualified_name(key)),
+                );
                 (line, None)
             }
         };
-        self.below(key, line, table)
+        self.subsection(key, line, table)
     }
 
     /// The sections `[[key]]` below this one, in the file's order.
-    pub fn sections(&self, key: &'static str) -> Vec<Section<'d>> {
-        self.asked.borrow_mut().push(key);
+    pub fn sections(&self, key: &'static str) -> Vec<ConfigSection<'d>> {
+        self.known_keys.borrow_mut().push(key);
         match self.entry(key) {
             None => Vec::new(),
             Some((_, DeValue::Array(entries))) => entries
@@ -144,18 +152,22 @@ impl<'d> Section<'d> {
                     let line = self.document.line_of(entry.span().start);
                     let table = entry.get_ref().as_table();
                     if table.is_none() {
-                        self.note(line, key, format!("write [[{}]] for each", self.full(key)));
+                        self.record_problem(
+                            line,
+                            key,
+                            format!("write [[{}]] for each", self.qualified_name(key)),
+                        );
                     }
-                    table.map(|table| self.below(key, line, Some(table)))
+                    table.map(|table| self.subsection(key, line, Some(table)))
                 })
                 .collect(),
             Some((line, _)) => {
-                self.note(
+                self.record_problem(
                     line,
                     key,
                     format!(
                         "there may be several: write [[{}]], with two brackets",
-                        self.full(key)
+                        self.qualified_name(key)
                     ),
                 );
                 Vec::new()
@@ -164,26 +176,33 @@ impl<'d> Section<'d> {
     }
 
     /// Records that a setting contradicts another one.
-    pub fn wrong(&self, key: &'static str, what: &str) {
+    pub fn reject(&self, key: &'static str, message: &str) {
         let line = self.entry(key).map_or(self.line, |(line, _)| line);
-        self.note(line, key, what.to_owned());
+        self.record_problem(line, key, message.to_owned());
     }
 
     /// Records every setting in the file that was not read.
-    pub fn finish(&self) {
+    pub fn reject_unknown_keys(&self) {
         let Some(table) = self.table else { return };
-        let asked = self.asked.borrow();
+        let known_keys = self.known_keys.borrow();
         for key in table.keys() {
             let name: &str = key.get_ref();
-            if asked.contains(&name) {
+            if known_keys.contains(&name) {
                 continue;
             }
-            let what = match (elsewhere(&self.full(name)), nearest(name, &asked)) {
+            let message = match (
+                misplaced_setting_hint(&self.qualified_name(name)),
+                closest_match(name, &known_keys),
+            ) {
                 (Some(remedy), _) => remedy.to_owned(),
-                (None, Some(meant)) => format!("there is no such setting; did you mean «{meant}»?"),
-                (None, None) => format!("there is no such setting; there are {}", asked.join(", ")),
+                (None, Some(suggestion)) => {
+                    format!("there is no such setting; did you mean «{suggestion}»?")
+                }
+                (None, None) => {
+                    format!("there is no such setting; there are {}", known_keys.join(", "))
+                }
             };
-            self.note(self.document.line_of(key.span().start), name, what);
+            self.record_problem(self.document.line_of(key.span().start), name, message);
         }
     }
 
@@ -193,44 +212,57 @@ impl<'d> Section<'d> {
         Some((self.document.line_of(name.span().start), value.get_ref()))
     }
 
-    fn below(&self, key: &str, line: usize, table: Option<&'d DeTable<'d>>) -> Section<'d> {
-        Section {
+    fn subsection(
+        &self,
+        key: &str,
+        line: usize,
+        table: Option<&'d DeTable<'d>>,
+    ) -> ConfigSection<'d> {
+        ConfigSection {
             document: self.document,
-            name: self.full(key),
+            name: self.qualified_name(key),
             table,
             line,
-            asked: RefCell::default(),
+            known_keys: RefCell::default(),
         }
     }
 
-    fn full(&self, key: &str) -> String {
+    fn qualified_name(&self, key: &str) -> String {
         if self.name.is_empty() { key.to_owned() } else { format!("{}.{key}", self.name) }
     }
 
-    fn note(&self, line: usize, key: &str, what: String) {
-        self.document.problems.borrow_mut().push(Problem { line, setting: self.full(key), what });
+    fn record_problem(&self, line: usize, key: &str, message: String) {
+        self.document.problems.borrow_mut().push(ConfigProblem {
+            line,
+            setting: self.qualified_name(key),
+            message,
+        });
     }
 }
 
 /// Value of a setting. The error of each method describes valid values.
-pub struct Value<'d>(&'d DeValue<'d>);
+pub struct ConfigValue<'d>(&'d DeValue<'d>);
 
-impl Value<'_> {
+impl ConfigValue<'_> {
     /// A whole number within `range`.
     pub fn number(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
-        let wanted = format!("a whole number from {} to {}", range.start(), range.end());
-        let written =
-            self.0.as_integer().ok_or_else(|| format!("{} is not {wanted}", self.kind()))?;
+        let expected = format!("a whole number from {} to {}", range.start(), range.end());
+        let written = self
+            .0
+            .as_integer()
+            .ok_or_else(|| format!("{} is not {expected}", self.type_description()))?;
         let digits: String = written.as_str().chars().filter(|c| !matches!(c, '_' | '+')).collect();
         u64::from_str_radix(&digits, written.radix())
             .ok()
             .filter(|number| range.contains(number))
-            .ok_or_else(|| format!("{} is not {wanted}", written.as_str()))
+            .ok_or_else(|| format!("{} is not {expected}", written.as_str()))
     }
 
     /// True or false.
     pub fn flag(&self) -> Result<bool, String> {
-        self.0.as_bool().ok_or_else(|| format!("{} is neither true nor false", self.kind()))
+        self.0
+            .as_bool()
+            .ok_or_else(|| format!("{} is neither true nor false", self.type_description()))
     }
 
     /// Text that is not empty.
@@ -238,7 +270,7 @@ impl Value<'_> {
         match self.0.as_str() {
             Some("") => Err("it is empty".to_owned()),
             Some(text) => Ok(text.to_owned()),
-            None => Err(format!("{} is not text in quotes", self.kind())),
+            None => Err(format!("{} is not text in quotes", self.type_description())),
         }
     }
 
@@ -257,7 +289,7 @@ impl Value<'_> {
     /// An address with its port.
     pub fn address(&self) -> Result<SocketAddr, String> {
         let text = self.text()?;
-        let address: SocketAddr = text.parse().map_err(|_| not_an_address(&text))?;
+        let address: SocketAddr = text.parse().map_err(|_| invalid_address_message(&text))?;
         if address.port() == 0 { Err("port 0 names no port".to_owned()) } else { Ok(address) }
     }
 
@@ -278,7 +310,7 @@ impl Value<'_> {
         let Some(list) = self.0.as_array() else {
             return Err(format!(
                 "{} is not a list of addresses: [\"127.0.0.1:4451\"]",
-                self.kind()
+                self.type_description()
             ));
         };
         if list.is_empty() {
@@ -286,15 +318,15 @@ impl Value<'_> {
                 "the list is empty; name at least one address: [\"127.0.0.1:4451\"]".to_owned()
             );
         }
-        list.iter().map(|entry| Value(entry.get_ref()).address()).collect()
+        list.iter().map(|entry| ConfigValue(entry.get_ref()).address()).collect()
     }
 
     /// A list of strings, which may be empty.
-    pub fn words(&self) -> Result<Vec<String>, String> {
+    pub fn strings(&self) -> Result<Vec<String>, String> {
         let Some(list) = self.0.as_array() else {
             return Err(format!(
                 "{} is not a list of words: [\"/usr/local/sbin/cut-off\", \"now\"]",
-                self.kind()
+                self.type_description()
             ));
         };
         let word = |entry: &DeValue<'_>| match entry.as_str() {
@@ -314,25 +346,31 @@ impl Value<'_> {
     }
 
     /// The names and values of a table whose names are not known in advance.
-    pub fn entries(&self) -> Result<Vec<(&str, Value<'_>)>, String> {
+    pub fn entries(&self) -> Result<Vec<(&str, ConfigValue<'_>)>, String> {
         let Some(table) = self.0.as_table() else {
-            return Err(format!("{} is not a table: {{ name = \"value\" }}", self.kind()));
+            return Err(format!(
+                "{} is not a table: {{ name = \"value\" }}",
+                self.type_description()
+            ));
         };
-        Ok(table.iter().map(|(name, value)| (&**name.get_ref(), Value(value.get_ref()))).collect())
+        Ok(table
+            .iter()
+            .map(|(name, value)| (&**name.get_ref(), ConfigValue(value.get_ref())))
+            .collect())
     }
 
-    fn kind(&self) -> String {
+    fn type_description(&self) -> String {
         format!("this {}", self.0.type_str())
     }
 }
 
 /// Explains what is wrong with the text of an address.
-fn not_an_address(text: &str) -> String {
+fn invalid_address_message(text: &str) -> String {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     let is_name = !host.contains(':') && host.contains(|c: char| c.is_ascii_alphabetic());
-    let what = match is_name {
+    let message = match is_name {
         true => "is a host name, which nodes do not look up: write an IP address with a port",
         false => "is not an address with a port",
     };
-    format!("\"{text}\" {what}, such as \"192.0.2.1:445\" or \"[2001:db8::1]:445\"")
+    format!("\"{text}\" {message}, such as \"192.0.2.1:445\" or \"[2001:db8::1]:445\"")
 }

@@ -1,10 +1,10 @@
 //! Suggestions for names that do not exist.
 
-/// The known name that is most similar to `written`, if it is similar enough to be meant.
-pub fn nearest<'a>(written: &str, known: &[&'a str]) -> Option<&'a str> {
+/// The known name that is most similar to `input`, if it is similar enough to be meant.
+pub fn closest_match<'a>(input: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
-        .map(|name| (distance(written, name), *name))
+        .map(|name| (distance(input, name), *name))
         .filter(|(distance, name)| *distance <= 1 + name.len() / 4)
         .min()
         .map(|(_, name)| name)
@@ -12,7 +12,7 @@ pub fn nearest<'a>(written: &str, known: &[&'a str]) -> Option<&'a str> {
 
 /// Explains where something is set that people look for in the configuration file. `name` is the
 /// name of a section, with those above it.
-pub fn elsewhere(name: &str) -> Option<&'static str> {
+pub fn misplaced_setting_hint(name: &str) -> Option<&'static str> {
     Some(match name {
         "share" | "shares" => {
             "shares belong to the cluster, not to this file: `holdfast share add NAME` adds one"
@@ -54,11 +54,11 @@ mod tests {
 
     #[test]
     fn only_near_names_are_suggested() {
-        assert_eq!(nearest("foldr", &["id", "folder", "name"]), Some("folder"));
+        assert_eq!(closest_match("foldr", &["id", "folder", "name"]), Some("folder"));
         assert_eq!(
-            nearest("node_lease", &["node_lease_ms", "heartbeat_ms"]),
+            closest_match("node_lease", &["node_lease_ms", "heartbeat_ms"]),
             Some("node_lease_ms")
         );
-        assert_eq!(nearest("colour", &["id", "folder", "name"]), None);
+        assert_eq!(closest_match("colour", &["id", "folder", "name"]), None);
     }
 }

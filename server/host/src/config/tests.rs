@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) const GOOD: &str = r#"
+pub(super) const VALID_CONFIG: &str = r#"
 [node]
 id = 1
 folder = "node1"
@@ -29,27 +29,27 @@ path = "/srv/volume"
 pub(super) fn problems(text: &str) -> Vec<String> {
     match NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), text) {
         Ok(_) => Vec::new(),
-        Err(ConfigError::Wrong { problems, .. }) => {
-            problems.iter().map(|p| format!("{}: {}: {}", p.line, p.setting, p.what)).collect()
+        Err(ConfigError::Invalid { problems, .. }) => {
+            problems.iter().map(|p| format!("{}: {}: {}", p.line, p.setting, p.message)).collect()
         }
         Err(error) => vec![error.to_string()],
     }
 }
 
 #[track_caller]
-pub(super) fn refused(text: &str, beginning: &str) {
+pub(super) fn assert_refused(text: &str, prefix: &str) {
     let found = problems(text);
-    assert!(found.iter().any(|p| p.starts_with(beginning)), "no «{beginning}» in {found:#?}");
+    assert!(found.iter().any(|p| p.starts_with(prefix)), "no «{prefix}» in {found:#?}");
 }
 
 #[test]
 fn a_good_file_is_read_and_written_back() {
-    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), GOOD).unwrap();
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), VALID_CONFIG).unwrap();
     assert_eq!(config.id, NodeId(1));
     assert_eq!(config.name, "node1");
-    assert_eq!(config.folder, Path::new("/etc/holdfast/node1"));
+    assert_eq!(config.data_directory, Path::new("/etc/holdfast/node1"));
     assert_eq!(config.peers.len(), 2);
-    assert_eq!(config.timers, Timers::default());
+    assert_eq!(config.timers, NodeTimers::default());
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
 }
@@ -57,8 +57,8 @@ fn a_good_file_is_read_and_written_back() {
 #[test]
 fn delegation_is_on_unless_it_is_switched_off() {
     let path = Path::new("/etc/holdfast/node.toml");
-    assert!(NodeConfig::parse(path, GOOD).unwrap().delegation);
-    let text = GOOD.replace("[cluster]", "[cluster]\ndelegation = false");
+    assert!(NodeConfig::parse(path, VALID_CONFIG).unwrap().delegation);
+    let text = VALID_CONFIG.replace("[cluster]", "[cluster]\ndelegation = false");
     let config = NodeConfig::parse(path, &text).unwrap();
     assert!(!config.delegation);
     assert_eq!(NodeConfig::parse(path, &config.to_toml()).unwrap(), config);
@@ -66,11 +66,11 @@ fn delegation_is_on_unless_it_is_switched_off() {
 
 #[test]
 fn data_directory_and_volumes_must_not_contain_each_other() {
-    let inside = GOOD.replace("folder = \"node1\"", "folder = \"/srv/volume/node1\"");
-    refused(&inside, "20: volume: node.folder (/srv/volume/node1) lies in volume 1");
-    let second = format!("{GOOD}\n[[volume]]\nid = 2\npath = \"/srv/volume/b\"\n");
-    refused(&second, "20: volume: volume 2 (/srv/volume/b) lies in volume 1");
-    let beside = format!("{GOOD}\n[[volume]]\nid = 2\npath = \"/srv/volume2\"\n");
+    let inside = VALID_CONFIG.replace("folder = \"node1\"", "folder = \"/srv/volume/node1\"");
+    assert_refused(&inside, "20: volume: node.folder (/srv/volume/node1) lies in volume 1");
+    let second = format!("{VALID_CONFIG}\n[[volume]]\nid = 2\npath = \"/srv/volume/b\"\n");
+    assert_refused(&second, "20: volume: volume 2 (/srv/volume/b) lies in volume 1");
+    let beside = format!("{VALID_CONFIG}\n[[volume]]\nid = 2\npath = \"/srv/volume2\"\n");
     assert_eq!(problems(&beside), [""; 0]);
 }
 
@@ -78,98 +78,108 @@ fn data_directory_and_volumes_must_not_contain_each_other() {
 fn a_volume_may_have_snapshots() {
     let with = |pattern: &str| {
         let path = "path = \"/srv/volume\"";
-        GOOD.replace(path, &format!("{path}\nsnapshots = \"{pattern}\""))
+        VALID_CONFIG.replace(path, &format!("{path}\nsnapshots = \"{pattern}\""))
     };
     let good = with(".snapshots/%Y-%m-%dT%H%M%SZ");
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &good).unwrap();
-    assert_eq!(config.snapshots[&VolumeId(1)].own_folder(), ".snapshots");
+    assert_eq!(config.snapshots[&VolumeId(1)].hidden_directory(), ".snapshots");
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one folder");
+    assert_refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one folder");
 }
 
 #[test]
 fn problems_name_line_setting_and_remedy() {
-    refused(&GOOD.replace("id = 1\nfolder", "id = 0\nfolder"), "3: node.id: ");
-    refused(
-        &GOOD.replace("folder", "foldr"),
+    assert_refused(&VALID_CONFIG.replace("id = 1\nfolder", "id = 0\nfolder"), "3: node.id: ");
+    assert_refused(
+        &VALID_CONFIG.replace("folder", "foldr"),
         "4: node.foldr: there is no such setting; did you mean «folder»?",
     );
-    refused(
-        &GOOD.replace("listen = [\"127.0.0.1:4451\"]", "listen = [\"here\"]"),
+    assert_refused(
+        &VALID_CONFIG.replace("listen = [\"127.0.0.1:4451\"]", "listen = [\"here\"]"),
         "7: smb.listen: ",
     );
-    refused(
-        &GOOD.replace("127.0.0.2:14451", "10.0.0.2:14451"),
+    assert_refused(
+        &VALID_CONFIG.replace("127.0.0.2:14451", "10.0.0.2:14451"),
         "18: cluster.peer.address: without certificates",
     );
-    refused(
-        &GOOD.replace("listen = \"127.0.0.1:14451\"", "listen = \"127.0.0.1:9\""),
+    assert_refused(
+        &VALID_CONFIG.replace("listen = \"127.0.0.1:14451\"", "listen = \"127.0.0.1:9\""),
         "10: cluster.listen: ",
     );
-    refused(
-        &GOOD.replace("[node]", "[nod]"),
+    assert_refused(
+        &VALID_CONFIG.replace("[node]", "[nod]"),
         "2: nod: there is no such setting; did you mean «node»?",
     );
-    refused("[node", "1: ");
-    refused("", "1: node.id: ");
-    refused(&format!("{GOOD}\n[timers]\nelection_max_ms = 900\n"), "25: timers.election_max_ms: ");
-    refused(&format!("{GOOD}\n[timers]\nheartbeat_ms = 200\n"), "25: timers.heartbeat_ms: ");
-    refused(
-        &format!("{GOOD}\n[timers]\nstorage_failover_ms = 5000\n"),
+    assert_refused("[node", "1: ");
+    assert_refused("", "1: node.id: ");
+    assert_refused(
+        &format!("{VALID_CONFIG}\n[timers]\nelection_max_ms = 900\n"),
+        "25: timers.election_max_ms: ",
+    );
+    assert_refused(
+        &format!("{VALID_CONFIG}\n[timers]\nheartbeat_ms = 200\n"),
+        "25: timers.heartbeat_ms: ",
+    );
+    assert_refused(
+        &format!("{VALID_CONFIG}\n[timers]\nstorage_failover_ms = 5000\n"),
         "25: timers.storage_failover_ms: ",
     );
 }
 
 #[test]
 fn the_peer_address_must_be_specific_and_the_client_address_need_not() {
-    let listen = GOOD.replace("listen = \"127.0.0.1:14451\"", "listen = \"0.0.0.0:14451\"");
-    refused(&listen, "10: cluster.listen: 0.0.0.0:14451 means every address of a host");
+    let listen = VALID_CONFIG.replace("listen = \"127.0.0.1:14451\"", "listen = \"0.0.0.0:14451\"");
+    assert_refused(&listen, "10: cluster.listen: 0.0.0.0:14451 means every address of a host");
     for every in ["0.0.0.0:14451", "[::]:14451", "[::ffff:0.0.0.0]:14451"] {
-        let told = "18: cluster.peer.address: ";
-        refused(&GOOD.replace("127.0.0.2:14451", every), &format!("{told}{every} means every"));
+        let prefix = "18: cluster.peer.address: ";
+        assert_refused(
+            &VALID_CONFIG.replace("127.0.0.2:14451", every),
+            &format!("{prefix}{every} means every"),
+        );
     }
-    assert_eq!(problems(&GOOD.replace("127.0.0.1:4451", "0.0.0.0:4451")), [""; 0]);
+    assert_eq!(problems(&VALID_CONFIG.replace("127.0.0.1:4451", "0.0.0.0:4451")), [""; 0]);
 }
 
 #[test]
 fn nodes_with_certificates_may_be_on_other_hosts() {
-    let text = GOOD
+    let text = VALID_CONFIG
         .replace("127.0.0.2:14451", "10.0.0.2:14451")
         .replace("[cluster]\n", "[cluster]\ncertificates = \"tls\"\n");
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
     assert_eq!(config.certificates.as_deref(), Some(Path::new("/etc/holdfast/tls")));
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    refused(&text.replace("\"tls\"", "\"\""), "10: cluster.certificates: ");
+    assert_refused(&text.replace("\"tls\"", "\"\""), "10: cluster.certificates: ");
 }
 
 #[test]
 fn an_interface_for_floating_addresses_is_read_and_written_back() {
-    let text = format!("{GOOD}\n[addresses]\ninterface = \"bond0.7\"\n");
+    let text = format!("{VALID_CONFIG}\n[addresses]\ninterface = \"bond0.7\"\n");
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
     assert_eq!(config.address_interface.as_deref(), Some("bond0.7"));
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    refused(&text.replace("bond0.7", "a/b"), "25: addresses.interface: «a/b» names no");
-    refused(&text.replace("interface", "device"), "25: addresses.device: there is no such");
+    assert_refused(&text.replace("bond0.7", "a/b"), "25: addresses.interface: «a/b» names no");
+    assert_refused(&text.replace("interface", "device"), "25: addresses.device: there is no such");
 }
 
 #[test]
 fn metrics_need_an_address_and_a_token() {
-    let text =
-        format!("{GOOD}\n[metrics]\nlisten = \"127.0.0.1:9445\"\ntoken = \"0123456789abcdef\"\n");
+    let text = format!(
+        "{VALID_CONFIG}\n[metrics]\nlisten = \"127.0.0.1:9445\"\ntoken = \"0123456789abcdef\"\n"
+    );
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
     assert!(!format!("{config:?}").contains("0123456789abcdef"), "the token is secret");
-    refused(&text.replace("89abcdef", ""), "26: metrics.token: a token has at least 16");
-    refused(&text.replace("token", "password"), "24: metrics.token: this setting is needed");
+    assert_refused(&text.replace("89abcdef", ""), "26: metrics.token: a token has at least 16");
+    assert_refused(&text.replace("token", "password"), "24: metrics.token: this setting is needed");
 }
 
 #[test]
 fn the_witness_service_has_an_endpoint_mapper_unless_told_otherwise() {
-    let text = format!("{GOOD}\n[witness]\nlisten = \"0.0.0.0:14452\"\n");
+    let text = format!("{VALID_CONFIG}\n[witness]\nlisten = \"0.0.0.0:14452\"\n");
     let mapper = |text: &str| {
         let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), text).unwrap();
         let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
@@ -178,14 +188,17 @@ fn the_witness_service_has_an_endpoint_mapper_unless_told_otherwise() {
     };
     assert_eq!(mapper(&text), Some(135));
     assert_eq!(mapper(&format!("{text}endpoint_mapper_port = 0\n")), None);
-    refused(&text.replace("14452", "135"), "25: witness.listen: this is the port of the endpoint");
-    refused(&text.replace("listen", "port"), "25: witness.port: there is no such setting");
+    assert_refused(
+        &text.replace("14452", "135"),
+        "25: witness.listen: this is the port of the endpoint",
+    );
+    assert_refused(&text.replace("listen", "port"), "25: witness.port: there is no such setting");
 }
 
 #[test]
 fn faults_are_allowed_only_by_an_explicit_setting() {
     let allows = |testing: &str| {
-        let text = format!("{GOOD}\n{testing}");
+        let text = format!("{VALID_CONFIG}\n{testing}");
         let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
         let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
         assert_eq!(again, config);
@@ -193,9 +206,12 @@ fn faults_are_allowed_only_by_an_explicit_setting() {
     };
     assert!(!allows("") && !allows("[testing]\n") && !allows("[testing]\nallow_faults = false\n"));
     assert!(allows("[testing]\nallow_faults = true\n"));
-    refused(&format!("{GOOD}\n[testing]\nallow_faults = \"yes\"\n"), "25: testing.allow_faults: ");
-    refused(
-        &format!("{GOOD}\n[testing]\nallow_fault = true\n"),
+    assert_refused(
+        &format!("{VALID_CONFIG}\n[testing]\nallow_faults = \"yes\"\n"),
+        "25: testing.allow_faults: ",
+    );
+    assert_refused(
+        &format!("{VALID_CONFIG}\n[testing]\nallow_fault = true\n"),
         "25: testing.allow_fault: there is",
     );
 }
@@ -203,22 +219,26 @@ fn faults_are_allowed_only_by_an_explicit_setting() {
 #[test]
 fn an_arbiter_has_neither_clients_nor_volumes() {
     let role = "address = \"127.0.0.1:14451\"\nrole = \"arbiter\"";
-    let text = GOOD.replace("address = \"127.0.0.1:14451\"", role);
-    refused(&text, "7: smb.listen: this node is an arbiter");
-    let told = problems(&text);
-    assert!(told.iter().any(|p| p.contains("volume: this node is an arbiter")), "{told:#?}");
+    let text = VALID_CONFIG.replace("address = \"127.0.0.1:14451\"", role);
+    assert_refused(&text, "7: smb.listen: this node is an arbiter");
+    let reported = problems(&text);
+    assert!(
+        reported.iter().any(|p| p.contains("volume: this node is an arbiter")),
+        "{reported:#?}"
+    );
     let text = text.replace("[smb]\nlisten = [\"127.0.0.1:4451\"]\n", "");
     let text = text.replace("[[volume]]\nid = 1\npath = \"/srv/volume\"\n", "");
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
     assert!(config.is_arbiter() && config.smb_listen.is_empty() && config.volumes.is_empty());
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    refused(&text.replace("\"arbiter\"", "\"judge\""), "13: cluster.peer.role: write");
+    assert_refused(&text.replace("\"arbiter\"", "\"judge\""), "13: cluster.peer.role: write");
 }
 
 #[test]
 fn all_problems_are_reported_at_once() {
-    let text = GOOD.replace("id = 1\nfolder", "id = \"one\"\nfolder").replace("/srv/volume", "");
+    let text =
+        VALID_CONFIG.replace("id = 1\nfolder", "id = \"one\"\nfolder").replace("/srv/volume", "");
     assert_eq!(problems(&text).len(), 2, "{:#?}", problems(&text));
 }
 
@@ -268,9 +288,12 @@ const MISTAKES: &[(&str, &str, &str)] = &[
 
 #[test]
 fn common_mistakes_are_answered_with_a_remedy() {
-    for (good, wrong, answer) in MISTAKES {
-        let found = problems(&GOOD.replace(good, wrong));
-        assert!(found.iter().any(|problem| problem.contains(answer)), "no {answer} in {found:#?}");
+    for (good, wrong, expected) in MISTAKES {
+        let found = problems(&VALID_CONFIG.replace(good, wrong));
+        assert!(
+            found.iter().any(|problem| problem.contains(expected)),
+            "no {expected} in {found:#?}"
+        );
     }
 }
 

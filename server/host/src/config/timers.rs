@@ -3,26 +3,26 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use holdfast_cluster::raft::{NODE_LEASE, NODE_LEASE_RENEWAL, NODE_LEASE_TIMED, Timing};
+use holdfast_cluster::raft::{NODE_LEASE, NODE_LEASE_RENEWAL, NODE_LEASE_TIMED, RaftTiming};
 
-use super::reader::Section;
+use super::reader::ConfigSection;
 
 /// The longest time that clients of a share with timed fencing wait, in milliseconds. It is the sum of:
 ///
 /// - the longest election that is allowed, in which the leader was lost;
 /// - a whole lease, which a new leader has to allow for;
 /// - the time after that lease.
-const TIMED_BUDGET: u128 = 4_000;
+const TIMED_FENCING_BUDGET_MS: u128 = 4_000;
 const _: () = assert!(
     NODE_LEASE.as_millis() - NODE_LEASE_RENEWAL.as_millis()
         + NODE_LEASE.as_millis()
         + NODE_LEASE_TIMED.as_millis()
-        < TIMED_BUDGET
+        < TIMED_FENCING_BUDGET_MS
 );
 
 /// The timers of one node. All nodes of a cluster should have the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Timers {
+pub struct NodeTimers {
     /// Interval between the heartbeats of a leader.
     pub heartbeat: Duration,
     /// Shortest time without a heartbeat after which a follower starts an election. Each time is drawn at random.
@@ -60,13 +60,13 @@ impl Default for StorageTimers {
 const STALL_REPORT_DELAY: Duration = Duration::from_secs(4);
 
 impl StorageTimers {
-    fn read(section: &Section<'_>) -> Option<StorageTimers> {
-        let or = StorageTimers::default();
-        let stall = timer(section, "storage_stall_ms", 1_000..=600_000, or.stall);
-        let failover = timer(section, "storage_failover_ms", 1_000..=86_400_000, or.failover);
-        let call = timer(section, "storage_call_ms", 5_000..=86_400_000, or.call);
+    fn read(section: &ConfigSection<'_>) -> Option<StorageTimers> {
+        let defaults = StorageTimers::default();
+        let stall = timer(section, "storage_stall_ms", 1_000..=600_000, defaults.stall);
+        let failover = timer(section, "storage_failover_ms", 1_000..=86_400_000, defaults.failover);
+        let call = timer(section, "storage_call_ms", 5_000..=86_400_000, defaults.call);
         // A request gives up on a silent node after 10 s.
-        let peer_silence = timer(section, "peer_silence_ms", 2_000..=9_000, or.peer_silence);
+        let peer_silence = timer(section, "peer_silence_ms", 2_000..=9_000, defaults.peer_silence);
         Some(StorageTimers {
             stall: stall?,
             failover: failover?,
@@ -77,12 +77,12 @@ impl StorageTimers {
 
     /// The lines of settings that differ from their defaults. Older versions refuse a file that names them.
     fn to_toml(self) -> String {
-        let or = StorageTimers::default();
+        let defaults = StorageTimers::default();
         let all = [
-            ("storage_stall_ms", self.stall, or.stall),
-            ("storage_failover_ms", self.failover, or.failover),
-            ("storage_call_ms", self.call, or.call),
-            ("peer_silence_ms", self.peer_silence, or.peer_silence),
+            ("storage_stall_ms", self.stall, defaults.stall),
+            ("storage_failover_ms", self.failover, defaults.failover),
+            ("storage_call_ms", self.call, defaults.call),
+            ("peer_silence_ms", self.peer_silence, defaults.peer_silence),
         ];
         let changed = all.into_iter().filter(|(_, value, default)| value != default);
         changed.map(|(key, value, _)| format!("{key} = {}\n", value.as_millis())).collect()
@@ -91,19 +91,19 @@ impl StorageTimers {
 
 /// Reads one timer. None if its value is wrong.
 fn timer(
-    section: &Section<'_>,
+    section: &ConfigSection<'_>,
     key: &'static str,
     millis: RangeInclusive<u64>,
     default: Duration,
 ) -> Option<Duration> {
-    let left_out = section.absent(key);
+    let is_absent = section.is_absent(key);
     let read = section.optional(key, |value| value.number(millis));
-    if left_out { Some(default) } else { read.map(Duration::from_millis) }
+    if is_absent { Some(default) } else { read.map(Duration::from_millis) }
 }
 
-impl Default for Timers {
+impl Default for NodeTimers {
     fn default() -> Self {
-        Timers {
+        NodeTimers {
             heartbeat: Duration::from_millis(50),
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
@@ -112,30 +112,30 @@ impl Default for Timers {
     }
 }
 
-impl From<Timers> for Timing {
-    fn from(Timers { heartbeat, election_min, election_max, .. }: Timers) -> Timing {
-        Timing { heartbeat, election_min, election_max }
+impl From<NodeTimers> for RaftTiming {
+    fn from(NodeTimers { heartbeat, election_min, election_max, .. }: NodeTimers) -> RaftTiming {
+        RaftTiming { heartbeat, election_min, election_max }
     }
 }
 
-impl Timers {
+impl NodeTimers {
     /// Reads the section `[timers]`. Missing settings have their default.
-    pub(super) fn read(section: &Section<'_>) -> Option<Timers> {
-        let or = Timers::default();
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<NodeTimers> {
+        let defaults = NodeTimers::default();
         let timer = |key, default| timer(section, key, 10..=60_000, default);
-        let heartbeat = timer("heartbeat_ms", or.heartbeat);
-        let election_min = timer("election_min_ms", or.election_min);
-        let election_max = timer("election_max_ms", or.election_max);
+        let heartbeat = timer("heartbeat_ms", defaults.heartbeat);
+        let election_min = timer("election_min_ms", defaults.election_min);
+        let election_max = timer("election_max_ms", defaults.election_max);
         let storage = StorageTimers::read(section);
-        section.finish();
-        let timers = Timers {
+        section.reject_unknown_keys();
+        let timers = NodeTimers {
             heartbeat: heartbeat?,
             election_min: election_min?,
             election_max: election_max?,
             storage: storage?,
         };
-        for (key, what) in timers.conflicts() {
-            section.wrong(key, &what);
+        for (key, message) in timers.conflicts() {
+            section.reject(key, &message);
         }
         Some(timers)
     }
@@ -144,26 +144,26 @@ impl Timers {
     pub fn conflicts(&self) -> Vec<(&'static str, String)> {
         let mut conflicts = Vec::new();
         if self.heartbeat * 3 > self.election_min {
-            let what = format!(
+            let message = format!(
                 "{} is too long: two lost heartbeats must not cause an election, so it is at most \
                  a third of election_min_ms, {}",
                 self.heartbeat.as_millis(),
                 self.election_min.as_millis() / 3
             );
-            conflicts.push(("heartbeat_ms", what));
+            conflicts.push(("heartbeat_ms", message));
         }
         if self.election_min >= self.election_max {
-            let what = format!(
+            let message = format!(
                 "{} leaves the nodes no time to differ in, so elections would tie; it must be \
                  longer than election_min_ms, {}",
                 self.election_max.as_millis(),
                 self.election_min.as_millis()
             );
-            conflicts.push(("election_max_ms", what));
+            conflicts.push(("election_max_ms", message));
         }
         let longest = NODE_LEASE.saturating_sub(NODE_LEASE_RENEWAL) / 2;
         if self.election_max > longest {
-            let what = format!(
+            let message = format!(
                 "{} is too long: the node leases of healthy nodes ({} ms, renewed every {} ms) \
                  must outlast the election of a new leader, so it is at most {}",
                 self.election_max.as_millis(),
@@ -171,17 +171,17 @@ impl Timers {
                 NODE_LEASE_RENEWAL.as_millis(),
                 longest.as_millis()
             );
-            conflicts.push(("election_max_ms", what));
+            conflicts.push(("election_max_ms", message));
         }
         let shortest = self.storage.stall + STALL_REPORT_DELAY;
         if self.storage.failover < shortest {
-            let what = format!(
+            let message = format!(
                 "{} is too short: the other nodes need time to notice that their storage is \
                  stalled, too, so it is at least {}",
                 self.storage.failover.as_millis(),
                 shortest.as_millis()
             );
-            conflicts.push(("storage_failover_ms", what));
+            conflicts.push(("storage_failover_ms", message));
         }
         conflicts
     }

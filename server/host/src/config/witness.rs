@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use holdfast_proto::rpc::epm;
 
-use super::reader::Section;
+use super::reader::ConfigSection;
 
 /// Where the witness service listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,20 +16,20 @@ pub struct WitnessSettings {
 
 impl WitnessSettings {
     /// Reads the section. The outer value is None if something is wrong, the inner one if there is no such section.
-    pub(super) fn read(section: &Section<'_>) -> Option<Option<WitnessSettings>> {
-        if section.absent("listen") && section.absent("endpoint_mapper_port") {
-            section.finish();
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<Option<WitnessSettings>> {
+        if section.is_absent("listen") && section.is_absent("endpoint_mapper_port") {
+            section.reject_unknown_keys();
             return Some(None);
         }
         let listen = section.required("listen", |value| value.address());
         let read = section.optional("endpoint_mapper_port", |value| value.number(0..=65_535));
-        let is_wrong = read.is_none() && !section.absent("endpoint_mapper_port");
-        section.finish();
+        let is_invalid = read.is_none() && !section.is_absent("endpoint_mapper_port");
+        section.reject_unknown_keys();
         let port = read.map_or(epm::PORT, |port| port as u16);
         let endpoint_mapper_port = Some(port).filter(|port| *port != 0);
-        let listen = listen.filter(|_| !is_wrong)?;
+        let listen = listen.filter(|_| !is_invalid)?;
         if endpoint_mapper_port == Some(listen.port()) {
-            section.wrong(
+            section.reject(
                 "listen",
                 "this is the port of the endpoint mapper: choose another one, such as 14452",
             );

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
 /// Beginning of a node's trouble report about a fence that cannot work.
-pub const FENCE_TROUBLE: &str = "fence: ";
+pub const FENCE_TROUBLE_PREFIX: &str = "fence: ";
 /// The most proofs that are kept, and also the most failures.
 const RECORDS_MAX: usize = 64;
 
@@ -17,48 +17,48 @@ const RECORDS_MAX: usize = 64;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceRecord {
     /// The incarnation that was fenced.
-    pub life: NodeLife,
+    pub incarnation: NodeIncarnation,
     /// Process id of the incarnation.
     pub pid: u32,
     /// When the proof was requested.
-    pub asked: Duration,
+    pub requested_at: Duration,
     /// Source of the proof.
-    pub means: FenceMeans,
+    pub evidence: FenceEvidence,
 }
 
 /// Source of a proof.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum FenceMeans {
+pub enum FenceEvidence {
     /// The process has ended, and its lock was released.
-    Process(ProcessEnd),
+    Process(ProcessExitTimes),
     /// The host of the incarnation has rebooted since.
     HostRebooted,
     /// The site's fence command has succeeded.
-    Command(CommandProof),
+    Command(FenceCommandRun),
     /// By the time `ended`, the watchdog device must have reset the host.
-    Watchdog { ended: Duration },
+    Watchdog { reset_by: Duration },
 }
 
 /// Times of the end of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ProcessEnd {
+pub struct ProcessExitTimes {
     /// When SIGKILL was sent. `None` if the process had ended before.
-    pub killed: Option<Duration>,
+    pub killed_at: Option<Duration>,
     /// When the process was found to have ended.
-    pub exited: Option<Duration>,
+    pub exited_at: Option<Duration>,
     /// When the lock of the process was found to be free.
-    pub lock_dropped: Option<Duration>,
+    pub lock_released_at: Option<Duration>,
 }
 
 /// A run of the site's command that brought a proof.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CommandProof {
+pub struct FenceCommandRun {
     /// The program, without its arguments.
     pub program: String,
     /// The only volume that the command concerned. `None`: all volumes without a command of their own.
     pub volume: Option<VolumeId>,
-    pub started: Duration,
-    pub ended: Duration,
+    pub started_at: Duration,
+    pub ended_at: Duration,
     /// Always 0, because any other status proves nothing.
     pub exit_status: i32,
     /// Number of this run. Earlier runs brought no proof.
@@ -69,50 +69,58 @@ pub struct CommandProof {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceFailure {
     /// The incarnation that was to be fenced.
-    pub life: NodeLife,
+    pub incarnation: NodeIncarnation,
     /// The only volume that the attempts concerned. `None`: all volumes without a command of their own.
     pub volume: Option<VolumeId>,
     /// Number of attempts.
     pub attempts: u32,
     /// When the last attempt ended.
-    pub last: Duration,
+    pub last_attempt_at: Duration,
     /// Result of the last attempt.
-    pub why: String,
+    pub reason: String,
 }
 
 /// The latest fencings that this process carried out, or tried.
 #[derive(Debug, Default)]
-pub struct FenceLog {
+pub struct FenceHistory {
     records: Mutex<VecDeque<FenceRecord>>,
-    failures: Mutex<BTreeMap<(NodeLife, Option<VolumeId>), FenceFailure>>,
+    failures: Mutex<BTreeMap<(NodeIncarnation, Option<VolumeId>), FenceFailure>>,
     /// Result of the latest check of the fence methods.
     problems: Mutex<Vec<String>>,
 }
 
-impl FenceLog {
+impl FenceHistory {
     /// Records the result of a check of the fence methods, and logs what has changed.
-    pub(super) fn set_problems(&self, problems: Vec<String>) {
-        let before = std::mem::replace(&mut *self.problems.lock(), problems.clone());
-        for problem in problems.iter().filter(|problem| !before.contains(problem)) {
+    pub(super) fn record_check_result(&self, problems: Vec<String>) {
+        let previous = std::mem::replace(&mut *self.problems.lock(), problems.clone());
+        for problem in problems.iter().filter(|problem| !previous.contains(problem)) {
             tracing::error!("this node could not fence another one: {problem}");
         }
-        if problems.is_empty() && !before.is_empty() {
+        if problems.is_empty() && !previous.is_empty() {
             tracing::info!("this node can fence other nodes again");
         }
     }
 
-    /// Why this node could not fence another one now. Each entry begins with [`FENCE_TROUBLE`].
+    /// Why this node could not fence another one now. Each entry begins with [`FENCE_TROUBLE_PREFIX`].
     pub fn troubles(&self) -> Vec<String> {
-        self.problems.lock().iter().map(|problem| format!("{FENCE_TROUBLE}{problem}")).collect()
+        self.problems
+            .lock()
+            .iter()
+            .map(|problem| format!("{FENCE_TROUBLE_PREFIX}{problem}"))
+            .collect()
     }
 
-    pub(super) fn add(&self, record: FenceRecord) {
-        match &record.means {
-            FenceMeans::Command(proof) => {
-                self.failures.lock().remove(&(record.life, proof.volume));
+    pub(super) fn record_proof(&self, record: FenceRecord) {
+        match &record.evidence {
+            FenceEvidence::Command(proof) => {
+                self.failures.lock().remove(&(record.incarnation, proof.volume));
             }
-            FenceMeans::Process(_) | FenceMeans::HostRebooted | FenceMeans::Watchdog { .. } => {
-                self.failures.lock().retain(|(life, _), _| *life != record.life);
+            FenceEvidence::Process(_)
+            | FenceEvidence::HostRebooted
+            | FenceEvidence::Watchdog { .. } => {
+                self.failures
+                    .lock()
+                    .retain(|(incarnation, _), _| *incarnation != record.incarnation);
             }
         }
         let mut records = self.records.lock();
@@ -123,21 +131,24 @@ impl FenceLog {
     }
 
     /// Records an attempt that brought no proof.
-    pub(super) fn add_failure(
+    pub(super) fn record_failure(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         volume: Option<VolumeId>,
         now: Duration,
-        why: String,
+        reason: String,
     ) {
         let mut failures = self.failures.lock();
-        let about = (life, volume);
-        let attempts = failures.get(&about).map_or(0, |failure| failure.attempts) + 1;
-        failures.insert(about, FenceFailure { life, volume, attempts, last: now, why });
+        let key = (incarnation, volume);
+        let attempts = failures.get(&key).map_or(0, |failure| failure.attempts) + 1;
+        failures.insert(
+            key,
+            FenceFailure { incarnation, volume, attempts, last_attempt_at: now, reason },
+        );
         if failures.len() > RECORDS_MAX
-            && let Some(oldest) = failures.values().min_by_key(|failure| failure.last)
+            && let Some(oldest) = failures.values().min_by_key(|failure| failure.last_attempt_at)
         {
-            let oldest = (oldest.life, oldest.volume);
+            let oldest = (oldest.incarnation, oldest.volume);
             failures.remove(&oldest);
         }
     }
@@ -161,50 +172,65 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn life(node: u64) -> NodeLife {
-        NodeLife { node: NodeId(node), incarnation: Incarnation(node) }
+    fn incarnation(node: u64) -> NodeIncarnation {
+        NodeIncarnation { node: NodeId(node), number: Incarnation(node) }
     }
 
     #[test]
     fn failures_are_counted_until_there_is_a_proof() {
-        let log = FenceLog::default();
+        let history = FenceHistory::default();
         let one = Some(VolumeId(1));
         let two = Some(VolumeId(2));
-        let failure = |volume, attempts, last, why: &str| FenceFailure {
-            life: life(1),
+        let failure = |volume, attempts, last_attempt_at, reason: &str| FenceFailure {
+            incarnation: incarnation(1),
             volume,
             attempts,
-            last,
-            why: why.to_owned(),
+            last_attempt_at,
+            reason: reason.to_owned(),
         };
-        log.add_failure(life(1), one, SECOND, "one".to_owned());
-        log.add_failure(life(1), one, SECOND * 2, "two".to_owned());
-        log.add_failure(life(1), two, SECOND, "three".to_owned());
+        history.record_failure(incarnation(1), one, SECOND, "one".to_owned());
+        history.record_failure(incarnation(1), one, SECOND * 2, "two".to_owned());
+        history.record_failure(incarnation(1), two, SECOND, "three".to_owned());
         let other = failure(two, 1, SECOND, "three");
-        assert_eq!(log.failures(), [failure(one, 2, SECOND * 2, "two"), other.clone()]);
-        let proof = CommandProof {
+        assert_eq!(history.failures(), [failure(one, 2, SECOND * 2, "two"), other.clone()]);
+        let proof = FenceCommandRun {
             program: String::new(),
             volume: one,
-            started: SECOND,
-            ended: SECOND,
+            started_at: SECOND,
+            ended_at: SECOND,
             exit_status: 0,
             attempt: 3,
         };
-        let means = FenceMeans::Command(proof);
-        log.add(FenceRecord { life: life(1), pid: 1, asked: SECOND, means });
-        assert_eq!(log.failures(), [other], "another volume waits for its own proof");
-        let means = FenceMeans::HostRebooted;
-        log.add(FenceRecord { life: life(1), pid: 1, asked: SECOND, means });
-        assert!(log.failures().is_empty());
+        let evidence = FenceEvidence::Command(proof);
+        history.record_proof(FenceRecord {
+            incarnation: incarnation(1),
+            pid: 1,
+            requested_at: SECOND,
+            evidence,
+        });
+        assert_eq!(history.failures(), [other], "another volume waits for its own proof");
+        let evidence = FenceEvidence::HostRebooted;
+        history.record_proof(FenceRecord {
+            incarnation: incarnation(1),
+            pid: 1,
+            requested_at: SECOND,
+            evidence,
+        });
+        assert!(history.failures().is_empty());
     }
 
     #[test]
     fn only_the_latest_fence_failures_are_kept() {
-        let log = FenceLog::default();
+        let history = FenceHistory::default();
         for node in 0..RECORDS_MAX as u64 + 9 {
-            log.add_failure(life(node), None, SECOND * (node as u32 + 1), String::new());
+            history.record_failure(
+                incarnation(node),
+                None,
+                SECOND * (node as u32 + 1),
+                String::new(),
+            );
         }
-        let failures = log.failures();
-        assert_eq!((failures.len(), failures[0].life), (RECORDS_MAX, life(9)));
+        let failures = history.failures();
+        assert_eq!((failures.len(), failures[0].incarnation), (RECORDS_MAX, incarnation(9)));
     }
 }

@@ -7,27 +7,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::{Clock, FenceError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 
 use super::agent::AgentFencer;
 use super::cephfs::CephFsFencer;
 use super::command::CommandFencer;
-use super::history::FenceLog;
+use super::history::FenceHistory;
 use crate::clock::HostClock;
 use crate::config::{FenceMethod, NodeConfig};
-use crate::folder::LifeStamp;
+use crate::data_directory::ProcessStamp;
 
 /// Carries out one [`FenceMethod`].
 #[async_trait]
 pub trait MethodFencer: Send + Sync {
     /// Called when an incarnation of another node has joined, so that [`MethodFencer::check`] can cover it.
-    fn prepare(&self, _life: NodeLife, _identity: &NodeIdentity) {}
+    fn prepare(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {}
 
     /// Succeeds only if the incarnation can no longer write to the storage. Several nodes may call this for the same
     /// incarnation, at the same time and repeatedly.
-    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError>;
+    async fn fence(
+        &self,
+        incarnation: NodeIncarnation,
+        identity: &NodeIdentity,
+    ) -> Result<(), FenceError>;
 
     /// Tests whether [`MethodFencer::fence`] could work now, without fencing anything. Ends within the method's timeout.
     ///
@@ -44,19 +48,19 @@ pub trait MethodFencer: Send + Sync {
 /// The node for which a method fences.
 #[derive(Clone)]
 pub struct FenceContext {
-    pub own: NodeId,
+    pub own_node: NodeId,
     /// The address at which other nodes reach this host.
     pub own_address: IpAddr,
-    pub process: LifeStamp,
-    pub cluster: Guid,
+    pub process: ProcessStamp,
+    pub cluster_id: Guid,
     /// The only volume that the method concerns. `None`: all volumes without a method of their own.
     pub volume: Option<VolumeId>,
     /// The volumes that the method concerns, with their paths on this host.
     pub volumes: BTreeMap<VolumeId, PathBuf>,
     /// The node's data directory.
-    pub folder: PathBuf,
+    pub data_directory: PathBuf,
     pub clock: Arc<dyn Clock>,
-    pub log: Arc<FenceLog>,
+    pub history: Arc<FenceHistory>,
 }
 
 impl FenceContext {
@@ -66,15 +70,15 @@ impl FenceContext {
     /// This process cannot be identified.
     pub fn for_checks(config: &NodeConfig) -> io::Result<FenceContext> {
         Ok(FenceContext {
-            own: config.id,
+            own_node: config.id,
             own_address: config.peer_listen.ip(),
-            process: LifeStamp::of_this_process()?,
-            cluster: Guid::ZERO,
+            process: ProcessStamp::of_this_process()?,
+            cluster_id: Guid::ZERO,
             volume: None,
             volumes: config.volumes.clone(),
-            folder: config.folder.clone(),
+            data_directory: config.data_directory.clone(),
             clock: Arc::new(HostClock),
-            log: Arc::default(),
+            history: Arc::default(),
         })
     }
 
@@ -82,15 +86,15 @@ impl FenceContext {
     #[cfg(test)]
     pub(super) fn for_tests() -> FenceContext {
         FenceContext {
-            own: NodeId(1),
+            own_node: NodeId(1),
             own_address: [127, 0, 0, 1].into(),
-            process: LifeStamp::of_this_process().unwrap(),
-            cluster: Guid([5; 16]),
+            process: ProcessStamp::of_this_process().unwrap(),
+            cluster_id: Guid([5; 16]),
             volume: None,
             volumes: [1, 2, 3].map(|id| (VolumeId(id), PathBuf::from("/nowhere"))).into(),
-            folder: "/nowhere".into(),
+            data_directory: "/nowhere".into(),
             clock: Arc::new(HostClock),
-            log: Arc::default(),
+            history: Arc::default(),
         }
     }
 
@@ -101,7 +105,7 @@ impl FenceContext {
     }
 }
 
-pub(super) fn build(method: &FenceMethod, context: FenceContext) -> Arc<dyn MethodFencer> {
+pub(super) fn build_fencer(method: &FenceMethod, context: FenceContext) -> Arc<dyn MethodFencer> {
     match method {
         FenceMethod::Command(command) => Arc::new(CommandFencer::new(command.clone(), context)),
         FenceMethod::Agent(agent) => Arc::new(AgentFencer::new(agent, context)),

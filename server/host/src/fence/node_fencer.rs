@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeLife};
+use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::{Clock, FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
 use tokio::time::{Instant, sleep};
 
 use super::cephfs::CephFsFencer;
-use super::history::FenceLog;
+use super::history::FenceHistory;
 use super::method::{self, FenceContext, MethodFencer};
 use super::same_host::SameHostFencer;
 use super::watchdog_device::{self, WatchdogFencer};
-use crate::config::{FenceCommand, FenceSettings, FenceUse, WatchdogSettings};
+use crate::config::{FenceCommand, FencePolicy, FenceSettings, WatchdogSettings};
 use crate::mounts::MountTable;
 
 /// How often the fence methods are checked while they work.
@@ -27,9 +27,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The fencer port of a real node.
 pub struct NodeFencer {
     same_host: SameHostFencer,
-    common: Way,
+    default_fencer: VolumeFencer,
     /// Volumes with a fence method of their own.
-    apart: BTreeMap<VolumeId, Way>,
+    per_volume: BTreeMap<VolumeId, VolumeFencer>,
     /// All volumes that this node knows.
     volumes: BTreeSet<VolumeId>,
     watchdog: WatchdogFencer,
@@ -37,16 +37,16 @@ pub struct NodeFencer {
     /// The path of each volume that has such a command.
     unfence_commands: BTreeMap<PathBuf, FenceCommand>,
     clock: Arc<dyn Clock>,
-    log: Arc<FenceLog>,
+    history: Arc<FenceHistory>,
 }
 
 /// How nodes are cut off from a volume.
-struct Way {
+struct VolumeFencer {
     method: Option<Arc<dyn MethodFencer>>,
-    used: FenceUse,
+    policy: FencePolicy,
 }
 
-impl Way {
+impl VolumeFencer {
     fn cephfs(&self) -> Option<Arc<CephFsFencer>> {
         self.method.clone()?.as_cephfs()
     }
@@ -57,48 +57,59 @@ impl NodeFencer {
     pub fn new(settings: &FenceSettings, context: FenceContext) -> NodeFencer {
         let build = |method, volume: Option<VolumeId>| {
             let mut volumes = context.volumes.clone();
-            volumes.retain(|id, _| settings.apart.contains_key(id).then_some(*id) == volume);
-            method::build(method, FenceContext { volume, volumes, ..context.clone() })
+            volumes.retain(|id, _| settings.per_volume.contains_key(id).then_some(*id) == volume);
+            method::build_fencer(method, FenceContext { volume, volumes, ..context.clone() })
         };
         let volumes = context.volumes.keys().copied().collect();
-        let unfenced = context.volumes.iter();
-        let unfenced = unfenced
+        let with_unfence_command = context.volumes.iter();
+        let with_unfence_command = with_unfence_command
             .filter_map(|(id, path)| Some((path.clone(), settings.unfence_command(*id)?.clone())));
-        let unfence_commands = unfenced.collect();
+        let unfence_commands = with_unfence_command.collect();
         let method = settings.method.as_ref().map(|method| build(method, None));
-        let common = Way { method, used: settings.used };
-        let apart = settings.apart.iter().map(|(volume, own)| {
-            (*volume, Way { method: Some(build(&own.method, Some(*volume))), used: own.used })
+        let default_fencer = VolumeFencer { method, policy: settings.policy };
+        let per_volume = settings.per_volume.iter().map(|(volume, volume_fence)| {
+            (
+                *volume,
+                VolumeFencer {
+                    method: Some(build(&volume_fence.method, Some(*volume))),
+                    policy: volume_fence.policy,
+                },
+            )
         });
-        let apart = apart.collect();
+        let per_volume = per_volume.collect();
         let watchdog = WatchdogFencer::new(context.clone());
         let own_watchdog = settings.watchdog.clone();
-        let FenceContext { process, clock, log, .. } = context;
-        let same_host = SameHostFencer::new(process.boot_id, clock.clone(), log.clone());
+        let FenceContext { process, clock, history, .. } = context;
+        let same_host = SameHostFencer::new(process.boot_id, clock.clone(), history.clone());
         NodeFencer {
             same_host,
-            common,
-            apart,
+            default_fencer,
+            per_volume,
             volumes,
             watchdog,
             own_watchdog,
             unfence_commands,
             clock,
-            log,
+            history,
         }
     }
 
     /// The built-in fence, if that is the volume's method.
     pub(super) fn cephfs(&self, volume: VolumeId) -> Option<Arc<CephFsFencer>> {
-        self.apart.get(&volume).unwrap_or(&self.common).cephfs()
+        self.per_volume.get(&volume).unwrap_or(&self.default_fencer).cephfs()
     }
 
     /// Why methods could not fence a node now, with the remedies. Empty if all of them could.
     pub async fn check(&self) -> Vec<String> {
-        let apart = self.apart.iter().map(|(volume, way)| (format!("volume {}: ", volume.0), way));
+        let per_volume = self
+            .per_volume
+            .iter()
+            .map(|(volume, fencer)| (format!("volume {}: ", volume.0), fencer));
         let mut problems = Vec::new();
-        for (prefix, way) in std::iter::once((String::new(), &self.common)).chain(apart) {
-            if let Some(method) = &way.method
+        for (prefix, fencer) in
+            std::iter::once((String::new(), &self.default_fencer)).chain(per_volume)
+        {
+            if let Some(method) = &fencer.method
                 && let Err(problem) = method.check().await
             {
                 problems.push(prefix + &problem);
@@ -109,55 +120,60 @@ impl NodeFencer {
                 command.check_program_for_root().and_then(|()| MountTable::check_fstab(path)).err(),
             );
         }
-        problems
-            .extend(self.own_watchdog.as_ref().and_then(|own| watchdog_device::check(own).err()));
+        problems.extend(
+            self.own_watchdog
+                .as_ref()
+                .and_then(|settings| watchdog_device::check_device(settings).err()),
+        );
         problems
     }
 
     /// Checks the methods at intervals, and keeps the result in the fence log for the status. Never returns.
-    pub async fn keep_checking(self: Arc<Self>) {
+    pub async fn check_periodically(self: Arc<Self>) {
         loop {
             let problems = self.check().await;
             let interval = if problems.is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
-            self.log.set_problems(problems);
+            self.history.record_check_result(problems);
             sleep(interval).await;
         }
     }
 
     /// The volume and its method, if `volumes` is one volume with a method of its own. Such a
     /// volume is fenced alone.
-    fn own(&self, volumes: &[VolumeId]) -> Option<(VolumeId, &Way)> {
+    fn dedicated_fencer(&self, volumes: &[VolumeId]) -> Option<(VolumeId, &VolumeFencer)> {
         let [volume] = volumes else { return None };
-        Some((*volume, self.apart.get(volume)?))
+        Some((*volume, self.per_volume.get(volume)?))
     }
 
-    async fn try_once(
+    async fn fence_actively(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
-        way: &Way,
+        fencer: &VolumeFencer,
     ) -> Result<FenceProof, FenceError> {
         if self.same_host.has_rebooted_since(identity) {
             // The old client's session would keep other clients waiting for a minute.
-            if let Some(cephfs) = way.cephfs()
-                && let Err(error) = cephfs.fence(life, identity).await
+            if let Some(cephfs) = fencer.cephfs()
+                && let Err(error) = cephfs.fence(incarnation, identity).await
             {
                 tracing::warn!(%error, "cannot evict the client of the host's earlier boot");
             }
-            let proof = self.same_host.fence(life, identity).await?;
+            let proof = self.same_host.fence(incarnation, identity).await?;
             // For such an incarnation, the log accepts only the proof of a command. A reboot proves
             // as much. The command would cut off, or switch off, the host that has come back.
-            return Ok(match demands_command(identity, volumes) {
+            return Ok(match requires_command_proof(identity, volumes) {
                 true => FenceProof::Command { exit_status: 0 },
                 false => proof,
             });
         }
-        let Some(method) = &way.method else {
-            return self.same_host.fence(life, identity).await;
+        let Some(method) = &fencer.method else {
+            return self.same_host.fence(incarnation, identity).await;
         };
-        if way.used == FenceUse::Process && !demands_command(identity, volumes) {
-            match self.same_host.fence(life, identity).await {
+        if fencer.policy == FencePolicy::KillLocalProcess
+            && !requires_command_proof(identity, volumes)
+        {
+            match self.same_host.fence(incarnation, identity).await {
                 Ok(proof) => return Ok(proof),
                 // The node is another host's, or its process hangs in the kernel. The site's
                 // command may still succeed.
@@ -167,42 +183,42 @@ impl NodeFencer {
                 ),
             }
         }
-        method.fence(life, identity).await?;
+        method.fence(incarnation, identity).await?;
         Ok(FenceProof::Command { exit_status: 0 })
     }
 }
 
 /// True if the incarnation declared at its join that only a command proves its end on one of the
 /// volumes. An empty list stands for all volumes. The configuration may have changed since.
-fn demands_command(identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
-    let is_meant = |volume: &VolumeId| volumes.is_empty() || volumes.contains(volume);
-    identity.fenced_by_command || identity.volumes_by_command.iter().any(is_meant)
+fn requires_command_proof(identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
+    let is_requested = |volume: &VolumeId| volumes.is_empty() || volumes.contains(volume);
+    identity.requires_fence_command || identity.fence_command_volumes.iter().any(is_requested)
 }
 
 #[async_trait]
 impl Fencer for NodeFencer {
-    fn prepare(&self, life: NodeLife, identity: &NodeIdentity) {
-        self.same_host.prepare(life, identity);
-        let ways = std::iter::once(&self.common).chain(self.apart.values());
-        for method in ways.filter_map(|way| way.method.as_ref()) {
-            method.prepare(life, identity);
+    fn prepare(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
+        self.same_host.prepare(incarnation, identity);
+        let fencers = std::iter::once(&self.default_fencer).chain(self.per_volume.values());
+        for method in fencers.filter_map(|fencer| fencer.method.as_ref()) {
+            method.prepare(incarnation, identity);
         }
     }
 
-    async fn ended(&self, life: NodeLife, identity: &NodeIdentity) {
-        self.same_host.ended(life, identity).await;
+    async fn wait_for_exit(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
+        self.same_host.await_termination(incarnation, identity).await;
     }
 
-    fn groups(&self, held: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
-        if self.apart.is_empty() {
+    fn volume_groups(&self, volumes_in_use: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
+        if self.per_volume.is_empty() {
             return vec![Vec::new()];
         }
         // If the node holds nothing, the proof for any volume is enough.
-        let volumes = if held.is_empty() { &self.volumes } else { held };
-        let (own, common): (Vec<VolumeId>, Vec<VolumeId>) =
-            volumes.iter().copied().partition(|volume| self.apart.contains_key(volume));
-        let common = (!common.is_empty()).then_some(common);
-        own.into_iter().map(|volume| vec![volume]).chain(common).collect()
+        let volumes = if volumes_in_use.is_empty() { &self.volumes } else { volumes_in_use };
+        let (dedicated, shared): (Vec<VolumeId>, Vec<VolumeId>) =
+            volumes.iter().copied().partition(|volume| self.per_volume.contains_key(volume));
+        let shared = (!shared.is_empty()).then_some(shared);
+        dedicated.into_iter().map(|volume| vec![volume]).chain(shared).collect()
     }
 
     fn has_rebooted_since(&self, identity: &NodeIdentity) -> bool {
@@ -215,39 +231,42 @@ impl Fencer for NodeFencer {
     }
 
     fn may_leave_running(&self, identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
-        let way = self.own(volumes).map_or(&self.common, |(_, way)| way);
-        let kills = way.used == FenceUse::Process
-            && !demands_command(identity, volumes)
-            && self.same_host.can_tell(identity);
-        let has_means = way.method.is_some() || self.watchdog.covers(identity);
-        has_means && !kills && !self.same_host.has_rebooted_since(identity)
+        let fencer =
+            self.dedicated_fencer(volumes).map_or(&self.default_fencer, |(_, fencer)| fencer);
+        let kills_process = fencer.policy == FencePolicy::KillLocalProcess
+            && !requires_command_proof(identity, volumes)
+            && self.same_host.can_observe_exit(identity);
+        let can_fence_externally =
+            fencer.method.is_some() || self.watchdog.can_rely_on_reset(identity);
+        can_fence_externally && !kills_process && !self.same_host.has_rebooted_since(identity)
     }
 
     async fn fence(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError> {
-        let own = self.own(volumes);
-        let way = own.map_or(&self.common, |(_, way)| way);
-        let begun = Instant::now();
-        let tried = self.try_once(life, identity, volumes, way).await;
-        let Err(FenceError::NotMine(_, why) | FenceError::NoProof(_, why)) = &tried else {
-            return tried;
+        let dedicated = self.dedicated_fencer(volumes);
+        let fencer = dedicated.map_or(&self.default_fencer, |(_, fencer)| fencer);
+        let started_at = Instant::now();
+        let result = self.fence_actively(incarnation, identity, volumes, fencer).await;
+        let Err(FenceError::Unsupported(_, reason) | FenceError::NoProof(_, reason)) = &result
+        else {
+            return result;
         };
         // Only then has the caller recorded the attempt in the log, which revokes the lease until this call returns.
         let is_lease_revoked =
-            self.may_leave_running(identity, volumes) && !self.watchdog.is_own_node(life);
-        let awaits_watchdog = is_lease_revoked && self.watchdog.covers(identity);
-        if way.method.is_some() || !awaits_watchdog {
-            let volume = own.map(|(volume, _)| volume);
-            self.log.add_failure(life, volume, self.clock.wall(), why.clone());
+            self.may_leave_running(identity, volumes) && !self.watchdog.is_own_node(incarnation);
+        let awaits_watchdog = is_lease_revoked && self.watchdog.can_rely_on_reset(identity);
+        if fencer.method.is_some() || !awaits_watchdog {
+            let volume = dedicated.map(|(volume, _)| volume);
+            self.history.record_failure(incarnation, volume, self.clock.wall(), reason.clone());
         }
         if !awaits_watchdog {
-            return tried;
+            return result;
         }
-        self.watchdog.await_reset(life, identity, begun).await;
+        self.watchdog.await_reset(incarnation, identity, started_at).await;
         // The log has one kind of proof for everything that cuts a node off from outside.
         Ok(FenceProof::Command { exit_status: 0 })
     }

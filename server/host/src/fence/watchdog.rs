@@ -12,23 +12,23 @@ use holdfast_cluster::handle::NodeLease;
 use holdfast_cluster::raft::{NODE_LEASE_DRAIN, NODE_LEASE_TIMED};
 
 #[cfg(not(madsim))]
-pub use thread::{LAST_WORDS, end_process, start_watchdog};
+pub use thread::{TERMINATION_MESSAGE, start_watchdog, terminate_process};
 
 /// How long storage operations may continue after the node's lease has ended.
-pub const DRAIN_WAIT: Duration = NODE_LEASE_DRAIN;
+pub const DRAIN_TIMEOUT: Duration = NODE_LEASE_DRAIN;
 /// How often the watchdog checks.
-pub const LOOK_EVERY: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often it checks while no storage operation is in flight. One that begins just after a check may go on longer by as
 /// much, which timed fencing allows for.
-const IDLE_LOOK_EVERY: Duration = Duration::from_millis(100);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
-    DRAIN_WAIT.as_millis() + IDLE_LOOK_EVERY.as_millis() < NODE_LEASE_TIMED.as_millis(),
+    DRAIN_TIMEOUT.as_millis() + IDLE_POLL_INTERVAL.as_millis() < NODE_LEASE_TIMED.as_millis(),
     "the process must have ended before others take over by time alone"
 );
 
 /// Reason why the process must end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Doom {
+pub enum TerminationReason {
     /// The cluster has a proof that this incarnation ended, or will have one soon.
     #[error("this incarnation was fenced")]
     Fenced,
@@ -38,17 +38,22 @@ pub enum Doom {
 }
 
 /// Checks once. Pure, so that the simulation's watchdog decides in the same way.
-pub fn look(lease: &NodeLease, in_flight: usize, now: Duration) -> Option<Doom> {
+pub fn termination_reason(
+    lease: &NodeLease,
+    in_flight: usize,
+    now: Duration,
+) -> Option<TerminationReason> {
     if lease.is_fenced() {
-        return Some(Doom::Fenced);
+        return Some(TerminationReason::Fenced);
     }
     let deadline = lease.deadline();
     // Before the first lease, no operation can be in flight.
-    let over = !deadline.is_zero() && now >= deadline + DRAIN_WAIT;
-    (over && in_flight > 0 && !lease.takeover_needs_proof()).then_some(Doom::NotDrained)
+    let is_drain_overdue = !deadline.is_zero() && now >= deadline + DRAIN_TIMEOUT;
+    (is_drain_overdue && in_flight > 0 && !lease.takeover_needs_proof())
+        .then_some(TerminationReason::NotDrained)
 }
 
-/// The thread of a real process. Simulated machines call [`look`] themselves.
+/// The thread of a real process. Simulated machines call [`termination_reason`] themselves.
 #[cfg(not(madsim))]
 mod thread {
     use std::io;
@@ -59,19 +64,19 @@ mod thread {
     use holdfast_cluster::ports::Clock;
     use rustix::process::{Signal, getpid, kill_process};
 
-    use super::{IDLE_LOOK_EVERY, LOOK_EVERY, look};
+    use super::{IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason};
 
     /// Last log message of a process before its watchdog ends it.
-    pub const LAST_WORDS: &str = "the watchdog ends this process";
+    pub const TERMINATION_MESSAGE: &str = "the watchdog ends this process";
 
     /// Ends this process without a core dump. Clients wait until the process is gone. A dump of its
     /// memory would take time and contain keys.
     #[allow(clippy::disallowed_methods, reason = "it must not depend on the runtime")]
-    pub fn end_process(reason: String) -> ! {
+    pub fn terminate_process(reason: String) -> ! {
         // The message is logged by another thread, so that a blocked log does not delay the end.
-        let last_words = move || tracing::error!(%reason, "{LAST_WORDS}");
-        if std::thread::Builder::new().spawn(last_words).is_ok() {
-            std::thread::sleep(LOOK_EVERY);
+        let log_termination = move || tracing::error!(%reason, "{TERMINATION_MESSAGE}");
+        if std::thread::Builder::new().spawn(log_termination).is_ok() {
+            std::thread::sleep(POLL_INTERVAL);
         }
         let killed = kill_process(getpid(), Signal::KILL);
         // The kernel ends this thread, too, before the call returns.
@@ -89,16 +94,20 @@ mod thread {
         in_flight: Arc<AtomicUsize>,
         clock: Arc<dyn Clock>,
     ) -> io::Result<()> {
-        let guard = move || {
+        let watch_lease = move || {
             loop {
                 let operations = in_flight.load(Ordering::Acquire);
-                if let Some(doom) = look(&lease, operations, clock.boot()) {
-                    end_process(doom.to_string());
+                if let Some(reason) = termination_reason(&lease, operations, clock.boot()) {
+                    terminate_process(reason.to_string());
                 }
-                std::thread::sleep(if operations == 0 { IDLE_LOOK_EVERY } else { LOOK_EVERY });
+                std::thread::sleep(if operations == 0 {
+                    IDLE_POLL_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                });
             }
         };
-        std::thread::Builder::new().name("watchdog".to_owned()).spawn(guard).map(drop)
+        std::thread::Builder::new().name("watchdog".to_owned()).spawn(watch_lease).map(drop)
     }
 }
 
@@ -111,16 +120,19 @@ mod tests {
     #[test]
     fn the_watchdog_ends_only_fenced_or_undrained_processes() {
         let lease = NodeLease::default();
-        assert_eq!(look(&lease, 0, SECOND * 50), None, "before the first lease");
+        assert_eq!(termination_reason(&lease, 0, SECOND * 50), None, "before the first lease");
         lease.extend_to(SECOND * 100);
-        assert_eq!(look(&lease, 3, SECOND * 99), None, "the lease holds");
-        assert_eq!(look(&lease, 3, SECOND * 100), None, "it may drain");
-        assert_eq!(look(&lease, 0, SECOND * 102), None, "it has drained");
-        assert_eq!(look(&lease, 1, SECOND * 101), Some(Doom::NotDrained));
+        assert_eq!(termination_reason(&lease, 3, SECOND * 99), None, "the lease holds");
+        assert_eq!(termination_reason(&lease, 3, SECOND * 100), None, "it may drain");
+        assert_eq!(termination_reason(&lease, 0, SECOND * 102), None, "it has drained");
+        assert_eq!(
+            termination_reason(&lease, 1, SECOND * 101),
+            Some(TerminationReason::NotDrained)
+        );
         lease.extend_to(SECOND * 103);
-        assert_eq!(look(&lease, 1, SECOND * 102), None, "renewed");
+        assert_eq!(termination_reason(&lease, 1, SECOND * 102), None, "renewed");
         lease.set_fenced();
-        assert_eq!(look(&lease, 0, SECOND * 102), Some(Doom::Fenced));
+        assert_eq!(termination_reason(&lease, 0, SECOND * 102), Some(TerminationReason::Fenced));
     }
 
     #[test]
@@ -128,8 +140,8 @@ mod tests {
         let lease = NodeLease::default();
         lease.set_takeover_needs_proof(true);
         lease.extend_to(SECOND * 100);
-        assert_eq!(look(&lease, 1, SECOND * 220), None);
+        assert_eq!(termination_reason(&lease, 1, SECOND * 220), None);
         lease.set_fenced();
-        assert_eq!(look(&lease, 1, SECOND * 220), Some(Doom::Fenced));
+        assert_eq!(termination_reason(&lease, 1, SECOND * 220), Some(TerminationReason::Fenced));
     }
 }

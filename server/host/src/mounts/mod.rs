@@ -4,6 +4,6 @@ mod remount;
 mod request;
 mod table;
 
-pub use remount::{Unmount, mount, unmount};
+pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
 pub use table::MountTable;

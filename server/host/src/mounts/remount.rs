@@ -9,25 +9,25 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::MountTable;
-use crate::process::{Process, process_start};
+use crate::process::{ProcessHandle, process_start_time};
 
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How thoroughly a mount has to go. Either way, what it has not written yet is dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unmount {
+pub enum UnmountMode {
     /// Programs may keep the old mount open: the storage refuses its client for good.
     Detach,
     /// Nothing of the old client may be left, because the storage is about to accept the host again.
-    Completely,
+    Complete,
 }
 
 /// Unmounts what is mounted at `path`, if anything.
-pub async fn unmount(path: &Path, how: Unmount) -> Result<(), String> {
-    match how {
-        Unmount::Detach => detach(path).await,
-        Unmount::Completely => unmount_completely(path).await,
+pub async fn unmount(path: &Path, mode: UnmountMode) -> Result<(), String> {
+    match mode {
+        UnmountMode::Detach => detach(path).await,
+        UnmountMode::Complete => unmount_completely(path).await,
     }
 }
 
@@ -39,10 +39,10 @@ async fn detach(path: &Path) -> Result<(), String> {
         }
         Ok(())
     };
-    while let Some(mount) = MountTable::mounted()?.at(path).cloned() {
+    while let Some(mount) = MountTable::mounted()?.entry_at(path).cloned() {
         // After a forced unmount, Linux 6.1 never releases the dirty pages of an evicted CephFS client ("Busy inodes").
         // Force is not needed: Ceph refuses their write-back.
-        let options: &[&str] = match mount.kind.as_str() {
+        let options: &[&str] = match mount.fs_type.as_str() {
             "ceph" => &["--no-canonicalize", "--lazy"],
             _ => &["--no-canonicalize", "--force", "--lazy"],
         };
@@ -64,7 +64,7 @@ async fn unmount_completely(path: &Path) -> Result<(), String> {
     for (pid, start) in daemons {
         tracing::info!(pid, "ending the old mount's FUSE daemon, which could still write");
         let ended = async {
-            let Some(daemon) = Process::open(pid, start)? else { return Ok(()) };
+            let Some(daemon) = ProcessHandle::open(pid, start)? else { return Ok(()) };
             daemon.kill()?;
             daemon.exited().await
         };
@@ -84,7 +84,7 @@ pub async fn mount(path: &Path) -> Result<(), String> {
 }
 
 fn is_mounted(path: &Path) -> Result<bool, String> {
-    Ok(MountTable::mounted()?.at(path).is_some())
+    Ok(MountTable::mounted()?.entry_at(path).is_some())
 }
 
 /// Runs a program for as long as it takes: a mount waits until the storage answers. A daemon that it starts stays.
@@ -121,7 +121,7 @@ fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
         arguments
             .split(|byte| *byte == 0)
             .find(|it| Path::new(std::ffi::OsStr::from_bytes(it)) == path)?;
-        Some((pid, process_start(pid).ok()?))
+        Some((pid, process_start_time(pid).ok()?))
     };
     let processes = fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
     Ok(processes.flatten().filter_map(daemon).collect())

@@ -15,14 +15,14 @@ use tokio::time::sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct RemountRequest {
-    waiting: PathBuf,
-    begun: PathBuf,
+    requested_path: PathBuf,
+    in_progress_path: PathBuf,
 }
 
 impl RemountRequest {
     pub fn new(data_directory: &Path, volume: VolumeId) -> RemountRequest {
-        let waiting = data_directory.join(format!("remount-{}", volume.0));
-        RemountRequest { begun: waiting.with_extension("begun"), waiting }
+        let requested_path = data_directory.join(format!("remount-{}", volume.0));
+        RemountRequest { in_progress_path: requested_path.with_extension("begun"), requested_path }
     }
 
     /// Asks for a new mount, unless the helper is making one.
@@ -30,7 +30,9 @@ impl RemountRequest {
         if self.is_pending() {
             return Ok(());
         }
-        File::create(&self.waiting).map(drop).map_err(|error| failed(&self.waiting, &error))
+        File::create(&self.requested_path)
+            .map(drop)
+            .map_err(|error| error_message(&self.requested_path, &error))
     }
 
     /// Returns when the helper has made a new mount.
@@ -44,30 +46,31 @@ impl RemountRequest {
 
     /// True until the helper has finished. A request only ever moves from the first file to the second.
     pub fn is_pending(&self) -> bool {
-        exists(&self.waiting) || self.is_begun()
+        exists(&self.requested_path) || self.is_in_progress()
     }
 
-    pub fn is_begun(&self) -> bool {
-        exists(&self.begun)
+    pub fn is_in_progress(&self) -> bool {
+        exists(&self.in_progress_path)
     }
 
     /// Takes the request back, if there is one. False if the helper is at work.
     pub fn withdraw(&self) -> Result<bool, String> {
-        ignore_absent(fs::remove_file(&self.waiting))
-            .map_err(|error| failed(&self.waiting, &error))?;
-        Ok(!self.is_begun())
+        ignore_absent(fs::remove_file(&self.requested_path))
+            .map_err(|error| error_message(&self.requested_path, &error))?;
+        Ok(!self.is_in_progress())
     }
 
     /// For the helper: true if there is a request, which the node can no longer withdraw.
-    pub fn begin(&self) -> Result<bool, String> {
-        ignore_absent(fs::rename(&self.waiting, &self.begun))
-            .map_err(|error| failed(&self.waiting, &error))?;
-        Ok(self.is_begun())
+    pub fn claim(&self) -> Result<bool, String> {
+        ignore_absent(fs::rename(&self.requested_path, &self.in_progress_path))
+            .map_err(|error| error_message(&self.requested_path, &error))?;
+        Ok(self.is_in_progress())
     }
 
     /// For the helper: reports that the volume is mounted.
     pub fn finish(&self) -> Result<(), String> {
-        fs::remove_file(&self.begun).map_err(|error| failed(&self.begun, &error))
+        fs::remove_file(&self.in_progress_path)
+            .map_err(|error| error_message(&self.in_progress_path, &error))
     }
 }
 
@@ -80,7 +83,7 @@ fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-fn failed(path: &Path, error: &io::Error) -> String {
+fn error_message(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
@@ -92,17 +95,17 @@ mod tests {
 
     #[test]
     fn a_request_can_be_withdrawn_only_until_the_helper_begins() {
-        let folder = TempDir::new().unwrap();
-        let request = RemountRequest::new(folder.path(), VolumeId(1));
+        let directory = TempDir::new().unwrap();
+        let request = RemountRequest::new(directory.path(), VolumeId(1));
         request.submit().unwrap();
-        assert_eq!(RemountRequest::new(folder.path(), VolumeId(2)).begin(), Ok(false));
+        assert_eq!(RemountRequest::new(directory.path(), VolumeId(2)).claim(), Ok(false));
         assert_eq!(request.withdraw(), Ok(true));
-        assert_eq!(request.begin(), Ok(false));
+        assert_eq!(request.claim(), Ok(false));
 
         request.submit().unwrap();
-        assert_eq!(request.begin(), Ok(true));
+        assert_eq!(request.claim(), Ok(true));
         assert_eq!(request.withdraw(), Ok(false));
-        assert_eq!(request.begin(), Ok(true), "a helper that starts again goes on");
+        assert_eq!(request.claim(), Ok(true), "a helper that starts again goes on");
         request.submit().unwrap();
         request.finish().unwrap();
         assert!(!request.is_pending(), "one new mount answers both requests");

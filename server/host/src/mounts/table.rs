@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 /// One line of a table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MountEntry {
-    point: PathBuf,
+    mount_point: PathBuf,
     /// The type of the file system.
-    pub kind: String,
+    pub fs_type: String,
     pub options: Vec<String>,
 }
 
@@ -37,21 +37,24 @@ impl MountTable {
             fields.next().filter(|source| !source.starts_with('#'))?;
             let point =
                 fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-            let kind = fields.next()?.to_owned();
+            let fs_type = fields.next()?.to_owned();
             let options = fields.next().unwrap_or_default().split(',').map(str::to_owned).collect();
-            Some(MountEntry { point: point.into(), kind, options })
+            Some(MountEntry { mount_point: point.into(), fs_type, options })
         };
         MountTable(text.lines().filter_map(entry).collect())
     }
 
     /// The entry whose mount point is exactly `path`. Of several, the last one hides the others.
-    pub fn at(&self, path: &Path) -> Option<&MountEntry> {
-        self.0.iter().rfind(|entry| entry.point == path)
+    pub fn entry_at(&self, path: &Path) -> Option<&MountEntry> {
+        self.0.iter().rfind(|entry| entry.mount_point == path)
     }
 
     /// Fails if the mount helper could not mount `path`.
     pub fn check_fstab(path: &Path) -> Result<(), String> {
-        MountTable::fstab()?.at(path).map(drop).ok_or_else(|| MountTable::missing_in_fstab(path))
+        MountTable::fstab()?
+            .entry_at(path)
+            .map(drop)
+            .ok_or_else(|| MountTable::missing_in_fstab(path))
     }
 
     /// The message about a volume that the mount helper cannot mount.
@@ -74,11 +77,11 @@ mod tests {
             "# none /old ceph ro\n\nbroken\n/dev/a /srv xfs rw 0 0\nx /srv/a\\040b autofs rw\n\
              :/ /srv/a\\040b/\tceph name=x,noshare 0 0\n",
         );
-        let entry = table.at(Path::new("/srv/a b")).unwrap();
-        assert_eq!(entry.kind, "ceph");
+        let entry = table.entry_at(Path::new("/srv/a b")).unwrap();
+        assert_eq!(entry.fs_type, "ceph");
         assert_eq!(entry.options, ["name=x", "noshare"]);
         for absent in ["/old", "/srv/other", "none"] {
-            assert_eq!(table.at(Path::new(absent)), None, "{absent}");
+            assert_eq!(table.entry_at(Path::new(absent)), None, "{absent}");
         }
     }
 }

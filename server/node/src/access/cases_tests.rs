@@ -7,8 +7,8 @@ use holdfast_proto::types::security_descriptor::{
 };
 use holdfast_proto::types::{AccessMask, Sid};
 
-use super::explain::{Rule, rule};
-use super::{Token, granted, granted_by_share};
+use super::explain::{AccessRule, deciding_rule};
+use super::{AccessToken, granted_access, granted_by_share};
 
 /// A letter for each right that the cases are about.
 const RIGHTS: [(char, AccessMask); 6] = [
@@ -54,14 +54,14 @@ const USERS: [&[&str]; 6] = [
 ];
 
 #[derive(Clone, Copy)]
-struct Entry<'a> {
+struct TestAce<'a> {
     allows: bool,
-    who: &'a str,
+    principal: &'a str,
     rights: &'a str,
 }
 
-impl Entry<'_> {
-    fn counts_here(&self) -> bool {
+impl TestAce<'_> {
+    fn is_effective(&self) -> bool {
         !self.rights.ends_with('*')
     }
 
@@ -71,20 +71,20 @@ impl Entry<'_> {
     }
 }
 
-fn entries(text: &str) -> Vec<Entry<'_>> {
+fn entries(text: &str) -> Vec<TestAce<'_>> {
     text.split_whitespace()
         .map(|word| {
-            let (who, rights) = word[1..].split_once(':').expect("who:rights");
-            Entry { allows: word.starts_with('+'), who, rights }
+            let (principal, rights) = word[1..].split_once(':').expect("who:rights");
+            TestAce { allows: word.starts_with('+'), principal, rights }
         })
         .collect()
 }
 
 /// The model: whether a share grants one right.
 fn share_grants(share: &str, user: &[&str], right: char) -> bool {
-    let about: Vec<Entry<'_>> = entries(share)
+    let about: Vec<TestAce<'_>> = entries(share)
         .into_iter()
-        .filter(|entry| holds(user, entry.who) && entry.rights.contains(right))
+        .filter(|entry| is_member(user, entry.principal) && entry.rights.contains(right))
         .collect();
     share.is_empty() || !about.is_empty() && about.iter().all(|entry| entry.allows)
 }
@@ -94,36 +94,38 @@ fn list_grants((owner, list): (&str, &str), user: &[&str], right: char) -> bool 
     if list == "any" {
         return true;
     }
-    let entries: Vec<Entry<'_>> = entries(list).into_iter().filter(Entry::counts_here).collect();
-    let owns = holds(user, owner);
-    if owns && "pc".contains(right) && entries.iter().all(|entry| entry.who != "owner") {
+    let entries: Vec<TestAce<'_>> =
+        entries(list).into_iter().filter(TestAce::is_effective).collect();
+    let owns = is_member(user, owner);
+    if owns && "pc".contains(right) && entries.iter().all(|entry| entry.principal != "owner") {
         return true;
     }
-    let concerns = |entry: &&Entry<'_>| {
-        (holds(user, entry.who) || owns && entry.who == "owner") && entry.rights.contains(right)
+    let concerns = |entry: &&TestAce<'_>| {
+        (is_member(user, entry.principal) || owns && entry.principal == "owner")
+            && entry.rights.contains(right)
     };
     entries.iter().find(concerns).is_some_and(|entry| entry.allows)
 }
 
-fn holds(user: &[&str], who: &str) -> bool {
-    who == "everyone" || user.contains(&who)
+fn is_member(user: &[&str], principal: &str) -> bool {
+    principal == "everyone" || user.contains(&principal)
 }
 
-fn sid(who: &str) -> Sid {
-    match who {
+fn sid(principal: &str) -> Sid {
+    match principal {
         "everyone" => Sid::everyone(),
         "owner" => Sid::owner_rights(),
         "administrators" => Sid::administrators(),
-        _ => Sid::new(5, &[21, 1, 2, 3, who.bytes().map(u32::from).sum()]),
+        _ => Sid::new(5, &[21, 1, 2, 3, principal.bytes().map(u32::from).sum()]),
     }
 }
 
 fn descriptor((owner, list): (&str, &str)) -> SecurityDescriptor {
-    let ace = |entry: Entry<'_>| {
-        let sid = sid(entry.who);
+    let ace = |entry: TestAce<'_>| {
+        let sid = sid(entry.principal);
         let mask = entry.mask();
         let ace = if entry.allows { Ace::allow(sid, mask) } else { Ace::deny(sid, mask) };
-        let flags = if entry.counts_here() { AceFlags::NONE } else { AceFlags::INHERIT_ONLY };
+        let flags = if entry.is_effective() { AceFlags::NONE } else { AceFlags::INHERIT_ONLY };
         Ace { flags, ..ace }
     };
     let dacl = match list {
@@ -142,7 +144,7 @@ fn three_hundred_cases_get_the_grants_of_the_specification() {
         let share_entries: Vec<ShareEntry> = entries(share)
             .into_iter()
             .map(|entry| ShareEntry {
-                sid: sid(entry.who),
+                sid: sid(entry.principal),
                 access: entry.mask(),
                 denied: !entry.allows,
             })
@@ -150,22 +152,22 @@ fn three_hundred_cases_get_the_grants_of_the_specification() {
         for list in LISTS {
             let descriptor = descriptor(list);
             for user in USERS {
-                let sids: Vec<Sid> = user.iter().map(|who| sid(who)).collect();
-                let token = Token::new(&sids[0], &sids[1..]);
-                let by_list = granted(&descriptor, token);
+                let sids: Vec<Sid> = user.iter().map(|principal| sid(principal)).collect();
+                let token = AccessToken::new(&sids[0], &sids[1..]);
+                let by_list = granted_access(&descriptor, token);
                 let both = granted_by_share(&share_entries, token) & by_list;
                 cases += 1;
                 for (letter, right) in RIGHTS {
                     let expected = list_grants(list, user, letter);
                     let explained = !matches!(
-                        rule(&descriptor, token, right),
-                        Rule::Entry { allows: false, .. } | Rule::NoEntry
+                        deciding_rule(&descriptor, token, right),
+                        AccessRule::Entry { allows: false, .. } | AccessRule::NoEntry
                     );
-                    let told = (by_list.contains(right), explained, both.contains(right));
+                    let actual = (by_list.contains(right), explained, both.contains(right));
                     let grants = expected && share_grants(share, user, letter);
                     allowed += usize::from(grants);
-                    if told != (expected, expected, grants) {
-                        wrong.push(format!("{share:?} {list:?} {user:?} {letter}: {told:?}"));
+                    if actual != (expected, expected, grants) {
+                        wrong.push(format!("{share:?} {list:?} {user:?} {letter}: {actual:?}"));
                     }
                 }
             }

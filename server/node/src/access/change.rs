@@ -7,24 +7,24 @@ use holdfast_proto::types::security_descriptor::{
 };
 use thiserror::Error;
 
-use super::Token;
+use super::AccessToken;
 
 /// Control bits that concern the DACL.
-const OF_DACL: SecurityControl = SecurityControl(
+const DACL_CONTROL_BITS: SecurityControl = SecurityControl(
     SecurityControl::DACL_PROTECTED.0
         | SecurityControl::DACL_AUTO_INHERITED.0
         | SecurityControl::DACL_DEFAULTED.0,
 );
 
 /// Control bits of descriptors that were not stored, but derived.
-const DEFAULTED: SecurityControl = SecurityControl(
+const DEFAULTED_CONTROL_BITS: SecurityControl = SecurityControl(
     SecurityControl::OWNER_DEFAULTED.0
         | SecurityControl::GROUP_DEFAULTED.0
         | SecurityControl::DACL_DEFAULTED.0,
 );
 
 /// Control bits that concern the SACL.
-const OF_SACL: SecurityControl = SecurityControl(
+const SACL_CONTROL_BITS: SecurityControl = SecurityControl(
     SecurityControl::SACL_PROTECTED.0
         | SecurityControl::SACL_AUTO_INHERITED.0
         | SecurityControl::SACL_DEFAULTED.0,
@@ -33,62 +33,66 @@ const OF_SACL: SecurityControl = SecurityControl(
 /// A user who is no administrator tries to give a file to another owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("only the user or one of the user's groups can own the user's files")]
-pub struct ForeignOwner;
+pub struct InvalidOwnerError;
 
-/// The descriptor `kept`, with the parts in `parts` taken from `given`.
-pub fn changed(
-    kept: SecurityDescriptor,
-    given: SecurityDescriptor,
+/// The descriptor `stored`, with the parts in `parts` taken from `requested`.
+pub fn merge_descriptor(
+    stored: SecurityDescriptor,
+    requested: SecurityDescriptor,
     parts: SecurityInformation,
-    token: Token<'_>,
-) -> Result<SecurityDescriptor, ForeignOwner> {
+    token: AccessToken<'_>,
+) -> Result<SecurityDescriptor, InvalidOwnerError> {
     // The new descriptor is stored, so that it is not derived any more.
-    let control = kept.control.without(DEFAULTED);
-    let mut new = SecurityDescriptor { control, ..kept };
+    let control = stored.control.without(DEFAULTED_CONTROL_BITS);
+    let mut new = SecurityDescriptor { control, ..stored };
     if parts.contains(SecurityInformation::OWNER) {
-        let owner = given.owner.clone().filter(|owner| may_own(token, owner));
-        new.owner = Some(owner.ok_or(ForeignOwner)?);
+        let owner = requested.owner.clone().filter(|owner| may_own(token, owner));
+        new.owner = Some(owner.ok_or(InvalidOwnerError)?);
     }
     if parts.contains(SecurityInformation::GROUP) {
-        new.group = given.group.clone();
+        new.group = requested.group.clone();
     }
     if parts.contains(SecurityInformation::SACL) {
         // Nothing is audited here, but the SACL is stored with the file.
-        new.control = new.control.without(OF_SACL) | given.control & OF_SACL;
-        new.sacl = given.sacl.clone();
+        new.control =
+            new.control.without(SACL_CONTROL_BITS) | requested.control & SACL_CONTROL_BITS;
+        new.sacl = requested.sacl.clone();
     }
     match parts.contains(SecurityInformation::DACL) {
-        true => Ok(with_dacl(new, given)),
+        true => Ok(with_dacl(new, requested)),
         false => Ok(new),
     }
 }
 
 /// True if this user may make `owner` the owner of a file. Administrators may choose any owner,
 /// because they have SeRestorePrivilege.
-pub(super) fn may_own(token: Token<'_>, owner: &Sid) -> bool {
-    token.holds(owner) || token.is_administrator()
+pub(super) fn may_own(token: AccessToken<'_>, owner: &Sid) -> bool {
+    token.contains_sid(owner) || token.is_administrator()
 }
 
-/// The descriptor `new` with the DACL of `given`. A missing DACL means that access is not limited.
-pub(super) fn with_dacl(new: SecurityDescriptor, given: SecurityDescriptor) -> SecurityDescriptor {
-    let mut control = given.control & OF_DACL;
+/// The descriptor `new` with the DACL of `requested`. A missing DACL means that access is not limited.
+pub(super) fn with_dacl(
+    new: SecurityDescriptor,
+    requested: SecurityDescriptor,
+) -> SecurityDescriptor {
+    let mut control = requested.control & DACL_CONTROL_BITS;
     // The list counts as propagated only if the client requests that, and declares that the propagation was done.
-    if !given.control.contains(SecurityControl::DACL_AUTO_INHERIT_REQ) {
+    if !requested.control.contains(SecurityControl::DACL_AUTO_INHERIT_REQ) {
         control = control.without(SecurityControl::DACL_AUTO_INHERITED);
     }
-    let dacl = match given.dacl {
+    let dacl = match requested.dacl {
         AclField::Absent => AclField::Null,
         AclField::List(mut acl) => {
-            acl.aces.iter_mut().for_each(spell_out);
+            acl.aces.iter_mut().for_each(map_generic_rights);
             AclField::List(acl)
         }
         AclField::Null => AclField::Null,
     };
-    SecurityDescriptor { control: new.control.without(OF_DACL) | control, dacl, ..new }
+    SecurityDescriptor { control: new.control.without(DACL_CONTROL_BITS) | control, dacl, ..new }
 }
 
 /// Replaces generic rights by specific ones, unless the entry serves only for inheritance.
-fn spell_out(ace: &mut Ace) {
+fn map_generic_rights(ace: &mut Ace) {
     if let AceBody::Mask { mask, .. } = &mut ace.body
         && !ace.flags.contains(AceFlags::INHERIT_ONLY)
     {
@@ -96,17 +100,22 @@ fn spell_out(ace: &mut Ace) {
     }
 }
 
-/// The parts of `kept` that are in `parts`.
-pub fn readable(kept: SecurityDescriptor, parts: SecurityInformation) -> SecurityDescriptor {
+/// The parts of `stored` that are in `parts`.
+pub fn select_descriptor_parts(
+    stored: SecurityDescriptor,
+    parts: SecurityInformation,
+) -> SecurityDescriptor {
     let with_dacl = parts.contains(SecurityInformation::DACL);
     let with_sacl = parts.contains(SecurityInformation::SACL);
-    let told = |is_told, bits| if is_told { kept.control & bits } else { SecurityControl::NONE };
+    let control_bits =
+        |is_selected, bits| if is_selected { stored.control & bits } else { SecurityControl::NONE };
     SecurityDescriptor {
-        control: told(with_dacl, OF_DACL) | told(with_sacl, OF_SACL),
-        owner: kept.owner.filter(|_| parts.contains(SecurityInformation::OWNER)),
-        group: kept.group.filter(|_| parts.contains(SecurityInformation::GROUP)),
-        sacl: if with_sacl { kept.sacl } else { AclField::Absent },
-        dacl: match kept.dacl {
+        control: control_bits(with_dacl, DACL_CONTROL_BITS)
+            | control_bits(with_sacl, SACL_CONTROL_BITS),
+        owner: stored.owner.filter(|_| parts.contains(SecurityInformation::OWNER)),
+        group: stored.group.filter(|_| parts.contains(SecurityInformation::GROUP)),
+        sacl: if with_sacl { stored.sacl } else { AclField::Absent },
+        dacl: match stored.dacl {
             _ if !with_dacl => AclField::Absent,
             // A missing list is shown as a null DACL, which has the same meaning.
             AclField::Absent => AclField::Null,
@@ -132,27 +141,28 @@ mod tests {
         SecurityDescriptor { control, dacl, ..SecurityDescriptor::default() }
     }
 
-    fn set(given: SecurityDescriptor, parts: SecurityInformation) -> SecurityDescriptor {
-        let kept = SecurityDescriptor {
+    fn set(requested: SecurityDescriptor, parts: SecurityInformation) -> SecurityDescriptor {
+        let stored = SecurityDescriptor {
             owner: Some(user()),
             control: SecurityControl::DACL_PROTECTED,
             dacl: AclField::List(Acl::default()),
             ..SecurityDescriptor::default()
         };
-        changed(kept, given, parts, Token::new(&user(), &[])).expect("an owner")
+        merge_descriptor(stored, requested, parts, AccessToken::new(&user(), &[]))
+            .expect("an owner")
     }
 
     #[test]
     fn only_the_named_parts_change() {
-        let given = SecurityDescriptor {
+        let requested = SecurityDescriptor {
             owner: Some(Sid::everyone()),
             ..read_by_all(SecurityControl::NONE)
         };
-        let owner_only = set(given.clone(), SecurityInformation::OWNER);
+        let owner_only = set(requested.clone(), SecurityInformation::OWNER);
         assert_eq!(owner_only.owner, Some(Sid::everyone()));
         assert_eq!(owner_only.dacl, AclField::List(Acl::default()));
         assert!(owner_only.control.contains(SecurityControl::DACL_PROTECTED));
-        let dacl_only = set(given, SecurityInformation::DACL);
+        let dacl_only = set(requested, SecurityInformation::DACL);
         assert_eq!(dacl_only.owner, Some(user()));
         let read = Ace::allow(Sid::everyone(), AccessMask::FILE_GENERIC_READ);
         assert_eq!(dacl_only.dacl, AclField::List(Acl::new(vec![read])));
@@ -162,34 +172,41 @@ mod tests {
     #[test]
     fn a_list_is_propagated_only_if_that_was_asked_for() {
         let done = SecurityControl::DACL_AUTO_INHERITED;
-        let asked = SecurityControl::DACL_AUTO_INHERIT_REQ;
-        let control =
-            |given| set(read_by_all(given), SecurityInformation::DACL).control & (done | asked);
+        let request_flag = SecurityControl::DACL_AUTO_INHERIT_REQ;
+        let control = |requested| {
+            set(read_by_all(requested), SecurityInformation::DACL).control & (done | request_flag)
+        };
         assert_eq!(control(done), SecurityControl::NONE);
-        assert_eq!(control(asked), SecurityControl::NONE);
-        assert_eq!(control(done | asked), done);
+        assert_eq!(control(request_flag), SecurityControl::NONE);
+        assert_eq!(control(done | request_flag), done);
     }
 
     #[test]
     fn a_missing_dacl_is_shown_as_null() {
         let none = set(SecurityDescriptor::default(), SecurityInformation::DACL);
-        assert_eq!(readable(none, SecurityInformation::DACL).dacl, AclField::Null);
+        assert_eq!(select_descriptor_parts(none, SecurityInformation::DACL).dacl, AclField::Null);
     }
 
     #[test]
     fn only_administrators_can_give_files_to_other_owners() {
-        let given = SecurityDescriptor { owner: Some(Sid::administrators()), ..Default::default() };
-        let kept = SecurityDescriptor::default();
+        let requested =
+            SecurityDescriptor { owner: Some(Sid::administrators()), ..Default::default() };
+        let stored = SecurityDescriptor::default();
         let user = user();
         let owner = SecurityInformation::OWNER;
         assert_eq!(
-            changed(kept.clone(), given.clone(), owner, Token::new(&user, &[])),
-            Err(ForeignOwner)
+            merge_descriptor(
+                stored.clone(),
+                requested.clone(),
+                owner,
+                AccessToken::new(&user, &[])
+            ),
+            Err(InvalidOwnerError)
         );
         let groups = [Sid::administrators()];
-        let administrator = Token::new(&user, &groups);
-        let given = SecurityDescriptor { owner: Some(Sid::local_system()), ..given };
-        let new = changed(kept, given, owner, administrator).expect("an owner");
+        let administrator = AccessToken::new(&user, &groups);
+        let requested = SecurityDescriptor { owner: Some(Sid::local_system()), ..requested };
+        let new = merge_descriptor(stored, requested, owner, administrator).expect("an owner");
         assert_eq!(new.owner, Some(Sid::local_system()));
     }
 }

@@ -3,12 +3,12 @@
 use holdfast_proto::types::security_descriptor::{AceBody, AceFlags, AceType, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};
 
-use super::Token;
-use super::check::denied_on_condition;
+use super::AccessToken;
+use super::check::denied_by_unevaluated_ace;
 
 /// The rule that decides about a right.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rule {
+pub enum AccessRule {
     /// There is no access control list, which allows everything.
     NoList,
     /// Owners may always read and change the list.
@@ -19,52 +19,56 @@ pub enum Rule {
     NoEntry,
 }
 
-impl Rule {
+impl AccessRule {
     /// True if the rule allows the right.
     pub fn allows(self) -> bool {
         match self {
-            Rule::NoList | Rule::Owner => true,
-            Rule::Entry { allows, .. } => allows,
-            Rule::NoEntry => false,
+            AccessRule::NoList | AccessRule::Owner => true,
+            AccessRule::Entry { allows, .. } => allows,
+            AccessRule::NoEntry => false,
         }
     }
 }
 
-/// Finds the rule that decides about one right, by the same order as [`super::granted`].
-pub fn rule(descriptor: &SecurityDescriptor, token: Token<'_>, right: AccessMask) -> Rule {
-    let Some(acl) = descriptor.dacl.list() else { return Rule::NoList };
-    let owns = descriptor.owner.as_ref().is_some_and(|owner| token.holds(owner));
-    let of_owner = Sid::owner_rights();
+/// Finds the rule that decides about one right, by the same order as [`super::granted_access`].
+pub fn deciding_rule(
+    descriptor: &SecurityDescriptor,
+    token: AccessToken<'_>,
+    right: AccessMask,
+) -> AccessRule {
+    let Some(acl) = descriptor.dacl.list() else { return AccessRule::NoList };
+    let owns = descriptor.owner.as_ref().is_some_and(|owner| token.contains_sid(owner));
+    let owner_rights = Sid::owner_rights();
     let entries = || {
         let numbered = acl.aces.iter().zip(1..);
         numbered.filter(|(ace, _)| !ace.flags.contains(AceFlags::INHERIT_ONLY))
     };
-    let is_limited = entries()
-        .any(|(ace, _)| matches!(&ace.body, AceBody::Mask { sid, .. } if *sid == of_owner));
-    let repairs = AccessMask::READ_CONTROL | AccessMask::WRITE_DAC;
-    if owns && !is_limited && repairs.contains(right) {
-        return Rule::Owner;
+    let has_owner_rights_entry = entries()
+        .any(|(ace, _)| matches!(&ace.body, AceBody::Mask { sid, .. } if *sid == owner_rights));
+    let implicit_owner_rights = AccessMask::READ_CONTROL | AccessMask::WRITE_DAC;
+    if owns && !has_owner_rights_entry && implicit_owner_rights.contains(right) {
+        return AccessRule::Owner;
     }
     for (ace, number) in entries() {
         let (applies, mask) = match &ace.body {
             AceBody::Mask { mask, sid } => {
-                let holds = match ace.ace_type {
-                    AceType::ACCESS_DENIED => token.is_denied_as(sid),
-                    _ => token.holds(sid),
+                let is_trustee = match ace.ace_type {
+                    AceType::ACCESS_DENIED => token.matches_deny_entry(sid),
+                    _ => token.contains_sid(sid),
                 };
-                (holds || owns && *sid == of_owner, mask.map_generic())
+                (is_trustee || owns && *sid == owner_rights, mask.map_generic())
             }
-            AceBody::Opaque(body) => (true, denied_on_condition(ace.ace_type, body)),
+            AceBody::Opaque(body) => (true, denied_by_unevaluated_ace(ace.ace_type, body)),
         };
         let is_rule = ace.ace_type == AceType::ACCESS_ALLOWED
             || ace.ace_type == AceType::ACCESS_DENIED
             || matches!(ace.body, AceBody::Opaque(_));
         if applies && is_rule && mask.contains(right) {
             let allows = ace.ace_type == AceType::ACCESS_ALLOWED;
-            return Rule::Entry { number, allows };
+            return AccessRule::Entry { number, allows };
         }
     }
-    Rule::NoEntry
+    AccessRule::NoEntry
 }
 
 #[cfg(test)]
@@ -72,13 +76,14 @@ mod tests {
     use holdfast_proto::types::security_descriptor::{Ace, Acl, AclField};
 
     use super::*;
-    use crate::access::granted;
+    use crate::access::granted_access;
 
     /// [MS-DTYP] 2.5.3.2 with a group of the attribute SE_GROUP_USE_FOR_DENY_ONLY.
     #[test]
     fn a_group_for_denials_only_denies_and_neither_grants_nor_owns() {
         let [jane, staff] = [1000, 1300].map(|last| Sid::new(5, &[21, 1, 2, 3, last]));
-        let token = Token { deny_only: std::slice::from_ref(&staff), ..Token::new(&jane, &[]) };
+        let token =
+            AccessToken { deny_only: std::slice::from_ref(&staff), ..AccessToken::new(&jane, &[]) };
         let read = AccessMask::READ_DATA;
         let write = AccessMask::WRITE_DATA;
         let all = || Ace::allow(Sid::everyone(), read | write);
@@ -90,9 +95,9 @@ mod tests {
             let dacl = AclField::List(Acl::new(aces));
             let owner = Some(staff.clone());
             let descriptor = SecurityDescriptor { owner, dacl, ..SecurityDescriptor::default() };
-            assert_eq!(granted(&descriptor, token), expected);
+            assert_eq!(granted_access(&descriptor, token), expected);
             for right in [read, write, AccessMask::WRITE_DAC] {
-                let explained = rule(&descriptor, token, right).allows();
+                let explained = deciding_rule(&descriptor, token, right).allows();
                 assert_eq!(explained, expected.contains(right), "{right:?} of {descriptor:?}");
             }
         }

@@ -11,25 +11,26 @@ use holdfast_proto::types::security_descriptor::{
 };
 use holdfast_proto::types::{AccessMask, Sid};
 
-use super::Token;
-use super::change::{self, ForeignOwner};
+use super::AccessToken;
+use super::change::{self, InvalidOwnerError};
 
-const PASSED_ON: AceFlags = AceFlags(AceFlags::OBJECT_INHERIT.0 | AceFlags::CONTAINER_INHERIT.0);
+const INHERITABLE_FLAGS: AceFlags =
+    AceFlags(AceFlags::OBJECT_INHERIT.0 | AceFlags::CONTAINER_INHERIT.0);
 
 /// The descriptor of a file that the user of `token` creates in a directory with the descriptor
 /// `parent`. Parts that the user specifies take precedence over inherited ones.
-pub fn of_new(
+pub fn descriptor_for_new_file(
     parent: &SecurityDescriptor,
-    given: Option<SecurityDescriptor>,
-    token: Token<'_>,
-    directory: bool,
-) -> Result<SecurityDescriptor, ForeignOwner> {
-    let given = given.unwrap_or_default();
-    let owner = given.owner.clone().unwrap_or_else(|| token.user.clone());
+    requested: Option<SecurityDescriptor>,
+    token: AccessToken<'_>,
+    is_directory: bool,
+) -> Result<SecurityDescriptor, InvalidOwnerError> {
+    let requested = requested.unwrap_or_default();
+    let owner = requested.owner.clone().unwrap_or_else(|| token.user.clone());
     if !change::may_own(token, &owner) {
-        return Err(ForeignOwner);
+        return Err(InvalidOwnerError);
     }
-    let group = given.group.clone().unwrap_or_else(|| token.primary_group());
+    let group = requested.group.clone().unwrap_or_else(|| token.primary_group());
     let new = SecurityDescriptor {
         control: parent.control & SecurityControl::DACL_AUTO_INHERITED,
         owner: Some(owner.clone()),
@@ -37,11 +38,12 @@ pub fn of_new(
         sacl: AclField::Absent,
         dacl: AclField::Absent,
     };
-    if given.dacl != AclField::Absent {
-        return Ok(change::with_dacl(new, given));
+    if requested.dacl != AclField::Absent {
+        return Ok(change::with_dacl(new, requested));
     }
-    let made = Made { owner, group, directory, mark: mark(parent.control) };
-    let inherited = parent.dacl.list().map(|acl| made.inherits(acl)).unwrap_or_default();
+    let child =
+        NewChild { owner, group, is_directory, inherited_flag: inherited_flag(parent.control) };
+    let inherited = parent.dacl.list().map(|acl| child.inherited_aces(acl)).unwrap_or_default();
     let aces = match inherited.is_empty() {
         true => default_entries(token.user),
         false => inherited,
@@ -57,7 +59,7 @@ fn default_entries(user: &Sid) -> Vec<Ace> {
         .collect()
 }
 
-fn mark(parent: SecurityControl) -> AceFlags {
+fn inherited_flag(parent: SecurityControl) -> AceFlags {
     match parent.contains(SecurityControl::DACL_AUTO_INHERITED) {
         true => AceFlags::INHERITED,
         false => AceFlags::NONE,
@@ -65,46 +67,49 @@ fn mark(parent: SecurityControl) -> AceFlags {
 }
 
 /// A new object, which inherits entries.
-struct Made {
+struct NewChild {
     owner: Sid,
     group: Sid,
-    directory: bool,
+    is_directory: bool,
     /// INHERITED, or no flag.
-    mark: AceFlags,
+    inherited_flag: AceFlags,
 }
 
-impl Made {
-    fn inherits(&self, parent: &Acl) -> Vec<Ace> {
-        parent.aces.iter().flat_map(|ace| self.inherit(ace)).flatten().collect()
+impl NewChild {
+    fn inherited_aces(&self, parent: &Acl) -> Vec<Ace> {
+        parent.aces.iter().flat_map(|ace| self.inherit_ace(ace)).flatten().collect()
     }
 
     /// The entries that a new object gets from one entry of its parent: one that applies to the
     /// object, and one that it passes on.
-    fn inherit(&self, ace: &Ace) -> [Option<Ace>; 2] {
-        let with = |ace: &Ace, flags| Ace { flags: flags | self.mark, ..ace.clone() };
+    fn inherit_ace(&self, ace: &Ace) -> [Option<Ace>; 2] {
+        let with_flags =
+            |ace: &Ace, flags| Ace { flags: flags | self.inherited_flag, ..ace.clone() };
         let files = ace.flags.contains(AceFlags::OBJECT_INHERIT);
         let directories = ace.flags.contains(AceFlags::CONTAINER_INHERIT);
-        let here = self.meant(ace);
-        if !self.directory {
-            return [files.then(|| with(&here, AceFlags::NONE)), None];
+        let effective = self.effective_ace(ace);
+        if !self.is_directory {
+            return [files.then(|| with_flags(&effective, AceFlags::NONE)), None];
         }
         if ace.flags.contains(AceFlags::NO_PROPAGATE_INHERIT) {
-            return [directories.then(|| with(&here, AceFlags::NONE)), None];
+            return [directories.then(|| with_flags(&effective, AceFlags::NONE)), None];
         }
-        let passed_on = ace.flags & PASSED_ON;
-        match (directories, here == *ace) {
-            (true, true) => [Some(with(ace, passed_on)), None],
+        let inheritable = ace.flags & INHERITABLE_FLAGS;
+        match (directories, effective == *ace) {
+            (true, true) => [Some(with_flags(ace, inheritable)), None],
             // The creator's SIDs stand for other users further down, so that the original entry is passed on as well.
             (true, false) => [
-                Some(with(&here, AceFlags::NONE)),
-                Some(with(ace, passed_on | AceFlags::INHERIT_ONLY)),
+                Some(with_flags(&effective, AceFlags::NONE)),
+                Some(with_flags(ace, inheritable | AceFlags::INHERIT_ONLY)),
             ],
-            (false, _) => [files.then(|| with(ace, passed_on | AceFlags::INHERIT_ONLY)), None],
+            (false, _) => {
+                [files.then(|| with_flags(ace, inheritable | AceFlags::INHERIT_ONLY)), None]
+            }
         }
     }
 
     /// Replaces the creator's SIDs and generic rights in an entry by what they stand for.
-    fn meant(&self, ace: &Ace) -> Ace {
+    fn effective_ace(&self, ace: &Ace) -> Ace {
         let AceBody::Mask { mask, sid } = &ace.body else { return ace.clone() };
         let sid = match sid {
             sid if *sid == Sid::creator_owner() => &self.owner,
@@ -131,7 +136,8 @@ mod tests {
     fn below(aces: Vec<Ace>, directory: bool) -> Vec<Ace> {
         let dacl = AclField::List(Acl::new(aces));
         let parent = SecurityDescriptor { dacl, ..SecurityDescriptor::default() };
-        let new = of_new(&parent, None, Token::new(&user(), &[]), directory).expect("an owner");
+        let new = descriptor_for_new_file(&parent, None, AccessToken::new(&user(), &[]), directory)
+            .expect("an owner");
         new.dacl.list().expect("a list").aces.clone()
     }
 
@@ -181,26 +187,31 @@ mod tests {
 
     #[test]
     fn entries_below_a_propagated_dacl_are_marked_as_inherited() {
-        let parent = super::super::kept(None).expect("the default");
-        let new = of_new(&parent, None, Token::new(&user(), &[]), false).expect("an owner");
+        let parent = super::super::stored_or_default_descriptor(None).expect("the default");
+        let new = descriptor_for_new_file(&parent, None, AccessToken::new(&user(), &[]), false)
+            .expect("an owner");
         assert!(new.control.contains(SecurityControl::DACL_AUTO_INHERITED));
         assert_eq!(new.dacl.list().expect("a list").aces[0].flags, AceFlags::INHERITED);
     }
 
     #[test]
     fn a_given_dacl_replaces_inheritance_and_a_foreign_owner_is_refused() {
-        let parent = super::super::kept(None).expect("the default");
+        let parent = super::super::stored_or_default_descriptor(None).expect("the default");
         let entry = Ace::allow(Sid::users(), AccessMask::READ_DATA);
-        let given = SecurityDescriptor {
+        let requested = SecurityDescriptor {
             dacl: AclField::List(Acl::new(vec![entry.clone()])),
             ..SecurityDescriptor::default()
         };
         let user = user();
-        let token = Token::new(&user, &[]);
-        let new = of_new(&parent, Some(given.clone()), token, false).expect("an owner");
+        let token = AccessToken::new(&user, &[]);
+        let new = descriptor_for_new_file(&parent, Some(requested.clone()), token, false)
+            .expect("an owner");
         assert_eq!(new.dacl.list().expect("a list").aces, [entry]);
         assert_eq!(new.owner, Some(user.clone()));
-        let foreign = SecurityDescriptor { owner: Some(Sid::administrators()), ..given };
-        assert_eq!(of_new(&parent, Some(foreign), token, false), Err(ForeignOwner));
+        let foreign = SecurityDescriptor { owner: Some(Sid::administrators()), ..requested };
+        assert_eq!(
+            descriptor_for_new_file(&parent, Some(foreign), token, false),
+            Err(InvalidOwnerError)
+        );
     }
 }

@@ -20,26 +20,28 @@ use holdfast_proto::types::security_descriptor::{
 use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_proto::wire::DecodeError;
 
-pub use change::{ForeignOwner, changed, readable};
-pub use check::granted;
-pub use explain::{Rule, rule};
-pub use inherit::of_new;
+pub use change::{InvalidOwnerError, merge_descriptor, select_descriptor_parts};
+pub use check::granted_access;
+pub use explain::{AccessRule, deciding_rule};
+pub use inherit::descriptor_for_new_file;
 pub use share::{SHARE_CHANGE, SHARE_READ, granted_by_share};
-pub use token::Token;
+pub use token::AccessToken;
 
 /// Decodes the descriptor that is stored with a file, or returns the default.
 ///
 /// Files that were not created through this server have no descriptor. The default gives everybody
 /// full access to them, and to everything that is created below them. Only the share then limits
 /// access, until a client sets a descriptor.
-pub fn kept(bytes: Option<&Bytes>) -> Result<SecurityDescriptor, DecodeError> {
+pub fn stored_or_default_descriptor(
+    bytes: Option<&Bytes>,
+) -> Result<SecurityDescriptor, DecodeError> {
     match bytes {
         Some(bytes) => SecurityDescriptor::decode(bytes),
-        None => Ok(of_unowned()),
+        None => Ok(default_descriptor()),
     }
 }
 
-fn of_unowned() -> SecurityDescriptor {
+fn default_descriptor() -> SecurityDescriptor {
     let everybody = Ace {
         flags: AceFlags::OBJECT_INHERIT | AceFlags::CONTAINER_INHERIT,
         ..Ace::allow(Sid::everyone(), AccessMask::FILE_ALL)

@@ -3,7 +3,7 @@
 use holdfast_cluster::command::ShareEntry;
 use holdfast_proto::types::AccessMask;
 
-use super::Token;
+use super::AccessToken;
 
 /// The rights to read files.
 pub const SHARE_READ: AccessMask =
@@ -13,7 +13,7 @@ pub const SHARE_CHANGE: AccessMask =
     AccessMask(SHARE_READ.0 | AccessMask::FILE_GENERIC_WRITE.0 | AccessMask::DELETE.0);
 
 /// The rights that a share grants a user, whatever the order of its entries. A share without entries grants all.
-pub fn granted_by_share(entries: &[ShareEntry], token: Token<'_>) -> AccessMask {
+pub fn granted_by_share(entries: &[ShareEntry], token: AccessToken<'_>) -> AccessMask {
     if entries.is_empty() {
         return AccessMask::FILE_ALL;
     }
@@ -21,8 +21,8 @@ pub fn granted_by_share(entries: &[ShareEntry], token: Token<'_>) -> AccessMask 
     let mut denied = AccessMask::NONE;
     for entry in entries {
         match entry.denied {
-            true if token.is_denied_as(&entry.sid) => denied |= entry.access,
-            false if token.holds(&entry.sid) => allowed |= entry.access,
+            true if token.matches_deny_entry(&entry.sid) => denied |= entry.access,
+            false if token.contains_sid(&entry.sid) => allowed |= entry.access,
             true | false => {}
         }
     }
@@ -39,7 +39,7 @@ mod tests {
     fn denials_count_before_grants_and_no_entry_means_everybody() {
         let jane = Sid::new(5, &[21, 1, 2, 3, 1000]);
         let staff = Sid::new(5, &[21, 1, 2, 3, 1001]);
-        let token = Token::new(&jane, std::slice::from_ref(&staff));
+        let token = AccessToken::new(&jane, std::slice::from_ref(&staff));
         let entry = |sid: &Sid, access, denied| ShareEntry { sid: sid.clone(), access, denied };
         assert_eq!(granted_by_share(&[], token), AccessMask::FILE_ALL);
         let other = [entry(&Sid::administrators(), AccessMask::FILE_ALL, false)];

@@ -10,8 +10,8 @@ use holdfast_proto::auth::spnego::{self, Mechanism, NegState, NegTokenInit, NegT
 use holdfast_proto::types::FileTime;
 use holdfast_proto::wire::DecodeError;
 
-use super::claim::{Challenged, Claim, MechList};
-use super::kerberos::{Ticket, TicketError, UnfinishedTicket};
+use super::claim::{MechList, NtlmClaim, NtlmMessages};
+use super::kerberos::{KerberosTicket, TicketError, UnfinishedTicket};
 use crate::limits;
 
 /// Names of the cluster. They are the same on all nodes, because clients compare them.
@@ -49,7 +49,7 @@ pub enum AuthError {
     #[error("the Kerberos ticket was not accepted: {0}")]
     Ticket(#[from] TicketError),
     #[error("{0}")]
-    Domain(#[from] DomainRefusal),
+    Domain(#[from] DomainLogonError),
     #[error("NTLM is switched off in this cluster")]
     NtlmOff,
     #[error("the cluster has no user of this name")]
@@ -76,7 +76,7 @@ pub enum AuthError {
 
 /// Reason why the user of a valid ticket, or a user whom a domain controller would have to verify, cannot log on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DomainRefusal {
+pub enum DomainLogonError {
     #[error("the cluster is in no domain any more")]
     NoDomain,
     #[error(
@@ -118,7 +118,7 @@ impl AuthError {
     }
 
     /// True if the replay cache has refused a valid token. Its sender need not be the owner of a session that it names.
-    pub fn is_of_replay_cache(&self) -> bool {
+    pub fn is_replay_cache_error(&self) -> bool {
         matches!(
             self,
             AuthError::Replayed | AuthError::OlderThanReplayCache | AuthError::ReplayCacheFull
@@ -128,24 +128,24 @@ impl AuthError {
 
 /// Result of processing one token.
 #[derive(Debug)]
-pub enum Step {
+pub enum AuthStep {
     /// Send this token, and wait for the client's next one.
     Continue(Vec<u8>),
     /// The ticket was refused for this reason. Send this token, with which the client can try again.
     Retry(AuthError, Vec<u8>),
     /// The client claims to be a user. The caller must find the hash of the password and verify the claim.
-    Claim(Claim),
+    Claim(NtlmClaim),
     /// The client logs on anonymously. This is the last token, if the caller accepts that.
-    Nobody(Vec<u8>),
-    /// The client sent a Kerberos ticket. The caller must verify it and continue with [`Acceptor::take_ticket`].
+    Anonymous(Vec<u8>),
+    /// The client sent a Kerberos ticket. The caller must verify it and continue with [`AuthAcceptor::continue_with_ticket`].
     Ticket(Vec<u8>),
     /// The client has proven to be the user of this ticket. The second value is the last token.
-    Proven(Box<Ticket>, Vec<u8>),
+    Authenticated(Box<KerberosTicket>, Vec<u8>),
 }
 
 /// The mechanisms that the server offers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Offer {
+pub struct OfferedMechanisms {
     pub kerberos: bool,
     pub ntlm: bool,
 }
@@ -153,9 +153,9 @@ pub struct Offer {
 /// Object identifiers of Kerberos. Windows clients list both, the wrong one first.
 const KERBEROS: [Mechanism<'static>; 2] = [Mechanism::MS_KERBEROS, Mechanism::KERBEROS];
 
-impl Offer {
+impl OfferedMechanisms {
     /// Only the cluster's own users can log on.
-    pub const NTLM: Offer = Offer { kerberos: false, ntlm: true };
+    pub const NTLM: OfferedMechanisms = OfferedMechanisms { kerberos: false, ntlm: true };
 
     fn mechanisms(self) -> impl Iterator<Item = Mechanism<'static>> {
         let ntlm = self.ntlm.then_some(Mechanism::NTLMSSP);
@@ -170,18 +170,19 @@ impl Offer {
     }
 
     /// The client's most preferred mechanism that is offered, and its position in the client's list.
-    fn choose(self, wanted: &[Mechanism<'_>]) -> Option<(usize, Mechanism<'static>)> {
-        let offered = |wanted: &Mechanism<'_>| self.mechanisms().find(|offered| offered == wanted);
-        wanted.iter().enumerate().find_map(|(at, wanted)| Some((at, offered(wanted)?)))
+    fn choose(self, requested: &[Mechanism<'_>]) -> Option<(usize, Mechanism<'static>)> {
+        let offered =
+            |requested: &Mechanism<'_>| self.mechanisms().find(|offered| offered == requested);
+        requested.iter().enumerate().find_map(|(at, requested)| Some((at, offered(requested)?)))
     }
 }
 
 /// An authentication that is not finished.
 #[derive(Debug, Default)]
-pub struct Acceptor {
+pub struct AuthAcceptor {
     rounds: u32,
-    envelope: Envelope,
-    stage: Stage,
+    envelope: TokenEnvelope,
+    stage: AuthStage,
     /// The signature of the list of mechanisms that came with the ticket.
     early_mic: Option<Vec<u8>>,
     /// The client has got an error token. Samba's client then expects both sides to sign the list of mechanisms.
@@ -190,7 +191,7 @@ pub struct Acceptor {
 
 /// The format in which the messages of the mechanism are sent.
 #[derive(Debug, Default)]
-enum Envelope {
+enum TokenEnvelope {
     /// No token was received yet.
     #[default]
     Unknown,
@@ -203,57 +204,57 @@ enum Envelope {
         /// The client prefers another mechanism, so that its signature of the list is required.
         mic_needed: bool,
         /// The mechanism was sent to the client.
-        told: bool,
+        mechanism_sent: bool,
     },
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum AuthStage {
     #[default]
     Start,
-    Challenged(Challenged),
+    Challenged(NtlmMessages),
     /// The client has got an error token. It may send another ticket, or begin a new authentication.
     Refused,
     /// The ticket is valid, and the server has signed. The client still has to sign the list of mechanisms.
-    Unsigned(Box<Ticket>),
+    AwaitingMechListMic(Box<KerberosTicket>),
     /// The client has to answer a token of Kerberos.
-    Unfinished(Box<dyn UnfinishedTicket>),
+    AwaitingKerberosReply(Box<dyn UnfinishedTicket>),
     /// The claim or the ticket was returned to the caller.
-    Over,
+    Finished,
 }
 
 /// What a token has inside its envelope.
-struct Content<'a> {
+struct TokenContent<'a> {
     /// The message of the chosen mechanism.
     message: Option<&'a [u8]>,
     list_mic: Option<&'a [u8]>,
 }
 
-impl Acceptor {
+impl AuthAcceptor {
     /// Processes the client's next token. `server_challenge` must be random, and used only once.
     /// `now` is the time of the wall clock.
     pub fn step(
         &mut self,
         token: &[u8],
-        offer: Offer,
+        offer: OfferedMechanisms,
         names: &ServerNames,
         server_challenge: [u8; 8],
         now: FileTime,
-    ) -> Result<Step, AuthError> {
-        if matches!(self.stage, Stage::Refused) {
+    ) -> Result<AuthStep, AuthError> {
+        if matches!(self.stage, AuthStage::Refused) {
             match spnego::decode(token) {
-                Ok(Token::Resp(_)) => self.stage = Stage::Start,
-                _ => *self = Acceptor::default(),
+                Ok(Token::Resp(_)) => self.stage = AuthStage::Start,
+                _ => *self = AuthAcceptor::default(),
             }
         }
         self.rounds += 1;
         if self.rounds > limits::LOGON_ROUNDS_MAX {
             return Err(AuthError::TooManyRounds);
         }
-        let Content { message, list_mic } = self.unwrap_token(token, offer)?;
+        let TokenContent { message, list_mic } = self.unwrap_token(token, offer)?;
         let list_mic = list_mic.filter(|mic| !mic.is_empty()).map(<[u8]>::to_vec);
-        match (message, std::mem::replace(&mut self.stage, Stage::Over)) {
-            (Some(message), Stage::Start) if self.uses_kerberos() => {
+        match (message, std::mem::replace(&mut self.stage, AuthStage::Finished)) {
+            (Some(message), AuthStage::Start) if self.uses_kerberos() => {
                 let mic_length = list_mic.as_ref().map_or(0, Vec::len);
                 if message.len() > limits::KERBEROS_TOKEN_MAX
                     || mic_length > limits::FIRST_TOKEN_MAX
@@ -261,33 +262,35 @@ impl Acceptor {
                     return Err(AuthError::TooLong);
                 }
                 self.early_mic = list_mic;
-                Ok(Step::Ticket(message.to_vec()))
+                Ok(AuthStep::Ticket(message.to_vec()))
             }
             // There is no key yet with which the client could have signed.
-            (_, Stage::Start) if list_mic.is_some() => Err(AuthError::MechListMic),
-            (None, Stage::Start) => {
-                self.stage = Stage::Start;
-                Ok(Step::Continue(self.wrap(None)))
+            (_, AuthStage::Start) if list_mic.is_some() => Err(AuthError::MechListMic),
+            (None, AuthStage::Start) => {
+                self.stage = AuthStage::Start;
+                Ok(AuthStep::Continue(self.wrap(None)))
             }
-            (Some(message), Stage::Start) => {
+            (Some(message), AuthStage::Start) => {
                 let challenged = challenge(message, names, server_challenge, now)?;
                 let token = self.wrap(Some(&challenged.challenge));
-                self.stage = Stage::Challenged(challenged);
-                Ok(Step::Continue(token))
+                self.stage = AuthStage::Challenged(challenged);
+                Ok(AuthStep::Continue(token))
             }
-            (Some(message), Stage::Challenged(messages)) => self.claim(message, messages, list_mic),
-            (None, Stage::Unsigned(mut ticket)) => {
-                self.verify_list(&mut ticket, list_mic.as_deref())?;
-                Ok(Step::Proven(ticket, self.last_without_key()))
+            (Some(message), AuthStage::Challenged(messages)) => {
+                self.claim(message, messages, list_mic)
             }
-            (Some(message), Stage::Unfinished(rest)) => {
-                let ticket = Box::new(rest.finish(message)?);
+            (None, AuthStage::AwaitingMechListMic(mut ticket)) => {
+                self.verify_mech_list_mic(&mut ticket, list_mic.as_deref())?;
+                Ok(AuthStep::Authenticated(ticket, self.final_token_without_mic()))
+            }
+            (Some(message), AuthStage::AwaitingKerberosReply(unfinished)) => {
+                let ticket = Box::new(unfinished.finish(message)?);
                 let list_mic = list_mic.or(self.early_mic.take());
                 self.finish(ticket, &[], list_mic)
             }
-            (None, Stage::Challenged(_) | Stage::Unfinished(_))
-            | (Some(_), Stage::Unsigned(_))
-            | (_, Stage::Refused | Stage::Over) => Err(AuthError::OutOfOrder),
+            (None, AuthStage::Challenged(_) | AuthStage::AwaitingKerberosReply(_))
+            | (Some(_), AuthStage::AwaitingMechListMic(_))
+            | (_, AuthStage::Refused | AuthStage::Finished) => Err(AuthError::OutOfOrder),
         }
     }
 
@@ -295,53 +298,61 @@ impl Acceptor {
     fn unwrap_token<'a>(
         &mut self,
         token: &'a [u8],
-        offer: Offer,
-    ) -> Result<Content<'a>, AuthError> {
-        let bare = |message| Content { message: Some(message), list_mic: None };
-        if matches!(self.envelope, Envelope::Unknown) && kerberos_token::ap_request(token).is_ok() {
+        offer: OfferedMechanisms,
+    ) -> Result<TokenContent<'a>, AuthError> {
+        let bare = |message| TokenContent { message: Some(message), list_mic: None };
+        if matches!(self.envelope, TokenEnvelope::Unknown)
+            && kerberos_token::ap_request(token).is_ok()
+        {
             if !offer.kerberos {
                 return Err(AuthError::NoMechanism);
             }
-            self.envelope = Envelope::RawKerberos;
+            self.envelope = TokenEnvelope::RawKerberos;
         }
-        if matches!(self.envelope, Envelope::RawKerberos) {
+        if matches!(self.envelope, TokenEnvelope::RawKerberos) {
             return Ok(bare(token));
         }
         match (spnego::decode(token)?, &mut self.envelope) {
-            (Token::RawNtlm(_), Envelope::Unknown) if !offer.ntlm => Err(AuthError::NtlmOff),
-            (Token::RawNtlm(message), envelope @ Envelope::Unknown) => {
-                *envelope = Envelope::RawNtlm;
+            (Token::RawNtlm(_), TokenEnvelope::Unknown) if !offer.ntlm => Err(AuthError::NtlmOff),
+            (Token::RawNtlm(message), envelope @ TokenEnvelope::Unknown) => {
+                *envelope = TokenEnvelope::RawNtlm;
                 Ok(bare(message))
             }
             // Some clients of SPNEGO send the bare message in the second round.
             (
                 Token::RawNtlm(message),
-                Envelope::RawNtlm | Envelope::Spnego { mechanism: Mechanism::NTLMSSP, .. },
+                TokenEnvelope::RawNtlm
+                | TokenEnvelope::Spnego { mechanism: Mechanism::NTLMSSP, .. },
             ) => Ok(bare(message)),
-            (Token::Init(init), envelope @ Envelope::Unknown) => {
+            (Token::Init(init), envelope @ TokenEnvelope::Unknown) => {
                 let (position, mechanism) = choose(offer, &init)?;
                 let mech_types = init.mech_types_der.to_vec();
                 let mic_needed = position > 0;
-                *envelope = Envelope::Spnego { mech_types, mechanism, mic_needed, told: false };
+                *envelope = TokenEnvelope::Spnego {
+                    mech_types,
+                    mechanism,
+                    mic_needed,
+                    mechanism_sent: false,
+                };
                 // Token and signature belong to the client's first choice.
-                Ok(Content {
+                Ok(TokenContent {
                     message: init.mech_token.filter(|_| !mic_needed),
                     list_mic: init.mech_list_mic.filter(|_| !mic_needed),
                 })
             }
-            (Token::Resp(resp), Envelope::Spnego { .. }) => {
+            (Token::Resp(resp), TokenEnvelope::Spnego { .. }) => {
                 let message = match &self.stage {
-                    Stage::Unsigned(_) => None,
+                    AuthStage::AwaitingMechListMic(_) => None,
                     _ => Some(resp.response_token.ok_or(AuthError::OutOfOrder)?),
                 };
-                Ok(Content { message, list_mic: resp.mech_list_mic })
+                Ok(TokenContent { message, list_mic: resp.mech_list_mic })
             }
             (Token::RawNtlm(_) | Token::Init(_) | Token::Resp(_), _) => Err(AuthError::OutOfOrder),
         }
     }
 
-    /// Continues after [`Step::Ticket`], once the ticket was verified.
-    pub fn take_ticket(&mut self, ticket: Ticket) -> Result<Step, AuthError> {
+    /// Continues after [`AuthStep::Ticket`], once the ticket was verified.
+    pub fn continue_with_ticket(&mut self, ticket: KerberosTicket) -> Result<AuthStep, AuthError> {
         let mut ticket = Box::new(ticket);
         let reply = ticket.reply.clone();
         let list_mic = self.early_mic.take();
@@ -349,79 +360,89 @@ impl Acceptor {
             return self.finish(ticket, &reply, list_mic);
         }
         // RFC 4178 5: whoever sends the last token of the mechanism sends its signature with it.
-        let own_mic = self.sign_list(&mut ticket)?;
+        let own_mic = self.sign_mech_list(&mut ticket)?;
         let token = self.response(NegState::AcceptIncomplete, &reply, Some(&own_mic));
-        self.stage = Stage::Unsigned(ticket);
-        Ok(Step::Continue(token))
+        self.stage = AuthStage::AwaitingMechListMic(ticket);
+        Ok(AuthStep::Continue(token))
     }
 
-    /// Continues after [`Step::Ticket`], if the client can try again with this error token.
-    pub fn take_error(&mut self, error: TicketError, error_token: &[u8]) -> Step {
-        self.stage = Stage::Refused;
+    /// Continues after [`AuthStep::Ticket`], if the client can try again with this error token.
+    pub fn continue_with_error(&mut self, error: TicketError, error_token: &[u8]) -> AuthStep {
+        self.stage = AuthStage::Refused;
         self.is_retry = true;
-        Step::Retry(error.into(), self.wrap(Some(error_token)))
+        AuthStep::Retry(error.into(), self.wrap(Some(error_token)))
     }
 
-    /// Continues after [`Step::Ticket`], if the client has to answer a token first.
-    pub fn take_reply(&mut self, reply: &[u8], rest: Box<dyn UnfinishedTicket>) -> Step {
+    /// Continues after [`AuthStep::Ticket`], if the client has to answer a token first.
+    pub fn continue_with_reply(
+        &mut self,
+        reply: &[u8],
+        unfinished: Box<dyn UnfinishedTicket>,
+    ) -> AuthStep {
         let token = self.wrap(Some(reply));
-        self.stage = Stage::Unfinished(rest);
-        Step::Continue(token)
+        self.stage = AuthStage::AwaitingKerberosReply(unfinished);
+        AuthStep::Continue(token)
     }
 
     /// Ends an exchange with Kerberos. If the client has signed the list of mechanisms, the server does so, too.
     fn finish(
         &mut self,
-        mut ticket: Box<Ticket>,
+        mut ticket: Box<KerberosTicket>,
         reply: &[u8],
         list_mic: Option<Vec<u8>>,
-    ) -> Result<Step, AuthError> {
+    ) -> Result<AuthStep, AuthError> {
         let mut own_mic = None;
         if list_mic.is_some() || self.needs_mic() {
-            self.verify_list(&mut ticket, list_mic.as_deref())?;
-            own_mic = Some(self.sign_list(&mut ticket)?);
+            self.verify_mech_list_mic(&mut ticket, list_mic.as_deref())?;
+            own_mic = Some(self.sign_mech_list(&mut ticket)?);
         }
         let token = self.response(NegState::AcceptCompleted, reply, own_mic.as_deref());
-        Ok(Step::Proven(ticket, token))
+        Ok(AuthStep::Authenticated(ticket, token))
     }
 
     fn uses_kerberos(&self) -> bool {
         match &self.envelope {
-            Envelope::Spnego { mechanism, .. } => KERBEROS.contains(mechanism),
-            Envelope::RawKerberos => true,
-            Envelope::Unknown | Envelope::RawNtlm => false,
+            TokenEnvelope::Spnego { mechanism, .. } => KERBEROS.contains(mechanism),
+            TokenEnvelope::RawKerberos => true,
+            TokenEnvelope::Unknown | TokenEnvelope::RawNtlm => false,
         }
     }
 
     fn needs_mic(&self) -> bool {
-        matches!(self.envelope, Envelope::Spnego { mic_needed: true, .. })
+        matches!(self.envelope, TokenEnvelope::Spnego { mic_needed: true, .. })
     }
 
     fn mech_types(&self) -> Result<&[u8], AuthError> {
         match &self.envelope {
-            Envelope::Spnego { mech_types, .. } => Ok(mech_types),
+            TokenEnvelope::Spnego { mech_types, .. } => Ok(mech_types),
             _ => Err(AuthError::OutOfOrder),
         }
     }
 
     /// Checks that nobody has changed the client's list of mechanisms.
-    fn verify_list(&self, ticket: &mut Ticket, mic: Option<&[u8]>) -> Result<(), AuthError> {
+    fn verify_mech_list_mic(
+        &self,
+        ticket: &mut KerberosTicket,
+        mic: Option<&[u8]>,
+    ) -> Result<(), AuthError> {
         let list = self.mech_types()?;
-        match mic.is_some_and(|mic| ticket.signatures.verify(list, mic)) {
+        match mic.is_some_and(|mic| ticket.signer.verify(list, mic)) {
             true => Ok(()),
             false => Err(AuthError::MechListMic),
         }
     }
 
-    fn sign_list(&self, ticket: &mut Ticket) -> Result<Vec<u8>, AuthError> {
-        ticket.signatures.sign(self.mech_types()?).ok_or(AuthError::MechListMic)
+    fn sign_mech_list(&self, ticket: &mut KerberosTicket) -> Result<Vec<u8>, AuthError> {
+        ticket.signer.sign(self.mech_types()?).ok_or(AuthError::MechListMic)
     }
 
     /// Converts a message, which is not the last one, to the format that the client uses.
     fn wrap(&mut self, message: Option<&[u8]>) -> Vec<u8> {
         // Only the first response may ask for a signature.
         let state = match self.envelope {
-            Envelope::Spnego { mic_needed: true, told: false, .. } => NegState::RequestMic,
+            TokenEnvelope::Spnego { mic_needed: true, mechanism_sent: false, .. } => {
+                NegState::RequestMic
+            }
             _ => NegState::AcceptIncomplete,
         };
         self.response(state, message.unwrap_or_default(), None)
@@ -429,10 +450,10 @@ impl Acceptor {
 
     /// Encodes a response in the format that the client uses. `message` may be empty.
     fn response(&mut self, state: NegState, message: &[u8], mic: Option<&[u8]>) -> Vec<u8> {
-        let Envelope::Spnego { mechanism, told, .. } = &mut self.envelope else {
+        let TokenEnvelope::Spnego { mechanism, mechanism_sent, .. } = &mut self.envelope else {
             return message.to_vec();
         };
-        let is_first = !std::mem::replace(told, true);
+        let is_first = !std::mem::replace(mechanism_sent, true);
         NegTokenResp {
             state: Some(state),
             mechanism: is_first.then_some(*mechanism),
@@ -443,44 +464,51 @@ impl Acceptor {
     }
 
     /// A last token without a signature: the logon has no key, or the server has signed before.
-    fn last_without_key(&self) -> Vec<u8> {
+    fn final_token_without_mic(&self) -> Vec<u8> {
         match &self.envelope {
-            Envelope::Spnego { .. } => {
+            TokenEnvelope::Spnego { .. } => {
                 let state = Some(NegState::AcceptCompleted);
                 NegTokenResp { state, ..NegTokenResp::default() }.encode()
             }
-            Envelope::Unknown | Envelope::RawNtlm | Envelope::RawKerberos => Vec::new(),
+            TokenEnvelope::Unknown | TokenEnvelope::RawNtlm | TokenEnvelope::RawKerberos => {
+                Vec::new()
+            }
         }
     }
 
     fn claim(
         &self,
         message: &[u8],
-        messages: Challenged,
+        messages: NtlmMessages,
         list_mic: Option<Vec<u8>>,
-    ) -> Result<Step, AuthError> {
+    ) -> Result<AuthStep, AuthError> {
         let authenticate = Authenticate::decode(message)?;
         match authenticate.kind()? {
-            ResponseKind::Anonymous => return Ok(Step::Nobody(self.last_without_key())),
+            ResponseKind::Anonymous => {
+                return Ok(AuthStep::Anonymous(self.final_token_without_mic()));
+            }
             ResponseKind::Lm | ResponseKind::NtlmV1 => return Err(AuthError::WeakResponse),
             ResponseKind::NtlmV2(_) => {}
         }
         let list = match &self.envelope {
-            Envelope::Spnego { mech_types, mic_needed, .. } => Some(MechList {
+            TokenEnvelope::Spnego { mech_types, mic_needed, .. } => Some(MechList {
                 mech_types: mech_types.clone(),
                 mic_needed: *mic_needed,
                 mic: list_mic,
             }),
-            Envelope::Unknown | Envelope::RawNtlm | Envelope::RawKerberos => None,
+            TokenEnvelope::Unknown | TokenEnvelope::RawNtlm | TokenEnvelope::RawKerberos => None,
         };
         let user = authenticate.user.clone();
         let domain = authenticate.domain.clone();
-        Ok(Step::Claim(Claim::new(user, domain, messages, message.to_vec(), list)))
+        Ok(AuthStep::Claim(NtlmClaim::new(user, domain, messages, message.to_vec(), list)))
     }
 }
 
 /// Chooses a mechanism from the client's list, which is stored until the logon is finished.
-fn choose(offer: Offer, init: &NegTokenInit<'_>) -> Result<(usize, Mechanism<'static>), AuthError> {
+fn choose(
+    offer: OfferedMechanisms,
+    init: &NegTokenInit<'_>,
+) -> Result<(usize, Mechanism<'static>), AuthError> {
     let wants_ntlm = init.mech_types.contains(&Mechanism::NTLMSSP);
     let chosen = offer.choose(&init.mech_types).ok_or(match wants_ntlm && !offer.ntlm {
         true => AuthError::NtlmOff,
@@ -497,7 +525,7 @@ fn challenge(
     names: &ServerNames,
     server_challenge: [u8; 8],
     now: FileTime,
-) -> Result<Challenged, AuthError> {
+) -> Result<NtlmMessages, AuthError> {
     if message.len() > limits::FIRST_TOKEN_MAX {
         return Err(AuthError::TooLong);
     }
@@ -515,7 +543,11 @@ fn challenge(
         target_info,
         version: Some(Version::DEFAULT),
     };
-    Ok(Challenged { negotiate: message.to_vec(), challenge: challenge.encode(), server_challenge })
+    Ok(NtlmMessages {
+        negotiate: message.to_vec(),
+        challenge: challenge.encode(),
+        server_challenge,
+    })
 }
 
 #[cfg(test)]
@@ -527,7 +559,7 @@ mod tests {
     use holdfast_proto::crypto::{Key128, SessionKey};
 
     use super::*;
-    use crate::auth::Signatures;
+    use crate::auth::TicketSigner;
 
     const NOW: FileTime = FileTime(133_000_000_000_000_000);
 
@@ -554,9 +586,9 @@ mod tests {
     }
 
     /// Runs both sides. Returns the key of the server and that of the client.
-    fn run(raw: bool, favourite: bool, password: &str) -> Result<(Key128, Key128), AuthError> {
-        let mut acceptor = Acceptor::default();
-        let mech_types = if favourite {
+    fn run(raw: bool, prefers_ntlm: bool, password: &str) -> Result<(Key128, Key128), AuthError> {
+        let mut acceptor = AuthAcceptor::default();
+        let mech_types = if prefers_ntlm {
             vec![Mechanism::NTLMSSP, Mechanism::KERBEROS]
         } else {
             vec![Mechanism::KERBEROS, Mechanism::NTLMSSP]
@@ -565,16 +597,16 @@ mod tests {
         let init = NegTokenInit {
             mech_types: mech_types.clone(),
             mech_types_der: &[],
-            mech_token: Some(if favourite { &negotiate } else { b"kerberos" }),
+            mech_token: Some(if prefers_ntlm { &negotiate } else { b"kerberos" }),
             mech_list_mic: None,
         };
         let token = if raw { negotiate.clone() } else { init.encode() };
-        let mut step = acceptor.step(&token, Offer::NTLM, &names(), [7; 8], NOW)?;
-        if !raw && !favourite {
+        let mut step = acceptor.step(&token, OfferedMechanisms::NTLM, &names(), [7; 8], NOW)?;
+        if !raw && !prefers_ntlm {
             let resp = NegTokenResp { response_token: Some(&negotiate), ..Default::default() };
-            step = acceptor.step(&resp.encode(), Offer::NTLM, &names(), [7; 8], NOW)?;
+            step = acceptor.step(&resp.encode(), OfferedMechanisms::NTLM, &names(), [7; 8], NOW)?;
         }
-        let Step::Continue(answer) = step else { panic!("too early") };
+        let AuthStep::Continue(answer) = step else { panic!("too early") };
         let challenge = match spnego::decode(&answer)? {
             Token::RawNtlm(message) => message.to_vec(),
             Token::Resp(resp) => resp.response_token.unwrap().to_vec(),
@@ -593,18 +625,20 @@ mod tests {
             ..Default::default()
         };
         let token = if raw { client.message.clone() } else { resp.encode() };
-        let Step::Claim(claim) = acceptor.step(&token, Offer::NTLM, &names(), [0; 8], NOW)? else {
+        let AuthStep::Claim(claim) =
+            acceptor.step(&token, OfferedMechanisms::NTLM, &names(), [0; 8], NOW)?
+        else {
             panic!("no claim")
         };
         assert_eq!(claim.user(), "alice");
-        let verified = claim.judge(&NtHash::of_password("secret"))?;
+        let verified = claim.verify(&NtHash::of_password("secret"))?;
         Ok((verified.session_key.short(), client.session_key))
     }
 
     #[test]
     fn client_and_server_derive_the_same_key() {
-        for (raw, favourite) in [(true, true), (false, true), (false, false)] {
-            let (server, client) = run(raw, favourite, "secret").unwrap();
+        for (raw, prefers_ntlm) in [(true, true), (false, true), (false, false)] {
+            let (server, client) = run(raw, prefers_ntlm, "secret").unwrap();
             assert_eq!(server, client);
         }
     }
@@ -617,29 +651,35 @@ mod tests {
 
     #[test]
     fn tokens_out_of_order_are_refused() {
-        let mut acceptor = Acceptor::default();
+        let mut acceptor = AuthAcceptor::default();
         let resp = NegTokenResp { response_token: Some(b"x"), ..Default::default() }.encode();
-        let error = acceptor.step(&resp, Offer::NTLM, &names(), [0; 8], NOW).unwrap_err();
+        let error =
+            acceptor.step(&resp, OfferedMechanisms::NTLM, &names(), [0; 8], NOW).unwrap_err();
         assert_eq!(error, AuthError::OutOfOrder);
-        assert!(acceptor.step(b"", Offer::NTLM, &names(), [0; 8], NOW).is_err());
+        assert!(acceptor.step(b"", OfferedMechanisms::NTLM, &names(), [0; 8], NOW).is_err());
     }
 
     #[test]
     fn no_first_token_is_kept_that_is_too_long() {
         let mut negotiate = first();
         negotiate.resize(limits::FIRST_TOKEN_MAX, 0);
-        assert!(Acceptor::default().step(&negotiate, Offer::NTLM, &names(), [0; 8], NOW).is_ok());
+        assert!(
+            AuthAcceptor::default()
+                .step(&negotiate, OfferedMechanisms::NTLM, &names(), [0; 8], NOW)
+                .is_ok()
+        );
         negotiate.push(0);
-        let mut acceptor = Acceptor::default();
-        let error = acceptor.step(&negotiate, Offer::NTLM, &names(), [0; 8], NOW).unwrap_err();
+        let mut acceptor = AuthAcceptor::default();
+        let error =
+            acceptor.step(&negotiate, OfferedMechanisms::NTLM, &names(), [0; 8], NOW).unwrap_err();
         assert_eq!(error, AuthError::TooLong);
     }
 
     /// Signs with the last byte of the message.
     #[derive(Debug)]
-    struct LastByte;
+    struct LastByteSigner;
 
-    impl Signatures for LastByte {
+    impl TicketSigner for LastByteSigner {
         fn sign(&mut self, message: &[u8]) -> Option<Vec<u8>> {
             message.last().map(|byte| vec![*byte])
         }
@@ -649,21 +689,21 @@ mod tests {
         }
     }
 
-    fn ticket() -> Ticket {
-        Ticket {
+    fn ticket() -> KerberosTicket {
+        KerberosTicket {
             client: "jane@EXAMPLE.ORG".to_owned(),
             session_key: SessionKey::from_bytes(&[7; 32]).unwrap(),
             pac: None,
-            ends: std::time::Duration::ZERO,
+            expires_at: std::time::Duration::ZERO,
             reply: b"reply".to_vec(),
-            signatures: Box::new(LastByte),
+            signer: Box::new(LastByteSigner),
         }
     }
 
     /// Sends the list of mechanisms with a Kerberos token, and presents the ticket.
-    fn with_ticket(mech_types: &[Mechanism<'_>], token: &[u8]) -> (Acceptor, Step) {
-        let offer = Offer { kerberos: true, ntlm: true };
-        let mut acceptor = Acceptor::default();
+    fn with_ticket(mech_types: &[Mechanism<'_>], token: &[u8]) -> (AuthAcceptor, AuthStep) {
+        let offer = OfferedMechanisms { kerberos: true, ntlm: true };
+        let mut acceptor = AuthAcceptor::default();
         let init = NegTokenInit {
             mech_types: mech_types.to_vec(),
             mech_types_der: &[],
@@ -671,12 +711,12 @@ mod tests {
             mech_list_mic: None,
         };
         let mut step = acceptor.step(&init.encode(), offer, &names(), [0; 8], NOW).unwrap();
-        if let Step::Continue(_) = &step {
+        if let AuthStep::Continue(_) = &step {
             let resp = NegTokenResp { response_token: Some(token), ..Default::default() };
             step = acceptor.step(&resp.encode(), offer, &names(), [0; 8], NOW).unwrap();
         }
-        assert!(matches!(&step, Step::Ticket(sent) if sent == token), "{step:?}");
-        let step = acceptor.take_ticket(ticket()).unwrap();
+        assert!(matches!(&step, AuthStep::Ticket(sent) if sent == token), "{step:?}");
+        let step = acceptor.continue_with_ticket(ticket()).unwrap();
         (acceptor, step)
     }
 
@@ -684,7 +724,7 @@ mod tests {
     fn a_preferred_ticket_completes_the_logon_under_either_oid() {
         for first in KERBEROS {
             let (_, step) = with_ticket(&[first, Mechanism::NTLMSSP], b"ticket");
-            let Step::Proven(_, token) = step else { panic!("{step:?}") };
+            let AuthStep::Authenticated(_, token) = step else { panic!("{step:?}") };
             let resp = NegTokenResp::decode(&token).unwrap();
             assert_eq!(
                 (resp.state, resp.mechanism),
@@ -704,15 +744,15 @@ mod tests {
                 mech_token: Some(&negotiate),
                 mech_list_mic: Some(mic),
             };
-            let offer = Offer { kerberos: true, ntlm: true };
-            let mut acceptor = Acceptor::default();
+            let offer = OfferedMechanisms { kerberos: true, ntlm: true };
+            let mut acceptor = AuthAcceptor::default();
             match acceptor.step(&init.encode(), offer, &names(), [0; 8], NOW)? {
-                Step::Ticket(_) => acceptor.take_ticket(ticket()),
+                AuthStep::Ticket(_) => acceptor.continue_with_ticket(ticket()),
                 step => Ok(step),
             }
         };
         let right = &Mechanism::KERBEROS.0[8..];
-        let Ok(Step::Proven(_, token)) = begin(Mechanism::KERBEROS, right) else {
+        let Ok(AuthStep::Authenticated(_, token)) = begin(Mechanism::KERBEROS, right) else {
             panic!("not accepted")
         };
         assert_eq!(NegTokenResp::decode(&token).unwrap().mech_list_mic, Some(right));
@@ -727,14 +767,15 @@ mod tests {
         let der = spnego::encode_mech_types(&list);
         let sign = |signature: Option<&[u8]>| {
             let (mut acceptor, step) = with_ticket(&list, b"ticket");
-            let Step::Continue(token) = step else { panic!("{step:?}") };
+            let AuthStep::Continue(token) = step else { panic!("{step:?}") };
             let with_reply = NegTokenResp::decode(&token).unwrap();
             assert_eq!(with_reply.response_token, Some(&b"reply"[..]));
             assert_eq!(with_reply.mech_list_mic, der.last_chunk().map(<[u8; 1]>::as_slice));
             let resp = NegTokenResp { mech_list_mic: signature, ..Default::default() };
-            acceptor.step(&resp.encode(), Offer::NTLM, &names(), [0; 8], NOW)
+            acceptor.step(&resp.encode(), OfferedMechanisms::NTLM, &names(), [0; 8], NOW)
         };
-        let Ok(Step::Proven(_, token)) = sign(der.last_chunk::<1>().map(<[u8; 1]>::as_slice))
+        let Ok(AuthStep::Authenticated(_, token)) =
+            sign(der.last_chunk::<1>().map(<[u8; 1]>::as_slice))
         else {
             panic!("not accepted")
         };

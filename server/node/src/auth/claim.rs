@@ -2,7 +2,8 @@
 
 use holdfast_proto::auth::ntlmssp::{Authenticate, NegotiateFlags, NtlmV2Response, ResponseKind};
 use holdfast_proto::auth::ntlmv2::{
-    Accepted, Direction, Exchange, LogonRefusal, NtHash, SessionSecurity, verify, verify_with_key,
+    AcceptedLogon, Direction, Exchange, LogonRefusal, NtHash, SessionSecurity, verify,
+    verify_with_key,
 };
 use holdfast_proto::auth::spnego::{NegState, NegTokenResp};
 use holdfast_proto::crypto::{Key128, SessionKey};
@@ -12,7 +13,7 @@ use super::domain_passwords::PasswordRequest;
 
 /// The first two messages of NTLM.
 #[derive(Debug)]
-pub(super) struct Challenged {
+pub(super) struct NtlmMessages {
     pub(super) negotiate: Vec<u8>,
     pub(super) challenge: Vec<u8>,
     pub(super) server_challenge: [u8; 8],
@@ -31,32 +32,32 @@ pub(super) struct MechList {
 
 /// The claim of a client to be a user, with everything that its verification needs.
 #[derive(Debug)]
-pub struct Claim {
+pub struct NtlmClaim {
     user: String,
     domain: String,
-    messages: Challenged,
+    messages: NtlmMessages,
     authenticate: Vec<u8>,
     /// `None` for NTLM without SPNEGO.
-    list: Option<MechList>,
+    mech_list: Option<MechList>,
 }
 
 /// A claim that was verified.
 #[derive(Debug)]
-pub struct Verified {
+pub struct VerifiedAuth {
     pub session_key: SessionKey,
     /// The last token. Empty for NTLM without SPNEGO.
     pub token: Vec<u8>,
 }
 
-impl Claim {
+impl NtlmClaim {
     pub(super) fn new(
         user: String,
         domain: String,
-        messages: Challenged,
+        messages: NtlmMessages,
         authenticate: Vec<u8>,
-        list: Option<MechList>,
-    ) -> Claim {
-        Claim { user, domain, messages, authenticate, list }
+        mech_list: Option<MechList>,
+    ) -> NtlmClaim {
+        NtlmClaim { user, domain, messages, authenticate, mech_list }
     }
 
     /// Name of the user, as the client spelt it.
@@ -82,13 +83,13 @@ impl Claim {
 
     /// Verifies the claim. For an unknown user, call this with a hash of random bytes and ignore
     /// the result. The response then takes as long as for a known user.
-    pub fn judge(&self, hash: &NtHash) -> Result<Verified, AuthError> {
-        self.judge_by(|exchange, message, response| verify(hash, exchange, message, response))
+    pub fn verify(&self, hash: &NtHash) -> Result<VerifiedAuth, AuthError> {
+        self.verify_with(|exchange, message, response| verify(hash, exchange, message, response))
     }
 
     /// Verifies the rest of a claim after a domain controller has accepted its response and returned this key.
-    pub fn judge_with_key(&self, key: &Key128) -> Result<Verified, AuthError> {
-        self.judge_by(|exchange, message, response| {
+    pub fn verify_with_key(&self, key: &Key128) -> Result<VerifiedAuth, AuthError> {
+        self.verify_with(|exchange, message, response| {
             verify_with_key(key.clone(), exchange, message, response)
         })
     }
@@ -97,14 +98,14 @@ impl Claim {
     /// extended session security, or if the client does not sign.
     pub fn packet_security(
         &self,
-        verified: &Verified,
+        verified: &VerifiedAuth,
     ) -> Option<(SessionSecurity, SessionSecurity)> {
         let flags = Authenticate::decode(&self.authenticate).ok()?.flags;
         if !flags.contains(NegotiateFlags::SIGN) {
             return None;
         }
         // [MS-SPNG] 3.3.5.1: the signatures of the list of mechanisms count, but their cipher begins anew.
-        let signed = self.list.as_ref().is_some_and(|list| list.mic.is_some());
+        let signed = self.mech_list.as_ref().is_some_and(|list| list.mic.is_some());
         let security = |direction| {
             let security = SessionSecurity::new(&verified.session_key.short(), flags, direction)?;
             Some(security.starting_at(u32::from(signed)))
@@ -112,14 +113,14 @@ impl Claim {
         Some((security(Direction::ClientToServer)?, security(Direction::ServerToClient)?))
     }
 
-    fn judge_by(
+    fn verify_with(
         &self,
         verify: impl FnOnce(
             &Exchange<'_>,
             &Authenticate<'_>,
             &NtlmV2Response<'_>,
-        ) -> Result<Accepted, LogonRefusal>,
-    ) -> Result<Verified, AuthError> {
+        ) -> Result<AcceptedLogon, LogonRefusal>,
+    ) -> Result<VerifiedAuth, AuthError> {
         let message = Authenticate::decode(&self.authenticate)?;
         let ResponseKind::NtlmV2(response) = message.kind()? else {
             return Err(AuthError::WeakResponse);
@@ -131,7 +132,7 @@ impl Claim {
             server_challenge: &self.messages.server_challenge,
         };
         let session_key = verify(&exchange, &message, &response)?.session_key;
-        let token = match &self.list {
+        let token = match &self.mech_list {
             None => Vec::new(),
             Some(list) => {
                 let direction = |d| SessionSecurity::new(&session_key, message.flags, d);
@@ -140,7 +141,7 @@ impl Claim {
                 last_token(list, client, server)?
             }
         };
-        Ok(Verified { session_key: SessionKey::from(&session_key), token })
+        Ok(VerifiedAuth { session_key: SessionKey::from(&session_key), token })
     }
 }
 
@@ -150,7 +151,7 @@ fn last_token(
     client: Option<SessionSecurity>,
     server: Option<SessionSecurity>,
 ) -> Result<Vec<u8>, AuthError> {
-    let ours = match (&list.mic, client, server) {
+    let own_mic = match (&list.mic, client, server) {
         (Some(mic), Some(mut client), Some(mut server)) => {
             if !client.verify(&list.mech_types, mic) {
                 return Err(AuthError::MechListMic);
@@ -164,7 +165,7 @@ fn last_token(
         state: Some(NegState::AcceptCompleted),
         mechanism: None,
         response_token: None,
-        mech_list_mic: ours.as_ref().map(<[u8; 16]>::as_slice),
+        mech_list_mic: own_mic.as_ref().map(<[u8; 16]>::as_slice),
     };
     Ok(resp.encode())
 }

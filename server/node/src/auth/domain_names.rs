@@ -14,26 +14,26 @@ use holdfast_proto::types::{FoldedName, Sid};
 use parking_lot::Mutex;
 
 /// How long an answer of a domain controller is used.
-const FOUND_LIFE: Duration = Duration::from_secs(600);
+const POSITIVE_TTL: Duration = Duration::from_secs(600);
 /// How long it is believed that a domain has no such user or group. The reason may be that no controller answers.
-const NOT_FOUND_LIFE: Duration = Duration::from_secs(60);
+const NEGATIVE_TTL: Duration = Duration::from_secs(60);
 /// The most answers that are kept.
-const ANSWERS_MAX: usize = 4096;
+const CACHE_ENTRIES_MAX: usize = 4096;
 /// The most questions of one request. Those beyond it stay without an answer.
-const QUESTIONS_MAX: usize = 64;
+const QUERIES_MAX: usize = 64;
 
 /// A user or group that is wanted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum DomainQuestion {
+pub enum DomainQuery {
     Sid(Sid),
     /// `domain\name`, without regard to case.
     Name(FoldedName),
 }
 
-impl DomainQuestion {
+impl DomainQuery {
     /// Asks for a name of a domain.
-    pub fn name(domain: &str, name: &str) -> DomainQuestion {
-        DomainQuestion::Name(FoldedName::new(&format!(r"{domain}\{name}")))
+    pub fn name(domain: &str, name: &str) -> DomainQuery {
+        DomainQuery::Name(FoldedName::new(&format!(r"{domain}\{name}")))
     }
 }
 
@@ -51,7 +51,7 @@ pub struct DomainPrincipal {
 #[async_trait]
 pub trait DomainDirectory: Send + Sync + fmt::Debug {
     /// Finds a user or group. None if there is none, or if no controller answers.
-    async fn find(&self, question: &DomainQuestion) -> Option<DomainPrincipal>;
+    async fn find(&self, query: &DomainQuery) -> Option<DomainPrincipal>;
 
     /// Finds a user with all groups. None if there is none, or if no controller answers.
     async fn account(&self, user: &Sid) -> Option<DomainAccount>;
@@ -67,52 +67,52 @@ pub struct DomainAccount {
 
 /// The directory of a domain, with the answers that it has given lately.
 #[derive(Default, Debug)]
-pub struct DomainNames {
+pub struct DomainNameCache {
     directory: OnceLock<Arc<dyn DomainDirectory>>,
-    answers: Mutex<BTreeMap<DomainQuestion, Answer>>,
+    entries: Mutex<BTreeMap<DomainQuery, CacheEntry>>,
 }
 
 #[derive(Debug)]
-struct Answer {
-    found: Option<DomainPrincipal>,
+struct CacheEntry {
+    principal: Option<DomainPrincipal>,
     /// When the answer is forgotten, by the boot clock.
-    ends: Duration,
+    expires_at: Duration,
 }
 
-impl DomainNames {
+impl DomainNameCache {
     /// Sets whom to ask. May be called once; without it, nothing is found.
     pub fn set_directory(&self, directory: Arc<dyn DomainDirectory>) {
         assert!(self.directory.set(directory).is_ok(), "a node asks one directory");
     }
 
     /// What the directory has answered. The outer value is `None` if it was not asked, and could be.
-    pub fn known(&self, question: &DomainQuestion) -> Option<Option<DomainPrincipal>> {
+    pub fn cached(&self, query: &DomainQuery) -> Option<Option<DomainPrincipal>> {
         if self.directory.get().is_none() {
             return Some(None);
         }
-        self.answers.lock().get(question).map(|answer| answer.found.clone())
+        self.entries.lock().get(query).map(|entry| entry.principal.clone())
     }
 
     /// Asks the directory what it was not asked lately. The answers are then [known](DomainNames::known).
-    pub async fn look_up(&self, questions: Vec<DomainQuestion>, now: Duration) {
-        self.forget(now);
+    pub async fn look_up(&self, queries: Vec<DomainQuery>, now: Duration) {
+        self.evict_expired(now);
         let Some(directory) = self.directory.get() else { return };
-        let unknown = questions.into_iter().filter(|question| self.known(question).is_none());
-        let asked = unknown.take(QUESTIONS_MAX).map(async |question| {
-            let found = directory.find(&question).await;
-            let life = if found.is_some() { FOUND_LIFE } else { NOT_FOUND_LIFE };
-            (question, Answer { found, ends: now + life })
+        let uncached = queries.into_iter().filter(|query| self.cached(query).is_none());
+        let lookups = uncached.take(QUERIES_MAX).map(async |query| {
+            let principal = directory.find(&query).await;
+            let ttl = if principal.is_some() { POSITIVE_TTL } else { NEGATIVE_TTL };
+            (query, CacheEntry { principal, expires_at: now + ttl })
         });
-        let answers = join_all(asked).await;
-        self.answers.lock().extend(answers);
+        let entries = join_all(lookups).await;
+        self.entries.lock().extend(entries);
     }
 
     /// Forgets old answers, and all of them if there are too many.
-    pub fn forget(&self, now: Duration) {
-        let mut answers = self.answers.lock();
-        answers.retain(|_, answer| answer.ends > now);
-        if answers.len() > ANSWERS_MAX {
-            answers.clear();
+    pub fn evict_expired(&self, now: Duration) {
+        let mut entries = self.entries.lock();
+        entries.retain(|_, entry| entry.expires_at > now);
+        if entries.len() > CACHE_ENTRIES_MAX {
+            entries.clear();
         }
     }
 
@@ -130,11 +130,11 @@ mod tests {
 
     /// A domain with one group.
     #[derive(Default, Debug)]
-    struct Directory(AtomicUsize);
+    struct FakeDomainDirectory(AtomicUsize);
 
     #[async_trait]
-    impl DomainDirectory for Directory {
-        async fn find(&self, question: &DomainQuestion) -> Option<DomainPrincipal> {
+    impl DomainDirectory for FakeDomainDirectory {
+        async fn find(&self, query: &DomainQuery) -> Option<DomainPrincipal> {
             self.0.fetch_add(1, Ordering::Relaxed);
             let staff = DomainPrincipal {
                 sid: Sid::new(5, &[21, 1, 2, 3, 1200]),
@@ -142,7 +142,7 @@ mod tests {
                 domain: "HF".to_owned(),
                 name: "Staff".to_owned(),
             };
-            (*question == DomainQuestion::name("hf", "STAFF")).then_some(staff)
+            (*query == DomainQuery::name("hf", "STAFF")).then_some(staff)
         }
 
         async fn account(&self, _: &Sid) -> Option<DomainAccount> {
@@ -152,19 +152,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_is_asked_once_until_its_answer_is_old() {
-        let names = DomainNames::default();
+        let names = DomainNameCache::default();
         let second = Duration::from_secs(1);
-        let staff = DomainQuestion::name("HF", "staff");
-        let nobody = DomainQuestion::name("HF", "x");
-        assert_eq!(names.known(&staff), Some(None), "there is no directory");
-        let directory = Arc::<Directory>::default();
+        let staff = DomainQuery::name("HF", "staff");
+        let nobody = DomainQuery::name("HF", "x");
+        assert_eq!(names.cached(&staff), Some(None), "there is no directory");
+        let directory = Arc::<FakeDomainDirectory>::default();
         names.set_directory(directory.clone());
-        assert_eq!(names.known(&staff), None);
+        assert_eq!(names.cached(&staff), None);
         for (now, asked) in [(second, 2), (second * 2, 2), (second * 62, 3), (second * 602, 5)] {
             names.look_up(vec![staff.clone(), nobody.clone()], now).await;
             assert_eq!(directory.0.load(Ordering::Relaxed), asked, "{now:?}");
-            assert_eq!(names.known(&staff).flatten().map(|found| found.name), Some("Staff".into()));
-            assert_eq!(names.known(&nobody), Some(None));
+            assert_eq!(
+                names.cached(&staff).flatten().map(|found| found.name),
+                Some("Staff".into())
+            );
+            assert_eq!(names.cached(&nobody), Some(None));
         }
     }
 }

@@ -9,7 +9,7 @@ use super::domain_names::DomainAccount;
 
 /// Has a domain controller verify passwords.
 #[async_trait]
-pub trait DomainPasswords: Send + Sync + fmt::Debug {
+pub trait DomainPasswordVerifier: Send + Sync + fmt::Debug {
     /// Verifies the response of a client. The error says why it is refused, in words for administrators.
     async fn verify(&self, request: PasswordRequest) -> Result<VerifiedPassword, String>;
 

@@ -23,17 +23,17 @@ pub struct DomainUser {
 
 impl DomainUser {
     /// Derives the user from what a domain controller tells without a ticket.
-    pub fn of_account(account: DomainAccount, domain: &DomainSettings) -> DomainUser {
-        let is_own = account.realm.eq_ignore_ascii_case(&domain.realm);
-        DomainUser::new(account.user, is_own, &domain.administrators)
+    pub fn from_account(account: DomainAccount, domain: &DomainSettings) -> DomainUser {
+        let is_own_domain = account.realm.eq_ignore_ascii_case(&domain.realm);
+        DomainUser::new(account.user, is_own_domain, &domain.administrators)
     }
 
-    /// Derives the user from the data in a ticket. `is_own`: the user belongs to the domain of the cluster, whose Domain
+    /// Derives the user from the data in a ticket. `is_own_domain`: the user belongs to the domain of the cluster, whose Domain
     /// Admins are administrators here. `administrators` are further groups with this right.
-    pub fn new(info: LogonInformation, is_own: bool, administrators: &[Sid]) -> DomainUser {
+    pub fn new(info: LogonInformation, is_own_domain: bool, administrators: &[Sid]) -> DomainUser {
         let mut groups = Vec::new();
         let mut deny_only = Vec::new();
-        for group in info.groups.into_iter().filter(|group| !belongs_to_a_machine(&group.sid)) {
+        for group in info.groups.into_iter().filter(|group| !is_machine_local_group(&group.sid)) {
             if group.enabled {
                 groups.push(group.sid);
             } else if group.deny_only {
@@ -44,8 +44,9 @@ impl DomainUser {
         if let Some(last) = domain_admins.sub_authorities.last_mut() {
             *last = DOMAIN_ADMINS;
         }
-        let administers =
-            |group: &Sid| is_own && *group == domain_admins || administrators.contains(group);
+        let administers = |group: &Sid| {
+            is_own_domain && *group == domain_admins || administrators.contains(group)
+        };
         if administrators.contains(&info.sid) || groups.iter().any(administers) {
             groups.push(Sid::administrators());
         }
@@ -61,7 +62,7 @@ impl DomainUser {
 
 /// True for groups that have another meaning on each machine: the built-in ones, and those of Unix hosts. A domain cannot
 /// make its users members of them here.
-fn belongs_to_a_machine(group: &Sid) -> bool {
+fn is_machine_local_group(group: &Sid) -> bool {
     matches!((group.authority, group.sub_authorities.first()), (5, Some(32)) | (22, _))
 }
 
@@ -107,8 +108,8 @@ mod tests {
 
     #[test]
     fn only_admins_of_the_own_domain_and_named_groups_are_administrators() {
-        let administers = |group: Sid, is_own, named: &[Sid]| {
-            let user = DomainUser::new(info(&[(group, true, false)]), is_own, named);
+        let administers = |group: Sid, is_own_domain, named: &[Sid]| {
+            let user = DomainUser::new(info(&[(group, true, false)]), is_own_domain, named);
             user.groups.contains(&Sid::administrators())
         };
         assert!(administers(sid(512), true, &[]));
@@ -129,7 +130,7 @@ mod tests {
             let account = DomainAccount { user, realm: realm.to_owned() };
             let domain =
                 DomainSettings { realm: "EXAMPLE.ORG".to_owned(), ..DomainSettings::default() };
-            DomainUser::of_account(account, &domain).groups.contains(&Sid::administrators())
+            DomainUser::from_account(account, &domain).groups.contains(&Sid::administrators())
         };
         assert!(administers("example.org"));
         assert!(!administers("other.org") && !administers(""));

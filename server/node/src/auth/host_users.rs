@@ -13,15 +13,16 @@ use tokio::time::timeout;
 use uzers::{Group, User, get_user_by_name};
 
 use super::unix_ids::{HostUsers, NameServiceError, UnixIds};
-use super::winbind::{Separator, with_separator};
+use super::winbind::{WinbindSeparator, with_separator};
 use crate::limits::LOGON_TIME_MAX;
 
 /// How long a logon waits for the name service. The refusal must reach the client before its connection is closed.
-const WAIT_MAX: Duration = LOGON_TIME_MAX.saturating_sub(Duration::from_secs(10));
+const LOOKUP_TIMEOUT: Duration = LOGON_TIME_MAX.saturating_sub(Duration::from_secs(10));
 /// The most threads that wait for the name service.
 const LOOKUPS_MAX: usize = 16;
 /// Errors of `getpwnam_r` that do not mean that there is no such user.
-const FAILURES: [Errno; 5] = [Errno::AGAIN, Errno::IO, Errno::MFILE, Errno::NFILE, Errno::NOMEM];
+const TRANSIENT_ERRORS: [Errno; 5] =
+    [Errno::AGAIN, Errno::IO, Errno::MFILE, Errno::NFILE, Errno::NOMEM];
 
 type LookupResult = Result<Option<UnixIds>, NameServiceError>;
 type BlockingLookup = Arc<dyn Fn(&str) -> LookupResult + Send + Sync>;
@@ -30,7 +31,7 @@ type BlockingLookup = Arc<dyn Fn(&str) -> LookupResult + Send + Sync>;
 pub struct NameService {
     lookup: BlockingLookup,
     threads: Arc<Semaphore>,
-    wait_max: Duration,
+    lookup_timeout: Duration,
     /// Lookups for which logons wait, by name. Logons of one user share a lookup. No result outlives its logons, so that
     /// changes on the host apply from the next logon.
     in_progress: Mutex<BTreeMap<String, Weak<OnceCell<LookupResult>>>>,
@@ -38,7 +39,7 @@ pub struct NameService {
 
 impl Default for NameService {
     fn default() -> NameService {
-        let separator = Separator::default();
+        let separator = WinbindSeparator::default();
         NameService::new(Arc::new(move |name| look_up(name, &separator)))
     }
 }
@@ -52,7 +53,12 @@ impl fmt::Debug for NameService {
 impl NameService {
     fn new(lookup: BlockingLookup) -> NameService {
         let threads = Arc::new(Semaphore::new(LOOKUPS_MAX));
-        NameService { lookup, threads, wait_max: WAIT_MAX, in_progress: Mutex::default() }
+        NameService {
+            lookup,
+            threads,
+            lookup_timeout: LOOKUP_TIMEOUT,
+            in_progress: Mutex::default(),
+        }
     }
 
     /// The cell for the result of the lookup that is in progress, or of a new one.
@@ -84,12 +90,12 @@ impl HostUsers for NameService {
     async fn find(&self, name: &str) -> LookupResult {
         let shared = self.shared_result(name);
         let result = shared.get_or_init(|| self.look_up_on_a_thread(name));
-        timeout(self.wait_max, result).await.map_err(|_| NameServiceError::NoAnswer)?.clone()
+        timeout(self.lookup_timeout, result).await.map_err(|_| NameServiceError::NoAnswer)?.clone()
     }
 }
 
 /// Finds a user. If winbind provides the users of a domain, the host spells them with its separator.
-fn look_up(name: &str, separator: &Separator) -> LookupResult {
+fn look_up(name: &str, separator: &WinbindSeparator) -> LookupResult {
     let mut user = user_in_either_case(name)?;
     // Without winbind there is no other spelling.
     if user.is_none()
@@ -100,9 +106,11 @@ fn look_up(name: &str, separator: &Separator) -> LookupResult {
         user = user_in_either_case(&with_separator(name, separator))?;
     }
     let Some(user) = user else { return Ok(None) };
-    let unlisted = || NameServiceError::Failed("the user has more than 1,024 groups".to_owned());
-    let further = user.groups().ok_or_else(unlisted)?;
-    let groups = std::iter::once(user.primary_group_id()).chain(further.iter().map(Group::gid));
+    let too_many_groups =
+        || NameServiceError::Failed("the user has more than 1,024 groups".to_owned());
+    let supplementary = user.groups().ok_or_else(too_many_groups)?;
+    let groups =
+        std::iter::once(user.primary_group_id()).chain(supplementary.iter().map(Group::gid));
     Ok(Some(UnixIds { user: user.uid(), groups: groups.collect() }))
 }
 
@@ -122,7 +130,8 @@ fn user_by_name(name: &str) -> Result<Option<User>, NameServiceError> {
     let user = get_user_by_name(name);
     // `uzers` drops the result of `getpwnam_r`. glibc also stores it in `errno`, even if it is 0.
     let error = io::Error::last_os_error();
-    let is_failure = Errno::from_io_error(&error).is_some_and(|errno| FAILURES.contains(&errno));
+    let is_failure =
+        Errno::from_io_error(&error).is_some_and(|errno| TRANSIENT_ERRORS.contains(&errno));
     if user.is_none() && is_failure && cfg!(target_env = "gnu") {
         return Err(NameServiceError::Failed(error.to_string()));
     }
@@ -189,7 +198,8 @@ mod tests {
     #[allow(clippy::await_holding_lock, reason = "the lock stalls other threads on purpose")]
     async fn a_name_service_that_does_not_answer_is_an_error() {
         let host = Arc::<SlowHost>::default();
-        let service = NameService { wait_max: Duration::from_millis(10), ..name_service(&host) };
+        let service =
+            NameService { lookup_timeout: Duration::from_millis(10), ..name_service(&host) };
         let _stalled = host.stall.write();
         assert_eq!(service.find("7").await, Err(NameServiceError::NoAnswer));
     }

@@ -9,14 +9,14 @@ use holdfast_proto::crypto::SessionKey;
 
 /// Verifies tickets with the keys of the cluster's account.
 #[async_trait]
-pub trait Kerberos: Send + Sync + fmt::Debug {
+pub trait KerberosVerifier: Send + Sync + fmt::Debug {
     /// True if tickets can be verified. Otherwise Kerberos is not offered to clients.
     fn is_ready(&self) -> bool {
-        self.trouble().is_none()
+        self.unavailable_reason().is_none()
     }
 
     /// Why tickets cannot be verified now, if that is so.
-    fn trouble(&self) -> Option<String>;
+    fn unavailable_reason(&self) -> Option<String>;
 
     /// Verifies the first token of a client. Replays are not detected: the caller must record the authenticator.
     async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError>;
@@ -25,9 +25,9 @@ pub trait Kerberos: Send + Sync + fmt::Debug {
 /// The result of a client's first token.
 #[derive(Debug)]
 pub enum TicketStep {
-    Verified(Authenticator, Ticket),
+    Verified(AuthenticatorId, KerberosTicket),
     /// The client has to answer this token. Remote procedure calls need that.
-    Unfinished(Authenticator, Vec<u8>, Box<dyn UnfinishedTicket>),
+    Unfinished(AuthenticatorId, Vec<u8>, Box<dyn UnfinishedTicket>),
     /// The ticket is genuine, but its times or the client's clock are wrong. With this error token the client can try
     /// again ([MS-KILE] 3.4.5).
     Recoverable(TicketError, Vec<u8>),
@@ -36,7 +36,7 @@ pub enum TicketStep {
 /// Identifies one use of a ticket (RFC 4120 5.5.1). Derived from decrypted content only, so that every copy of a token
 /// has the same value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Authenticator {
+pub struct AuthenticatorId {
     /// The client's time, in seconds since 1970.
     pub time: u64,
     pub digest: [u8; 16],
@@ -45,26 +45,26 @@ pub struct Authenticator {
 /// A ticket whose owner still has to answer a token.
 pub trait UnfinishedTicket: Send + Sync + fmt::Debug {
     /// Verifies the client's last token.
-    fn finish(self: Box<Self>, token: &[u8]) -> Result<Ticket, TicketError>;
+    fn finish(self: Box<Self>, token: &[u8]) -> Result<KerberosTicket, TicketError>;
 }
 
 /// A ticket that was verified.
 #[derive(Debug)]
-pub struct Ticket {
+pub struct KerberosTicket {
     /// The client's principal, such as `jane@EXAMPLE.ORG`.
     pub client: String,
     pub session_key: SessionKey,
     /// Authorization data of a Windows domain, whose signature was verified.
     pub pac: Option<Vec<u8>>,
     /// When the ticket expires, since 1970. This may have been some minutes ago, because clocks differ.
-    pub ends: Duration,
+    pub expires_at: Duration,
     /// The token that proves the server's identity to the client.
     pub reply: Vec<u8>,
-    pub signatures: Box<dyn Signatures>,
+    pub signer: Box<dyn TicketSigner>,
 }
 
 /// Signatures with the key of a ticket.
-pub trait Signatures: Send + Sync + fmt::Debug {
+pub trait TicketSigner: Send + Sync + fmt::Debug {
     /// Signs a message for the client. None if the key cannot sign.
     fn sign(&mut self, message: &[u8]) -> Option<Vec<u8>>;
 

@@ -13,7 +13,7 @@ pub(crate) const FORMAT: [u8; 2] = [5, 2];
 /// seconds since 1970.
 const EXPIRY_TAG: &[u8] = b"\0\0\0\0HFEX";
 /// How long a key is kept after a handover has replaced it. No ticket lives longer in a domain with usual settings.
-const REPLACED_KEY_LIFE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const REPLACED_KEY_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Encryption types with AES (RFC 3962, RFC 8009). Windows 11 refuses tickets with older ones.
 const AES: std::ops::RangeInclusive<u16> = 17..=20;
 
@@ -32,7 +32,7 @@ pub enum KeytabError {
 
 /// What a handover does with the keys that the new keytab lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OldKeys {
+pub enum OldKeyPolicy {
     /// Keeps the keys for a week, because clients have tickets for them.
     KeepForAWeek,
     Drop,
@@ -98,9 +98,9 @@ impl KeytabEntry<'_> {
 }
 
 /// Reads big-endian fields.
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     fn take(&mut self, length: usize) -> Result<&'a [u8], KeytabError> {
         let (taken, rest) = self.0.split_at_checked(length).ok_or(KeytabError::Damaged)?;
         self.0 = rest;
@@ -119,7 +119,7 @@ impl<'a> Fields<'a> {
 
 /// Lists the keys of a keytab, which must belong to one realm.
 pub fn entries(keytab: &[u8]) -> Result<Vec<KeytabEntry<'_>>, KeytabError> {
-    let mut fields = Fields(keytab.strip_prefix(&FORMAT).ok_or(KeytabError::Format)?);
+    let mut fields = FieldReader(keytab.strip_prefix(&FORMAT).ok_or(KeytabError::Format)?);
     let mut entries = Vec::new();
     while !fields.0.is_empty() {
         let length = fields.number(4)? as i32;
@@ -140,15 +140,15 @@ pub fn entries(keytab: &[u8]) -> Result<Vec<KeytabEntry<'_>>, KeytabError> {
     }
 }
 
-fn entry(raw: &[u8]) -> Result<KeytabEntry<'_>, KeytabError> {
-    let mut fields = Fields(raw);
+fn entry(encoded: &[u8]) -> Result<KeytabEntry<'_>, KeytabError> {
+    let mut fields = FieldReader(encoded);
     let components = fields.number(2)?;
     let realm = fields.text()?;
     let principal =
         (0..components).map(|_| fields.text()).collect::<Result<Vec<_>, _>>()?.join("/");
     // Type of the name.
     fields.number(4)?;
-    let encoded_principal = &raw[..raw.len() - fields.0.len()];
+    let encoded_principal = &encoded[..encoded.len() - fields.0.len()];
     let created = Duration::from_secs(fields.number(4)?.into());
     let short_version = fields.number(1)?;
     let encryption = fields.number(2)? as u16;
@@ -186,7 +186,7 @@ fn encode<'a>(entries: impl IntoIterator<Item = KeytabEntry<'a>>) -> Vec<u8> {
 pub fn hand_over(
     stored: &[u8],
     new: &[u8],
-    old_keys: OldKeys,
+    old_keys: OldKeyPolicy,
     now: Duration,
 ) -> Result<Vec<u8>, KeytabError> {
     let mut current = entries(new)?;
@@ -198,8 +198,8 @@ pub fn hand_over(
     }
     let mut replaced = match old_keys {
         // Before the first handover, nothing is stored.
-        OldKeys::KeepForAWeek => entries(stored).unwrap_or_default(),
-        OldKeys::Drop => Vec::new(),
+        OldKeyPolicy::KeepForAWeek => entries(stored).unwrap_or_default(),
+        OldKeyPolicy::Drop => Vec::new(),
     };
     let identities: BTreeSet<_> = current.iter().map(KeytabEntry::identity).collect();
     replaced.retain(|entry| {
@@ -208,7 +208,7 @@ pub fn hand_over(
             && !identities.contains(&entry.identity())
     });
     for entry in &mut replaced {
-        entry.expires.get_or_insert(now + REPLACED_KEY_LIFE);
+        entry.expires.get_or_insert(now + REPLACED_KEY_LIFETIME);
     }
     Ok(encode(current.into_iter().chain(replaced)))
 }
@@ -232,7 +232,7 @@ mod tests {
     use crate::testing::keytabs::{DAY, TestKey, key, keytab};
 
     fn handed_over(stored: &[u8], new: &[TestKey], day: u32) -> Vec<u8> {
-        hand_over(stored, &keytab(new), OldKeys::KeepForAWeek, day * DAY).unwrap()
+        hand_over(stored, &keytab(new), OldKeyPolicy::KeepForAWeek, day * DAY).unwrap()
     }
 
     /// The secrets in the file that a node writes on that day.
@@ -282,7 +282,7 @@ mod tests {
     fn old_keys_are_dropped_on_request_and_with_their_realm() {
         let stored = handed_over(&keytab(&[key(1, 1)]), &[key(2, 2)], 50);
         let new = keytab(&[key(3, 3)]);
-        assert_eq!(hand_over(&stored, &new, OldKeys::Drop, 51 * DAY).unwrap(), new);
+        assert_eq!(hand_over(&stored, &new, OldKeyPolicy::Drop, 51 * DAY).unwrap(), new);
         let other_realm = [TestKey { realm: "S", ..key(1, 4) }];
         assert_eq!(handed_over(&stored, &other_realm, 51), keytab(&other_realm));
     }
@@ -311,7 +311,7 @@ mod tests {
     fn a_replaced_key_that_is_handed_over_again_does_not_expire() {
         let stored = handed_over(&keytab(&[key(1, 1)]), &[key(2, 2)], 50);
         assert_eq!(secrets(&handed_over(&stored, &[key(1, 1)], 51), 90), [1]);
-        let copied = hand_over(&[], &stored, OldKeys::KeepForAWeek, 51 * DAY).unwrap();
+        let copied = hand_over(&[], &stored, OldKeyPolicy::KeepForAWeek, 51 * DAY).unwrap();
         assert_eq!(secrets(&copied, 90), [2, 1]);
     }
 }

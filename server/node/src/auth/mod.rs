@@ -1,7 +1,7 @@
 //! Authentication of clients: SPNEGO, Kerberos and NTLMv2, as exchanges with typed steps.
 //!
-//! No exchange searches for users or waits. It returns a [`Claim`] or a ticket. Its caller finds the hash of the password
-//! and verifies the claim with it, or has the ticket verified by [`Kerberos`].
+//! No exchange searches for users or waits. It returns a [`NtlmClaim`] or a ticket. Its caller finds the hash of the password
+//! and verifies the claim with it, or has the ticket verified by [`KerberosVerifier`].
 //!
 //! Guests, LM and NTLMv1 are refused here. Callers refuse anonymous logons, except when a session
 //! authenticates again.
@@ -22,21 +22,24 @@ mod user_sid;
 #[cfg(not(madsim))]
 mod winbind;
 
-pub use acceptor::{Acceptor, AuthError, DomainRefusal, Offer, ServerNames, Step};
-pub use claim::{Claim, Verified};
-pub use domain_names::{
-    DomainAccount, DomainDirectory, DomainNames, DomainPrincipal, DomainQuestion,
+pub use acceptor::{
+    AuthAcceptor, AuthError, AuthStep, DomainLogonError, OfferedMechanisms, ServerNames,
 };
-pub use domain_passwords::{DomainPasswords, PasswordRequest, VerifiedPassword};
+pub use claim::{NtlmClaim, VerifiedAuth};
+pub use domain_names::{
+    DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal, DomainQuery,
+};
+pub use domain_passwords::{DomainPasswordVerifier, PasswordRequest, VerifiedPassword};
 pub use domain_user::DomainUser;
 #[cfg(not(madsim))]
 pub use host_users::NameService;
 pub use kerberos::{
-    Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket,
+    AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
+    UnfinishedTicket,
 };
 #[cfg(not(madsim))]
 pub use system_kerberos::SystemKerberos;
 pub use unix_ids::{HostUsers, NameServiceError, UnixIds};
-pub use user_sid::{groups_in_settings, groups_of, sid_of, sid_of_group, user_sid};
+pub use user_sid::{cluster_sid, groups_in_settings, groups_of_user, sid_of_group, sid_of_user};
 #[cfg(not(madsim))]
-pub use winbind::Winbind;
+pub use winbind::WinbindClient;

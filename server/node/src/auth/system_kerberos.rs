@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_gssapi::{Accepted, Acceptor, Error, Library, LoadError, Step, Unfinished};
+use holdfast_gssapi::{
+    AcceptStep, EstablishedContext, GssError, GssLibrary, GssLoadError, PendingContext,
+    TicketAcceptor,
+};
 use holdfast_proto::auth::kerberos_token;
 use holdfast_proto::crypto::SessionKey;
 use parking_lot::Mutex;
@@ -15,14 +18,15 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::kerberos::{
-    Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket,
+    AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
+    UnfinishedTicket,
 };
 
 /// The most threads that verify tickets at the same time. Each takes less than a millisecond.
 const VERIFICATIONS_MAX: usize = 8;
 /// How long a logon waits for the key of its ticket. While the password of the cluster's account is changed, clients get
 /// tickets for the new key some seconds before the nodes have it.
-const NEW_KEY_WAIT: Duration = Duration::from_secs(10);
+const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Types of authorization data that may stand outside AD-IF-RELEVANT. Any other type there may restrict the ticket, which
 /// must then be refused (RFC 4120 5.2.6).
@@ -41,16 +45,16 @@ const KNOWN_AUTHORIZATION_TYPES: [i32; 9] = [
 /// The system's Kerberos library with the cluster's keytab.
 #[derive(Debug)]
 pub struct SystemKerberos {
-    library: Result<Library, LoadError>,
+    library: Result<GssLibrary, GssLoadError>,
     /// Verifies tickets, or the reason why none can be verified. Logons wait here for another keytab.
-    acceptor: watch::Sender<Result<Arc<Acceptor>, String>>,
+    acceptor: watch::Sender<Result<Arc<TicketAcceptor>, String>>,
     verifications: Arc<Semaphore>,
 }
 
 impl Default for SystemKerberos {
     fn default() -> SystemKerberos {
         SystemKerberos {
-            library: Library::load(),
+            library: GssLibrary::load(),
             acceptor: watch::Sender::new(Err("this node has no keytab".to_owned())),
             verifications: Arc::new(Semaphore::new(VERIFICATIONS_MAX)),
         }
@@ -61,7 +65,7 @@ impl SystemKerberos {
     /// Uses this keytab from now on.
     pub fn set_keytab(&self, path: &Path) -> Result<(), String> {
         let opened = match &self.library {
-            Ok(library) => Acceptor::new(library, path).map_err(|error| error.to_string()),
+            Ok(library) => TicketAcceptor::new(library, path).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         let opened = opened.map(Arc::new);
@@ -70,21 +74,21 @@ impl SystemKerberos {
     }
 
     /// Accepts no more tickets, for this reason.
-    pub fn close(&self, why: &str) {
+    pub fn disable(&self, why: &str) {
         self.acceptor.send_modify(|acceptor| *acceptor = Err(why.to_owned()));
     }
 
     /// Verifies a ticket with the keys that the node has now.
     async fn accept(
         &self,
-        acceptor: Arc<Acceptor>,
+        acceptor: Arc<TicketAcceptor>,
         token: Arc<[u8]>,
-    ) -> Result<Result<TicketStep, Error>, TicketError> {
+    ) -> Result<Result<TicketStep, GssError>, TicketError> {
         let permit = Arc::clone(&self.verifications).acquire_owned().await;
         // The library reads files, so that it must not run on a thread of the server.
         let verified = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            match acceptor.begin(&token) {
+            match acceptor.accept(&token) {
                 Ok(step) => ticket_step(acceptor, step, &token).map(Ok),
                 Err(error) => Ok(Err(error)),
             }
@@ -94,15 +98,15 @@ impl SystemKerberos {
 }
 
 #[async_trait]
-impl Kerberos for SystemKerberos {
-    fn trouble(&self) -> Option<String> {
+impl KerberosVerifier for SystemKerberos {
+    fn unavailable_reason(&self) -> Option<String> {
         self.acceptor.borrow().as_ref().err().cloned()
     }
 
     async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
         let token: Arc<[u8]> = token.into();
         let mut keytabs = self.acceptor.subscribe();
-        let deadline = Instant::now() + NEW_KEY_WAIT;
+        let deadline = Instant::now() + NEW_KEY_TIMEOUT;
         loop {
             let acceptor = keytabs.borrow_and_update().clone().map_err(TicketError)?;
             let error = match self.accept(acceptor, Arc::clone(&token)).await? {
@@ -110,7 +114,7 @@ impl Kerberos for SystemKerberos {
                 Err(error) => error,
             };
             if !error.is_key_missing() || timeout_at(deadline, keytabs.changed()).await.is_err() {
-                return refusal(error);
+                return rejection_step(error);
             }
         }
     }
@@ -118,8 +122,8 @@ impl Kerberos for SystemKerberos {
 
 /// Completes the verification of a first token that the library has accepted.
 fn ticket_step(
-    acceptor: Arc<Acceptor>,
-    step: Step,
+    acceptor: Arc<TicketAcceptor>,
+    step: AcceptStep,
     token: &[u8],
 ) -> Result<TicketStep, TicketError> {
     let request = kerberos_token::ap_request(token)
@@ -133,20 +137,22 @@ fn ticket_step(
     }
     let mut digest = [0; 16];
     digest.copy_from_slice(&Sha256::digest(&*content.identity)[..16]);
-    let authenticator = Authenticator { time: content.client_time.into(), digest };
+    let authenticator = AuthenticatorId { time: content.client_time.into(), digest };
     match step {
-        Step::Accepted(accepted) => Ok(TicketStep::Verified(authenticator, ticket(*accepted)?)),
-        Step::Unfinished(mut begun) => {
-            let reply = std::mem::take(&mut begun.reply);
-            let rest = Unanswered { acceptor, begun: Mutex::new(begun) };
-            Ok(TicketStep::Unfinished(authenticator, reply, Box::new(rest)))
+        AcceptStep::Complete(accepted) => {
+            Ok(TicketStep::Verified(authenticator, ticket(*accepted)?))
+        }
+        AcceptStep::ContinueNeeded(mut context) => {
+            let reply = std::mem::take(&mut context.reply);
+            let pending = PendingTicket { acceptor, context: Mutex::new(context) };
+            Ok(TicketStep::Unfinished(authenticator, reply, Box::new(pending)))
         }
     }
 }
 
 /// Passes an error token on only if the library has decrypted ticket and authenticator. Other error tokens would show
 /// strangers which names and key versions the keytab has.
-fn refusal(error: Error) -> Result<TicketStep, TicketError> {
+fn rejection_step(error: GssError) -> Result<TicketStep, TicketError> {
     if error.is_clock_skew() {
         let cause = TicketError(format!(
             "{error}: the clocks of client and server differ by more than 5 minutes"
@@ -166,41 +172,43 @@ fn refusal(error: Error) -> Result<TicketStep, TicketError> {
 
 /// A ticket whose owner still has to answer a token.
 #[derive(Debug)]
-struct Unanswered {
-    acceptor: Arc<Acceptor>,
-    /// The lock lets references pass between threads, as for [`TicketSignatures`].
-    begun: Mutex<Unfinished>,
+struct PendingTicket {
+    acceptor: Arc<TicketAcceptor>,
+    /// The lock lets references pass between threads, as for [`GssapiSigner`].
+    context: Mutex<PendingContext>,
 }
 
-impl UnfinishedTicket for Unanswered {
+impl UnfinishedTicket for PendingTicket {
     /// Only the first token needs keys from a file, so that this does not block.
-    fn finish(self: Box<Self>, token: &[u8]) -> Result<Ticket, TicketError> {
-        match self.acceptor.proceed(self.begun.into_inner(), token) {
-            Ok(Step::Accepted(accepted)) => ticket(*accepted),
-            Ok(Step::Unfinished(_)) => Err(TicketError("the client sends no end".to_owned())),
+    fn finish(self: Box<Self>, token: &[u8]) -> Result<KerberosTicket, TicketError> {
+        match self.acceptor.continue_accept(self.context.into_inner(), token) {
+            Ok(AcceptStep::Complete(accepted)) => ticket(*accepted),
+            Ok(AcceptStep::ContinueNeeded(_)) => {
+                Err(TicketError("the client sends no end".to_owned()))
+            }
             Err(error) => Err(TicketError(error.to_string())),
         }
     }
 }
 
-fn ticket(mut accepted: Accepted) -> Result<Ticket, TicketError> {
+fn ticket(mut accepted: EstablishedContext) -> Result<KerberosTicket, TicketError> {
     let session_key = SessionKey::from_bytes(&accepted.session_key)
         .ok_or_else(|| TicketError("its session key is too long".to_owned()))?;
-    Ok(Ticket {
+    Ok(KerberosTicket {
         client: std::mem::take(&mut accepted.client),
         session_key,
         pac: accepted.pac.take(),
-        ends: accepted.ends,
+        expires_at: accepted.expires_at,
         reply: std::mem::take(&mut accepted.reply),
-        signatures: Box::new(TicketSignatures(Mutex::new(accepted))),
+        signer: Box::new(GssapiSigner(Mutex::new(accepted))),
     })
 }
 
 /// The lock lets references to a ticket pass between threads, which the library does not allow otherwise.
 #[derive(Debug)]
-struct TicketSignatures(Mutex<Accepted>);
+struct GssapiSigner(Mutex<EstablishedContext>);
 
-impl Signatures for TicketSignatures {
+impl TicketSigner for GssapiSigner {
     fn sign(&mut self, message: &[u8]) -> Option<Vec<u8>> {
         self.0.get_mut().sign(message).ok()
     }

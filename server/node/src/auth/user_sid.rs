@@ -1,20 +1,20 @@
 //! SIDs of users: the cluster's identity, followed by the user's number.
 
-use holdfast_cluster::state::{GroupRecord, State, UserRecord};
+use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
 
 /// The SID in the user's settings, or else one of the cluster's own.
-pub fn sid_of(cluster_id: Guid, user: &UserRecord) -> Sid {
-    user.settings.sid.clone().unwrap_or_else(|| user_sid(cluster_id, user.rid))
+pub fn sid_of_user(cluster_id: Guid, user: &UserRecord) -> Sid {
+    user.settings.sid.clone().unwrap_or_else(|| cluster_sid(cluster_id, user.rid))
 }
 
 /// The groups of a user: those in the settings, and those of the cluster. A group with a SID from elsewhere counts by
 /// this SID, too.
-pub fn groups_of(state: &State, cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
+pub fn groups_of_user(state: &ClusterState, cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
     let mut groups = groups_in_settings(cluster_id, user);
     let of_user = |group: &&GroupRecord| user.member_of.binary_search(&group.rid).is_ok();
     for group in state.groups().filter(of_user) {
-        groups.push(user_sid(cluster_id, group.rid));
+        groups.push(cluster_sid(cluster_id, group.rid));
         groups.extend(group.sid.clone());
     }
     groups
@@ -23,17 +23,17 @@ pub fn groups_of(state: &State, cluster_id: Guid, user: &UserRecord) -> Vec<Sid>
 /// The groups in the settings of a user. A user with a SID from elsewhere keeps the one of the cluster as a group, and
 /// with it the files and rights from before.
 pub fn groups_in_settings(cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
-    let own = user.settings.sid.as_ref().map(|_| user_sid(cluster_id, user.rid));
+    let own = user.settings.sid.as_ref().map(|_| cluster_sid(cluster_id, user.rid));
     user.settings.groups.iter().cloned().chain(own).collect()
 }
 
 /// The SID by which clients see a group: the one from elsewhere, or else one of the cluster's own.
 pub fn sid_of_group(cluster_id: Guid, group: &GroupRecord) -> Sid {
-    group.sid.clone().unwrap_or_else(|| user_sid(cluster_id, group.rid))
+    group.sid.clone().unwrap_or_else(|| cluster_sid(cluster_id, group.rid))
 }
 
 /// `S-1-5-21-<cluster>-<rid>`: the same on every node, and different from those of other clusters' users.
-pub fn user_sid(cluster_id: Guid, rid: u32) -> Sid {
+pub fn cluster_sid(cluster_id: Guid, rid: u32) -> Sid {
     let word = |at: usize| {
         let bytes = &cluster_id.0[at..at + 4];
         u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
@@ -50,10 +50,10 @@ mod tests {
     #[test]
     fn user_sids_of_one_cluster_differ_only_in_the_last_part() {
         let cluster = Guid(std::array::from_fn(|i| i as u8));
-        let a = user_sid(cluster, 1000);
-        let b = user_sid(cluster, 1001);
+        let a = cluster_sid(cluster, 1000);
+        let b = cluster_sid(cluster, 1001);
         assert_eq!(a.sub_authorities[..4], b.sub_authorities[..4]);
         assert_eq!(a.to_string(), "S-1-5-21-50462976-117835012-67372036-1000");
-        assert_ne!(user_sid(Guid([9; 16]), 1000), a);
+        assert_ne!(cluster_sid(Guid([9; 16]), 1000), a);
     }
 }

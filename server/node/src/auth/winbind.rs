@@ -16,36 +16,36 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::domain_names::{DomainAccount, DomainDirectory, DomainPrincipal, DomainQuestion};
-use super::domain_passwords::{DomainPasswords, PasswordRequest, VerifiedPassword};
+use super::domain_names::{DomainAccount, DomainDirectory, DomainPrincipal, DomainQuery};
+use super::domain_passwords::{DomainPasswordVerifier, PasswordRequest, VerifiedPassword};
 
 /// The most logons that wait for winbind at the same time.
 const LOGONS_MAX: usize = 4;
 /// The most questions for names that wait for winbind at the same time.
 const LOOKUPS_MAX: usize = 4;
 /// How long a program may run, in seconds. On a busy host, winbind needs several seconds to connect to a controller.
-const PROGRAM_SECONDS: &str = "15";
+const PROGRAM_TIMEOUT_SECONDS: &str = "15";
 /// How long the separator that winbind has reported is used.
-const SEPARATOR_LIFE: Duration = Duration::from_secs(60);
+const SEPARATOR_TTL: Duration = Duration::from_secs(60);
 /// What `wbinfo` prints if it cannot connect to winbind, or to its privileged socket.
 const NOT_AVAILABLE: &str = "WBC_ERR_WINBIND_NOT_AVAILABLE";
 /// What `ntlm_auth` prints in these cases.
 const NO_REPLY: &str = "Reading winbind reply failed";
 /// Remedy for a node that may not use winbind's privileged socket.
-const JOIN_THE_GROUP: &str =
+const PRIVILEGED_GROUP_REMEDY: &str =
     "add the user of the node to the group winbindd_priv (Fedora: wbpriv), and restart the node";
 
 /// The winbind service of this host.
 #[derive(Debug)]
-pub struct Winbind {
+pub struct WinbindClient {
     logons: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
-    separator: Arc<Separator>,
+    separator: Arc<WinbindSeparator>,
 }
 
-impl Default for Winbind {
-    fn default() -> Winbind {
-        Winbind {
+impl Default for WinbindClient {
+    fn default() -> WinbindClient {
+        WinbindClient {
             logons: Arc::new(Semaphore::new(LOGONS_MAX)),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             separator: Arc::default(),
@@ -55,16 +55,16 @@ impl Default for Winbind {
 
 /// The character that winbind puts between a domain and a name: `winbind separator` in smb.conf.
 #[derive(Debug, Default)]
-pub(super) struct Separator {
+pub(super) struct WinbindSeparator {
     /// The last answer, and when it was given.
     cached: Mutex<Option<(char, Instant)>>,
 }
 
-impl Separator {
+impl WinbindSeparator {
     /// Blocks while winbind is asked.
     pub(super) fn get(&self) -> Result<char, String> {
         let cached = *self.cached.lock();
-        if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_LIFE) {
+        if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_TTL) {
             return Ok(separator);
         }
         let answer = run("wbinfo", &["--separator".to_owned()], "")?;
@@ -80,24 +80,24 @@ pub(super) fn with_separator(name: &str, separator: char) -> String {
 }
 
 #[async_trait]
-impl DomainPasswords for Winbind {
+impl DomainPasswordVerifier for WinbindClient {
     async fn verify(&self, request: PasswordRequest) -> Result<VerifiedPassword, String> {
         let separator = Arc::clone(&self.separator);
-        blocking(&self.logons, move || {
+        run_blocking(&self.logons, move || {
             let key = password_key(&request)?;
             let separator = separator.get()?;
             let name = match request.domain.is_empty() {
                 true => request.user,
                 false => format!("{}{separator}{}", request.domain, request.user),
             };
-            let sid = first_word(&ask("--name-to-sid", &name)?);
+            let sid = first_word(&wbinfo("--name-to-sid", &name)?);
             Ok(VerifiedPassword { key, account: account(&sid, separator)? })
         })
         .await
     }
 
     async fn domain(&self) -> Result<String, String> {
-        blocking(&self.lookups, || {
+        run_blocking(&self.lookups, || {
             let name = run("wbinfo", &["--own-domain".to_owned()], "")?.trim().to_owned();
             if name.is_empty() {
                 return Err("winbind is in no domain".to_owned());
@@ -110,19 +110,19 @@ impl DomainPasswords for Winbind {
 }
 
 #[async_trait]
-impl DomainDirectory for Winbind {
-    async fn find(&self, question: &DomainQuestion) -> Option<DomainPrincipal> {
-        let question = question.clone();
+impl DomainDirectory for WinbindClient {
+    async fn find(&self, query: &DomainQuery) -> Option<DomainPrincipal> {
+        let query = query.clone();
         let separator = Arc::clone(&self.separator);
-        let found = blocking(&self.lookups, move || {
+        let found = run_blocking(&self.lookups, move || {
             let separator = separator.get()?;
-            let sid = match &question {
-                DomainQuestion::Sid(sid) => sid.to_string(),
-                DomainQuestion::Name(name) => {
-                    first_word(&ask("--name-to-sid", &with_separator(name.as_str(), separator))?)
+            let sid = match &query {
+                DomainQuery::Sid(sid) => sid.to_string(),
+                DomainQuery::Name(name) => {
+                    first_word(&wbinfo("--name-to-sid", &with_separator(name.as_str(), separator))?)
                 }
             };
-            principal(&sid, &ask("--sid-to-name", &sid)?, separator)
+            principal(&sid, &wbinfo("--sid-to-name", &sid)?, separator)
         });
         found.await.inspect_err(|why| debug!(%why, "a name of a domain is unknown")).ok()
     }
@@ -130,30 +130,30 @@ impl DomainDirectory for Winbind {
     async fn account(&self, user: &Sid) -> Option<DomainAccount> {
         let sid = user.to_string();
         let separator = Arc::clone(&self.separator);
-        blocking(&self.lookups, move || account(&sid, separator.get()?)).await.ok()
+        run_blocking(&self.lookups, move || account(&sid, separator.get()?)).await.ok()
     }
 }
 
 /// Checks what the verification of a password needs from a running winbind: access to its privileged socket, and an account
 /// that a domain controller accepts.
 fn check_secret() -> Result<(), String> {
-    let output = output_of("wbinfo", &["--check-secret".to_owned()], "")?;
+    let output = run_with_timeout("wbinfo", &["--check-secret".to_owned()], "")?;
     if output.status.success() {
         Ok(())
     } else if String::from_utf8_lossy(&output.stderr).contains(NOT_AVAILABLE) {
-        Err(format!("this node may not use winbind's privileged socket: {JOIN_THE_GROUP}"))
+        Err(format!("this node may not use winbind's privileged socket: {PRIVILEGED_GROUP_REMEDY}"))
     } else {
-        let why = failure_of("wbinfo", &output);
+        let why = describe_failure("wbinfo", &output);
         Err(format!("winbind cannot log on at a domain controller (see `wbinfo -t`): {why}"))
     }
 }
 
 /// Does work that waits for other programs on a thread for that.
-async fn blocking<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+async fn run_blocking<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    let permit = Arc::clone(turns).acquire_owned().await;
+    let permit = Arc::clone(permits).acquire_owned().await;
     let done = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         work()
@@ -162,8 +162,8 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Asks `wbinfo` one question.
-fn ask(question: &str, about: &str) -> Result<String, String> {
-    run("wbinfo", &[format!("{question}={about}")], "")
+fn wbinfo(option: &str, argument: &str) -> Result<String, String> {
+    run("wbinfo", &[format!("{option}={argument}")], "")
 }
 
 fn first_word(output: &str) -> String {
@@ -177,17 +177,17 @@ fn sids(output: &str) -> impl Iterator<Item = Sid> + '_ {
 
 /// Runs a program that must succeed, and returns its output.
 fn run(program: &str, arguments: &[String], input: &str) -> Result<String, String> {
-    let output = output_of(program, arguments, input)?;
+    let output = run_with_timeout(program, arguments, input)?;
     if !output.status.success() {
-        return Err(failure_of(program, &output));
+        return Err(describe_failure(program, &output));
     }
     String::from_utf8(output.stdout).map_err(|_| format!("{program}: not UTF-8"))
 }
 
 /// Runs a program. Arguments are never read by a shell.
-fn output_of(program: &str, arguments: &[String], input: &str) -> Result<Output, String> {
+fn run_with_timeout(program: &str, arguments: &[String], input: &str) -> Result<Output, String> {
     let mut child = Command::new("timeout")
-        .args([PROGRAM_SECONDS, program])
+        .args([PROGRAM_TIMEOUT_SECONDS, program])
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -201,12 +201,12 @@ fn output_of(program: &str, arguments: &[String], input: &str) -> Result<Output,
 }
 
 /// Why a program has failed.
-fn failure_of(program: &str, output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr);
+fn describe_failure(program: &str, output: &Output) -> String {
+    let stderr = String::from_utf8_lossy(&output.stderr);
     let why = match output.status.code() {
         Some(124) => "it had to be killed",
         Some(126 | 127) => "it cannot be run; install the package winbind",
-        _ => said.lines().next_back().unwrap_or("it has failed"),
+        _ => stderr.lines().next_back().unwrap_or("it has failed"),
     };
     format!("{program}: {}", why.escape_debug())
 }
@@ -229,20 +229,20 @@ fn password_key(request: &PasswordRequest) -> Result<Key128, String> {
         hex(response)
     );
     let output = run("ntlm_auth", &["--helper-protocol=ntlm-server-1".to_owned()], &input)?;
-    key_in(&output)
+    parse_session_key(&output)
 }
 
 /// Reads the answer of `ntlm_auth`.
-fn key_in(output: &str) -> Result<Key128, String> {
+fn parse_session_key(output: &str) -> Result<Key128, String> {
     let field = |name: &str| {
         let mut lines = output.lines().filter_map(|line| line.split_once(": "));
-        lines.find(|(known, _)| *known == name).map(|(_, value)| value.trim())
+        lines.find(|(key_name, _)| *key_name == name).map(|(_, value)| value.trim())
     };
     if field("Authenticated") != Some("Yes") {
         let why = field("Authentication-Error").unwrap_or("no answer");
         if why.starts_with(NO_REPLY) {
             return Err(format!(
-                "ntlm_auth cannot reach winbind: start winbind, or {JOIN_THE_GROUP}"
+                "ntlm_auth cannot reach winbind: start winbind, or {PRIVILEGED_GROUP_REMEDY}"
             ));
         }
         return Err(format!("a domain controller refuses the password: {}", why.escape_debug()));
@@ -256,9 +256,9 @@ fn key_in(output: &str) -> Result<Key128, String> {
 
 /// Finds a user with all groups.
 fn account(sid: &str, separator: char) -> Result<DomainAccount, String> {
-    let user = principal(sid, &ask("--sid-to-name", sid)?, separator)?;
-    let user = with_groups(user, &ask("--user-sids", sid)?);
-    let realm = realm_of(&user, &ask("--domain-info", &user.domain)?);
+    let user = principal(sid, &wbinfo("--sid-to-name", sid)?, separator)?;
+    let user = with_groups(user, &wbinfo("--user-sids", sid)?);
+    let realm = realm_of(&user, &wbinfo("--domain-info", &user.domain)?);
     Ok(DomainAccount { user, realm })
 }
 
@@ -276,7 +276,7 @@ fn principal(sid: &str, full_name: &str, separator: char) -> Result<DomainPrinci
 fn realm_of(user: &LogonInformation, description: &str) -> String {
     let field = |name: &str| {
         let mut fields = description.lines().filter_map(|line| line.split_once(':'));
-        fields.find(|(known, _)| known.trim() == name).map(|(_, value)| value.trim())
+        fields.find(|(key_name, _)| key_name.trim() == name).map(|(_, value)| value.trim())
     };
     let domain = user.sid.parent().map(|domain| domain.to_string());
     match field("SID") == domain.as_deref() {
@@ -327,17 +327,20 @@ mod tests {
     #[test]
     fn an_unreachable_winbind_is_not_reported_as_a_wrong_password() {
         let answer = "Authenticated: No\nAuthentication-Error: Reading winbind reply failed!\n.\n";
-        assert!(key_in(answer).unwrap_err().contains("winbindd_priv"));
+        assert!(parse_session_key(answer).unwrap_err().contains("winbindd_priv"));
     }
 
     #[test]
     fn answers_are_read() {
-        let key =
-            key_in("Authenticated: Yes\nUser-Session-Key: 000102030405060708090A0B0C0D0E0F\n.\n");
+        let key = parse_session_key(
+            "Authenticated: Yes\nUser-Session-Key: 000102030405060708090A0B0C0D0E0F\n.\n",
+        );
         assert_eq!(key.unwrap().expose(), &std::array::from_fn(|at| at as u8));
         let refused = "Authenticated: No\nAuthentication-Error: Wrong Password\n.\n";
-        assert!(key_in(refused).unwrap_err().ends_with("Wrong Password"));
-        assert!(key_in("Authenticated: Yes\n.\n").is_err() && key_in("").is_err());
+        assert!(parse_session_key(refused).unwrap_err().ends_with("Wrong Password"));
+        assert!(
+            parse_session_key("Authenticated: Yes\n.\n").is_err() && parse_session_key("").is_err()
+        );
 
         let sids = "S-1-5-21-1-2-3-1103\nS-1-5-21-1-2-3-513\nS-1-5-32-545\n";
         let user = user_of("S-1-5-21-1-2-3-1103", "HF\\john doe 1\n", sids).unwrap();

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::gap::{self, Gap};
-use holdfast_cluster::outcome::Barrier;
+use holdfast_cluster::outcome::GrantBarrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NodeStatus;
 use tokio::time::{Instant, timeout};
 
-use crate::peers::peer_silence::PeerSilence;
+use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
 use crate::request::RequestContext;
 use crate::{Node, storage_health};
@@ -27,49 +27,49 @@ use crate::{Node, storage_health};
 /// storage answers "not now", and is waited for without a limit.
 pub const WITHDRAW_AFTER: Duration = Duration::from_secs(15);
 /// Timeout of one request to a node.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a node is asked again that answered "not now", or not at all.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a node did not answer, for the log.
-const WHAT: &str = "the confirmation of a grant";
+const REQUEST_DESCRIPTION: &str = "the confirmation of a grant";
 
 /// Why the barrier was not passed: the grant has to be withdrawn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unpassed {
+pub enum BarrierError {
     #[error("another node did not confirm the grant in time")]
-    HeldUp,
+    TimedOut,
     #[error("the client cancelled the request before every node had confirmed the grant")]
     Cancelled,
 }
 
 /// Waits until every node of a grant's barrier has passed it. Fails if one is silent for
 /// [`WITHDRAW_AFTER`], or if the client cancels the request.
-pub async fn pass(ctx: &RequestContext, barrier: &Barrier) -> Result<(), Unpassed> {
+pub async fn wait(ctx: &RequestContext, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     gap::pass(Gap::GrantToBarrier).await;
     tokio::select! {
         biased;
-        passed = pass_all_nodes(&ctx.node, barrier) => passed,
+        result = wait_for_all_nodes(&ctx.node, barrier) => result,
         () = cancelled(ctx) => {
             sometimes!("barrier_ends_with_a_cancel");
-            Err(Unpassed::Cancelled)
+            Err(BarrierError::Cancelled)
         }
     }
 }
 
 /// Like [`pass`], for a change that a CANCEL must not undo.
-pub async fn pass_despite_cancel(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+pub async fn wait_ignoring_cancel(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     gap::pass(Gap::GrantToBarrier).await;
-    pass_all_nodes(node, barrier).await
+    wait_for_all_nodes(node, barrier).await
 }
 
-async fn pass_all_nodes(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     if planted::is(PlantedBug::NoGrantBarrier) {
         return Ok(());
     }
-    let asked: FuturesUnordered<_> =
-        barrier.nodes.iter().map(|life| pass_node(node, *life, barrier)).collect();
-    asked.try_collect::<Vec<()>>().await.map(drop)
+    let confirmations: FuturesUnordered<_> =
+        barrier.nodes.iter().map(|peer| wait_for_node(node, *peer, barrier)).collect();
+    confirmations.try_collect::<Vec<()>>().await.map(drop)
 }
 
 /// Waits for a CANCEL. A lost connection does not count: the client may reconnect to the open that
@@ -82,40 +82,48 @@ async fn cancelled(ctx: &RequestContext) {
 }
 
 /// Waits for this node's own operations. The grant comes from its own replica, which has therefore applied it.
-async fn pass_own_node(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
-    while timeout(ASK_TIMEOUT, &mut drained).await.is_err() {
+    while timeout(REQUEST_TIMEOUT, &mut drained).await.is_err() {
         // A stall ends by itself, or with the client's connection. Only a hung call is a reason to refuse.
-        if !storage_health::is_worth_waiting_for(node) && !node.storage.is_slow(node.clock.boot()) {
-            return Err(Unpassed::HeldUp);
+        if !storage_health::should_peers_keep_waiting(node)
+            && !node.storage_health.is_slow(node.clock.boot())
+        {
+            return Err(BarrierError::TimedOut);
         }
     }
     Ok(())
 }
 
-async fn pass_node(node: &Node, life: NodeLife, barrier: &Barrier) -> Result<(), Unpassed> {
-    if life == node.cluster.life() {
-        return pass_own_node(node, barrier).await;
+async fn wait_for_node(
+    node: &Node,
+    peer: NodeIncarnation,
+    barrier: &GrantBarrier,
+) -> Result<(), BarrierError> {
+    if peer == node.cluster.incarnation() {
+        return wait_for_own_node(node, barrier).await;
     }
     let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
-    let is_gone = || {
+    let is_fenced = || {
         let state = node.cluster.state();
-        state.is_cut_off(life, barrier.file.volume)
+        state.is_fenced_on(peer, barrier.file.volume)
             || planted::is(PlantedBug::GrantSkipsSuspected)
                 && state
-                    .node(life.node)
+                    .node(peer.node)
                     .is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
     };
-    let mut silence = PeerSilence::new(node, life);
-    let mut last_answer = Instant::now();
-    while !is_gone() {
-        match silence.ask(node, request.clone(), ASK_TIMEOUT, WHAT).await {
+    let mut silence = PeerSilenceTracker::new(node, peer);
+    let mut last_reply_at = Instant::now();
+    while !is_fenced() {
+        match silence.request(node, request.clone(), REQUEST_TIMEOUT, REQUEST_DESCRIPTION).await {
             Some(PeerReply::Done) => return Ok(()),
-            Some(_) => last_answer = Instant::now(),
-            None if last_answer.elapsed() >= WITHDRAW_AFTER => return Err(Unpassed::HeldUp),
+            Some(_) => last_reply_at = Instant::now(),
+            None if last_reply_at.elapsed() >= WITHDRAW_AFTER => {
+                return Err(BarrierError::TimedOut);
+            }
             None => {}
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     sometimes!("barrier_ends_with_a_fence");
     Ok(())

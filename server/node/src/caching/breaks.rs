@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, LeaseName, NodeLife, OpenRef};
+use holdfast_cluster::command::{Command, LeaseName, NodeIncarnation, OpenRef};
 use holdfast_cluster::effect::BreakNotification;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{LeaseId, State, level_of_state};
+use holdfast_cluster::state::{ClusterState, LeaseId, level_of_state};
 use holdfast_proto::Opcode;
 use holdfast_proto::frame::direct_tcp::PREFIX_SIZE;
 use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
@@ -27,73 +27,76 @@ use tracing::{debug, warn};
 
 use crate::Node;
 use crate::connection::Connection;
-use crate::framing::{Outgoing, OutgoingProtection, seal};
+use crate::framing::{OutgoingProtection, OutgoingResponse, encode_frames};
 use crate::limits;
 use crate::request::submit::submit_until_decided;
 use crate::session::{LocalOpen, Session};
 
 /// How long a notification waits for the response that grants its lease.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const GRANT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a waiting task checks the client's connections.
-const RECHECK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If a connection is still open this long after a write, the data has arrived: TCP would have
 /// closed the connection otherwise.
-const ARRIVES_WITHIN: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Duration::from_secs(10));
+const DELIVERY_TIMEOUT: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// Maximum number of notifications whose arrival is watched at the same time.
-const WATCHED_MAX: usize = 16_384;
+const MONITORED_DELIVERIES_MAX: usize = 16_384;
 
 /// Sends the break notifications of one node. Which client was notified is recorded in the replicated
 /// state alone. A record here could belong to an earlier lease of that name, or to a closed connection.
-pub struct Breaks {
+pub struct BreakSender {
     delivered: Notify,
-    watched: Semaphore,
+    monitor_permits: Semaphore,
 }
 
-impl Default for Breaks {
-    fn default() -> Breaks {
-        Breaks { delivered: Notify::new(), watched: Semaphore::new(WATCHED_MAX) }
+impl Default for BreakSender {
+    fn default() -> BreakSender {
+        BreakSender {
+            delivered: Notify::new(),
+            monitor_permits: Semaphore::new(MONITORED_DELIVERIES_MAX),
+        }
     }
 }
 
-impl Breaks {
+impl BreakSender {
     /// Sends one notification and records that in the log, which starts the timer of its
     /// acknowledgement.
     pub async fn deliver(&self, node: &Arc<Node>, notification: BreakNotification) {
-        wait_answered(node, &notification).await;
+        wait_for_grant_responses(node, &notification).await;
         gap::pass(Gap::BreakToSocket).await;
         // The state decides what is due: meanwhile the lease may have changed, or another node may
         // have sent the notification.
-        if planted::is(PlantedBug::BreakRecordedBeforeSent) && still_due(node, &notification) {
-            tell_sent(node, &notification).await;
+        if planted::is(PlantedBug::BreakRecordedBeforeSent) && is_still_due(node, &notification) {
+            record_sent(node, &notification).await;
             self.delivered.notify_waiters();
             send(node, &notification).await;
             return;
         }
-        while still_due(node, &notification) {
+        while is_still_due(node, &notification) {
             if let Some(connection) = send(node, &notification).await {
                 if notification.ack_required {
                     node.metrics.break_sent(notification.client_guid, notification.key);
                 }
-                tell_sent(node, &notification).await;
+                record_sent(node, &notification).await;
                 self.delivered.notify_waiters();
-                return self.see_arrive(node, connection, &notification).await;
+                return self.resend_if_connection_closes(node, connection, &notification).await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
             // here.
-            tokio::time::sleep(RECHECK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Sends the notification again over another connection if its connection closes before TCP's
     /// timeout. It may not have arrived then. A client ignores a second copy.
-    async fn see_arrive(
+    async fn resend_if_connection_closes(
         &self,
         node: &Node,
         mut connection: Arc<Connection>,
         notification: &BreakNotification,
     ) {
-        let Ok(_watched) = self.watched.try_acquire() else { return };
-        while closes_early(&connection, || is_unanswered(node, notification)).await {
+        let Ok(_permit) = self.monitor_permits.try_acquire() else { return };
+        while closes_early(&connection, || is_unacknowledged(node, notification)).await {
             sometimes!("break_lost_with_its_connection");
             let Some(other) = send(node, notification).await else { return };
             connection = other;
@@ -102,7 +105,7 @@ impl Breaks {
 
     /// Waits until the log records that the notification of `epoch` was sent. Also returns when there is
     /// nothing left to send, or when the client has no connection to this node.
-    pub async fn wait_told(
+    pub async fn wait_until_sent(
         &self,
         node: &Arc<Node>,
         client_guid: ClientGuid,
@@ -111,20 +114,20 @@ impl Breaks {
     ) {
         loop {
             let delivered = self.delivered.notified();
-            if was_told(node, client_guid, key, epoch)
+            if is_recorded_as_sent(node, client_guid, key, epoch)
                 || node.connections_of(client_guid).is_empty()
             {
                 return;
             }
-            let _ = tokio::time::timeout(RECHECK, delivered).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, delivered).await;
         }
     }
 }
 
 /// Writes the notification to the first connection that takes it.
 async fn send(node: &Node, notification: &BreakNotification) -> Option<Arc<Connection>> {
-    for (connection, message) in ways(node, notification) {
-        if connection.notify(message).await.is_ok() {
+    for (connection, message) in routes(node, notification) {
+        if connection.send_unsolicited(message).await.is_ok() {
             debug!(client = %notification.client_guid, key = ?notification.key,
                 new = ?notification.new, epoch = notification.epoch, "sent a lease break");
             return Some(connection);
@@ -133,15 +136,15 @@ async fn send(node: &Node, notification: &BreakNotification) -> Option<Arc<Conne
     None
 }
 
-/// Waits until the connection closes or [`ARRIVES_WITHIN`] has passed. True if it closed early, so
-/// that data may be lost, and `matters` still holds.
-async fn closes_early(connection: &Connection, matters: impl Fn() -> bool) -> bool {
-    for _ in 0..ARRIVES_WITHIN.as_secs() {
-        if !matters() {
+/// Waits until the connection closes or [`DELIVERY_TIMEOUT`] has passed. True if it closed early, so
+/// that data may be lost, and `is_still_needed` still holds.
+async fn closes_early(connection: &Connection, is_still_needed: impl Fn() -> bool) -> bool {
+    for _ in 0..DELIVERY_TIMEOUT.as_secs() {
+        if !is_still_needed() {
             return false;
         }
         if tokio::time::timeout(Duration::from_secs(1), connection.wait_closed()).await.is_ok() {
-            return matters();
+            return is_still_needed();
         }
     }
     false
@@ -149,7 +152,7 @@ async fn closes_early(connection: &Connection, matters: impl Fn() -> bool) -> bo
 
 /// True while the lease is as the notification left it: the client has not acknowledged it, and no
 /// later notification has followed.
-fn is_unanswered(node: &Node, notification: &BreakNotification) -> bool {
+fn is_unacknowledged(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
     state.lease(id).is_some_and(|(_, lease)| {
@@ -158,11 +161,11 @@ fn is_unanswered(node: &Node, notification: &BreakNotification) -> bool {
 }
 
 /// True if the log records the notification of `epoch` as sent, or if it need not be sent any more.
-fn was_told(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) -> bool {
+fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid, key };
-    let reachable = state.lease(id).filter(|_| state.is_reachable(id));
-    reachable.is_none_or(|(_, lease)| lease.was_told(epoch))
+    let reachable = state.lease(id).filter(|_| state.is_lease_reachable(id));
+    reachable.is_none_or(|(_, lease)| lease.is_notification_sent(epoch))
 }
 
 /// True if this node still has to send the notification. False if its lease was acknowledged or
@@ -170,39 +173,43 @@ fn was_told(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) ->
 ///
 /// The log cannot tell whether a copy was sent before or after an open was reclaimed, because its record may be late. A
 /// client may ignore a copy from before, so it gets another one.
-fn still_due(node: &Node, notification: &BreakNotification) -> bool {
+fn is_still_due(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
     let is_reclaimed = || {
-        let opens = opens_of(&state, notification, node.cluster.life());
+        let opens = local_opens_of_lease(&state, notification, node.cluster.incarnation());
         opens.iter().any(|(open, _)| open.generation > 1)
     };
     let due = state.lease(id).is_some_and(|(_, lease)| {
-        let told = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
-        lease.notification() == Some(notification) && (!told || is_reclaimed())
+        let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
+        lease.pending_notification() == Some(notification) && (!is_sent || is_reclaimed())
     });
-    due && state.can_tell(id, node.cluster.life())
+    due && state.can_send_break(id, node.cluster.incarnation())
 }
 
 /// The connections over which the notification can be sent, each with its message. A lease break
 /// uses any connection of the client, the oldest first. An oplock break uses that of its open's
 /// session.
-pub fn ways(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connection>, Bytes)> {
+pub fn routes(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connection>, Bytes)> {
     match notification.key {
         LeaseName::Key(key) => {
             let message = lease_message(node, notification, key);
-            let mut all = node.connections_of(notification.client_guid);
-            all.retain(|connection| !connection.sessions().is_empty());
-            all.into_iter().map(|connection| (connection, message.clone())).collect()
+            let mut connections = node.connections_of(notification.client_guid);
+            connections.retain(|connection| !connection.sessions().is_empty());
+            connections.into_iter().map(|connection| (connection, message.clone())).collect()
         }
         LeaseName::Oplock(_) => {
-            let opens = opens_of(&node.cluster.state(), notification, node.cluster.life());
-            let way = |(open, session)| {
+            let opens = local_opens_of_lease(
+                &node.cluster.state(),
+                notification,
+                node.cluster.incarnation(),
+            );
+            let route = |(open, session)| {
                 let session = node.sessions.get(session)?;
                 let local = session.file_open(open)?;
                 Some((session.connection()?, oplock_message(notification, &session, &local)))
             };
-            opens.into_iter().filter_map(way).collect()
+            opens.into_iter().filter_map(route).collect()
         }
     }
 }
@@ -210,21 +217,28 @@ pub fn ways(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connectio
 /// Waits until the responses that granted the lease were queued, for all of its opens on this node.
 /// An open that is being closed no longer counts as answered: for such an open this waits until the
 /// log has removed it.
-pub async fn wait_answered(node: &Arc<Node>, notification: &BreakNotification) {
-    let life = node.cluster.life();
+pub async fn wait_for_grant_responses(node: &Arc<Node>, notification: &BreakNotification) {
+    let incarnation = node.cluster.incarnation();
     let is_open = |open| {
         let state = node.cluster.state();
-        opens_of(&state, notification, life).iter().any(|(held, _)| *held == open)
+        local_opens_of_lease(&state, notification, incarnation)
+            .iter()
+            .any(|(other, _)| *other == open)
     };
-    let answered = async {
-        for (open, session) in opens_of(&node.cluster.state(), notification, life) {
+    let responses_queued = async {
+        for (open, session) in
+            local_opens_of_lease(&node.cluster.state(), notification, incarnation)
+        {
             let Some(session) = node.sessions.get(session) else { continue };
-            while !session.has_answered(open) && session.connection().is_some() && is_open(open) {
+            while !session.is_create_response_queued(open)
+                && session.connection().is_some()
+                && is_open(open)
+            {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         }
     };
-    if tokio::time::timeout(ANSWER_WAIT, answered).await.is_err() {
+    if tokio::time::timeout(GRANT_RESPONSE_TIMEOUT, responses_queued).await.is_err() {
         warn!(
             key = ?notification.key,
             "sending a lease break before the response that grants the lease"
@@ -233,23 +247,23 @@ pub async fn wait_answered(node: &Arc<Node>, notification: &BreakNotification) {
 }
 
 /// The opens of the lease that this node serves, with their sessions.
-fn opens_of(
-    state: &State,
+fn local_opens_of_lease(
+    state: &ClusterState,
     notification: &BreakNotification,
-    life: NodeLife,
+    incarnation: NodeIncarnation,
 ) -> Vec<(OpenRef, SessionId)> {
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
     let Some((file, _)) = state.lease(id) else { return Vec::new() };
     let Some(file) = state.file(file) else { return Vec::new() };
     let bound = file.lease_opens(id).filter_map(|open| Some((open.open_ref(), open.bound_to()?)));
-    bound.filter(|(_, (owner, _))| *owner == life).map(|(open, (_, s))| (open, s)).collect()
+    bound.filter(|(_, (owner, _))| *owner == incarnation).map(|(open, (_, s))| (open, s)).collect()
 }
 
 /// Records in the log that the notification was sent. That starts the timer of its acknowledgement,
 /// or removes a notification that needs none.
-async fn tell_sent(node: &Arc<Node>, notification: &BreakNotification) {
+async fn record_sent(node: &Arc<Node>, notification: &BreakNotification) {
     let command = Command::BreakSent {
-        life: node.cluster.life(),
+        incarnation: node.cluster.incarnation(),
         client_guid: notification.client_guid,
         key: notification.key,
         epoch: notification.epoch,
@@ -275,37 +289,37 @@ fn lease_message(node: &Node, notification: &BreakNotification, key: LeaseKey) -
         ..LeaseBreakNotification::default()
     });
     // The message names no session whose keys could encrypt it.
-    unsolicited(SessionId(0), body, OutgoingProtection::Clear)
+    encode_unsolicited(SessionId(0), body, OutgoingProtection::Clear)
 }
 
 /// Builds an Oplock Break Notification ([MS-SMB2] 3.3.4.6), encrypted if the session or the share
 /// demands it (3.3.4.1.4).
 fn oplock_message(notification: &BreakNotification, session: &Session, open: &LocalOpen) -> Bytes {
     let security = &session.security;
-    let secret =
+    let must_encrypt =
         security.terms().encrypt_data || session.tree(open.tree).is_some_and(|tree| tree.encrypt());
-    let sealing = match secret && security.can_encrypt() {
+    let protection = match must_encrypt && security.can_encrypt() {
         true => OutgoingProtection::Encrypted(security),
         false => OutgoingProtection::Clear,
     };
     let oplock_level = level_of_state(notification.new);
-    let file_id = FileId { persistent: open.open.open.0, volatile: open.volatile };
+    let file_id = FileId { persistent: open.open_ref.open.0, volatile: open.volatile };
     let body = OplockBreakResponse::Oplock(OplockBreak { oplock_level, file_id });
-    unsolicited(session.id, body, sealing)
+    encode_unsolicited(session.id, body, protection)
 }
 
 /// Encodes a message that answers no request, without the transport prefix, which the connection
 /// adds.
-fn unsolicited(
+fn encode_unsolicited(
     session: SessionId,
     body: OplockBreakResponse,
-    sealing: OutgoingProtection<'_>,
+    protection: OutgoingProtection<'_>,
 ) -> Bytes {
     let mut header = Header::request(Opcode::OPLOCK_BREAK, UNSOLICITED);
     header.flags = HeaderFlags::SERVER_TO_REDIR;
     header.session_id = session;
     let response = Response::OplockBreak(body);
-    let frames = seal(vec![Outgoing { header, response, sealing }]);
+    let frames = encode_frames(vec![OutgoingResponse { header, response, protection }]);
     let frame: Vec<u8> = frames.into_iter().flatten().flatten().collect();
     Bytes::from(frame).slice(PREFIX_SIZE..)
 }

@@ -8,11 +8,11 @@
 //! Changes can be unknown: more than is kept, a snapshot in place of entries, changes of a lost
 //! node. The client then has to list the directory anew.
 //!
-//! Changes that programs make on the host are not in the log: see [`outside`].
+//! Changes that programs make on the host are not in the log: see [`host_changes`].
 
+mod events;
+mod host_changes;
 mod open_files;
-mod outside;
-mod seen;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -20,266 +20,291 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_cluster::change::{Change, ChangeListener};
+use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::{ChangedOpen, Command, OpenRef};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::info::notify::FileNotifyInformation;
 use holdfast_proto::types::{CompletionFilter, FileKey, OpenId, SessionId};
-use holdfast_vfs::foreign_names;
+use holdfast_vfs::name_translation;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::Node;
 use crate::limits;
-use crate::request::Pending;
+use crate::request::PendingRequest;
 use crate::request::submit::submit_until_decided;
 use crate::session::LocalOpen;
+pub use host_changes::{directory_leases, watch_host_changes};
 pub use open_files::schedule_report;
-pub use outside::{directory_leases, hear};
-pub use watch::Told;
-use watch::Watch;
+use watch::DirectoryWatch;
+pub use watch::NotifyResult;
 
 /// How long the end of an open waits until its waiting CHANGE_NOTIFY requests are answered.
-const ANSWERS_WAIT: Duration = Duration::from_millis(200);
+const CLEANUP_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The directory watches of one node.
 #[derive(Debug, Default)]
-pub struct Watches {
-    book: Mutex<Book>,
-    outside: outside::Outside,
+pub struct DirectoryWatches {
+    table: Mutex<WatchTable>,
+    host_changes: host_changes::HostChangeMonitor,
     reports: open_files::ReportQueue,
 }
 
 #[derive(Debug, Default)]
-struct Book {
-    watches: BTreeMap<(FileKey, OpenRef), Watch>,
+struct WatchTable {
+    watches: BTreeMap<(FileKey, OpenRef), DirectoryWatch>,
     /// Number of watches of each session.
-    sessions: BTreeMap<SessionId, usize>,
+    watch_counts: BTreeMap<SessionId, usize>,
     /// Bytes of changes that all watches keep.
-    kept: usize,
-    next_ticket: u64,
+    buffered_bytes: usize,
+    next_waiter_id: u64,
 }
 
 /// Parameters of a CHANGE_NOTIFY request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wanted {
+pub struct NotifyParameters {
     pub filter: CompletionFilter,
     /// SMB2_WATCH_TREE.
-    pub tree: bool,
+    pub recursive: bool,
     /// OutputBufferLength.
-    pub limit: usize,
+    pub output_length: usize,
 }
 
 /// A CHANGE_NOTIFY request that waits for changes.
 #[derive(Debug)]
-struct Waiter {
-    ticket: u64,
-    limit: usize,
-    answer: oneshot::Sender<Told>,
-    pending: Arc<Pending>,
+struct NotifyWaiter {
+    waiter_id: u64,
+    output_length: usize,
+    result_sender: oneshot::Sender<NotifyResult>,
+    pending: Arc<PendingRequest>,
 }
 
 /// Held by a waiting CHANGE_NOTIFY request, to receive its result or to withdraw.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct PendingNotify {
     key: (FileKey, OpenRef),
-    ticket: u64,
-    pub told: oneshot::Receiver<Told>,
+    waiter_id: u64,
+    pub result: oneshot::Receiver<NotifyResult>,
 }
 
-/// Result of [`Watches::ask`].
+/// Result of [`DirectoryWatches::request_changes`].
 #[derive(Debug)]
-pub enum Asked {
-    Now(Told),
-    Later(Waiting),
+pub enum WatchOutcome {
+    Ready(NotifyResult),
+    Pending(PendingNotify),
     /// The session has as many watches as it may have.
-    Crowded,
+    TooManyWatches,
 }
 
-impl Watches {
+impl DirectoryWatches {
     /// Handles a request about the directory that `open` has open: returns changes that are already
     /// recorded, or waits for the next ones.
-    pub fn ask(&self, open: &LocalOpen, wanted: Wanted, pending: &Arc<Pending>) -> Asked {
-        let key = (open.file, open.open);
-        self.change(key, |book| {
-            if !book.watches.contains_key(&key) {
-                let held = book.sessions.entry(open.session).or_default();
-                if *held >= limits::WATCHES_PER_SESSION_MAX {
-                    return Asked::Crowded;
+    pub fn request_changes(
+        &self,
+        open: &LocalOpen,
+        parameters: NotifyParameters,
+        pending: &Arc<PendingRequest>,
+    ) -> WatchOutcome {
+        let key = (open.file, open.open_ref);
+        self.update_table(key, |table| {
+            if !table.watches.contains_key(&key) {
+                let count = table.watch_counts.entry(open.session).or_default();
+                if *count >= limits::WATCHES_PER_SESSION_MAX {
+                    return WatchOutcome::TooManyWatches;
                 }
-                *held += 1;
+                *count += 1;
             }
-            book.next_ticket += 1;
-            let ticket = book.next_ticket;
-            let watch = book.watches.entry(key).or_insert_with(|| {
-                let kept = wanted.limit.min(limits::CHANGES_PER_OPEN_MAX);
-                let mut watch = Watch::new(wanted.filter, wanted.tree, kept);
-                if open.open.generation > 1 && !planted::is(PlantedBug::WatchMovesSilently) {
+            table.next_waiter_id += 1;
+            let waiter_id = table.next_waiter_id;
+            let watch = table.watches.entry(key).or_insert_with(|| {
+                let buffer_size = parameters.output_length.min(limits::CHANGES_PER_OPEN_MAX);
+                let mut watch =
+                    DirectoryWatch::new(parameters.filter, parameters.recursive, buffer_size);
+                if open.open_ref.generation > 1 && !planted::is(PlantedBug::WatchMovesSilently) {
                     // The open comes from another node, which may have watched the directory.
                     // Changes since then are unknown.
                     sometimes!("watched_directory_was_given_back");
-                    watch.miss();
+                    watch.mark_overflowed();
                 }
                 watch
             });
-            if !watch.is_awaited()
-                && let Some(told) = watch.take(wanted.limit)
+            if !watch.has_waiters()
+                && let Some(result) = watch.take_result(parameters.output_length)
             {
-                return Asked::Now(told);
+                return WatchOutcome::Ready(result);
             }
-            let (answer, told) = oneshot::channel();
+            let (result_sender, result) = oneshot::channel();
             let pending = Arc::clone(pending);
-            watch.wait(Waiter { ticket, limit: wanted.limit, answer, pending });
-            Asked::Later(Waiting { key, ticket, told })
+            watch.add_waiter(NotifyWaiter {
+                waiter_id,
+                output_length: parameters.output_length,
+                result_sender,
+                pending,
+            });
+            WatchOutcome::Pending(PendingNotify { key, waiter_id, result })
         })
     }
 
     /// Withdraws a waiting request. Returns its result if there is one already.
-    pub fn withdraw(&self, mut waiting: Waiting) -> Option<Told> {
-        let watch = |book: &mut Book| {
-            book.watches.get_mut(&waiting.key).is_some_and(|watch| watch.withdraw(waiting.ticket))
+    pub fn cancel(&self, mut pending_notify: PendingNotify) -> Option<NotifyResult> {
+        let watch = |table: &mut WatchTable| {
+            table
+                .watches
+                .get_mut(&pending_notify.key)
+                .is_some_and(|watch| watch.remove_waiter(pending_notify.waiter_id))
         };
-        match self.change(waiting.key, watch) {
+        match self.update_table(pending_notify.key, watch) {
             true => None,
-            false => waiting.told.try_recv().ok(),
+            false => pending_notify.result.try_recv().ok(),
         }
     }
 
     /// Removes the watches of opens that are closed or have moved to another node. Waits until
     /// their requests are answered ([MS-SMB2] 3.3.4.17), so that these responses come before what
     /// follows.
-    pub async fn end(&self, opens: &[Arc<LocalOpen>]) {
-        let mut answered = Vec::new();
+    pub async fn remove_for_opens(&self, opens: &[Arc<LocalOpen>]) {
+        let mut notified = Vec::new();
         for open in opens.iter().filter(|open| open.directory) {
-            let key = (open.file, open.open);
-            let watch = self.change(key, |book| book.remove(key, open.session));
-            for waiter in watch.into_iter().flat_map(Watch::end) {
+            let key = (open.file, open.open_ref);
+            let watch = self.update_table(key, |table| table.remove(key, open.session));
+            for waiter in watch.into_iter().flat_map(DirectoryWatch::into_waiters) {
                 // A request that no longer receives has given up.
-                if waiter.answer.send(Told::Closed).is_ok() {
-                    answered.push(waiter.pending);
+                if waiter.result_sender.send(NotifyResult::Closed).is_ok() {
+                    notified.push(waiter.pending);
                 }
             }
         }
-        let all = join_all(answered.iter().map(|pending| pending.answered()));
+        let all = join_all(notified.iter().map(|pending| pending.response_queued()));
         // The responses only have to be queued here. A request that is not answered in time ends
         // otherwise.
-        let _ = timeout(ANSWERS_WAIT, all).await;
+        let _ = timeout(CLEANUP_RESPONSE_TIMEOUT, all).await;
     }
 
     /// Runs a change of the tables and updates the count of kept bytes for the watch of `key`.
-    fn change<T>(&self, key: (FileKey, OpenRef), change: impl FnOnce(&mut Book) -> T) -> T {
-        let mut book = self.book.lock();
-        let size = |book: &Book| book.watches.get(&key).map_or(0, Watch::len);
-        let before = size(&book);
-        let result = change(&mut book);
-        book.kept = book.kept - before + size(&book);
+    fn update_table<T>(
+        &self,
+        key: (FileKey, OpenRef),
+        change: impl FnOnce(&mut WatchTable) -> T,
+    ) -> T {
+        let mut table = self.table.lock();
+        let size = |table: &WatchTable| table.watches.get(&key).map_or(0, DirectoryWatch::len);
+        let before = size(&table);
+        let result = change(&mut table);
+        table.buffered_bytes = table.buffered_bytes - before + size(&table);
         result
     }
 }
 
-impl Book {
-    fn remove(&mut self, key: (FileKey, OpenRef), session: SessionId) -> Option<Watch> {
+impl WatchTable {
+    fn remove(&mut self, key: (FileKey, OpenRef), session: SessionId) -> Option<DirectoryWatch> {
         let watch = self.watches.remove(&key)?;
-        if let Some(held) = self.sessions.get_mut(&session) {
-            *held -= 1;
-            if *held == 0 {
-                self.sessions.remove(&session);
+        if let Some(count) = self.watch_counts.get_mut(&session) {
+            *count -= 1;
+            if *count == 0 {
+                self.watch_counts.remove(&session);
             }
         }
         Some(watch)
     }
 
-    fn on(&self, dir: FileKey) -> impl Iterator<Item = (&(FileKey, OpenRef), &Watch)> {
+    fn watches_on(
+        &self,
+        dir: FileKey,
+    ) -> impl Iterator<Item = (&(FileKey, OpenRef), &DirectoryWatch)> {
         let open = |number| OpenRef { open: OpenId(number), generation: number };
         self.watches.range((dir, open(0))..=(dir, open(u64::MAX)))
     }
 
     /// The notifications that each watch gets for a change.
-    fn seen(&self, change: &Change) -> BTreeMap<(FileKey, OpenRef), Vec<FileNotifyInformation>> {
-        let mut seen: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for event in seen::events(change) {
-            let near = event.place.listed_in();
-            for (dir, name) in seen::above(&event.place) {
-                let sees = |watch: &Watch| {
-                    let is_near = watch.tree || dir == near;
-                    is_near && watch.filter.intersects(event.filter) && !watch.has_missed()
+    fn notifications_by_watch(
+        &self,
+        change: &DirectoryChange,
+    ) -> BTreeMap<(FileKey, OpenRef), Vec<FileNotifyInformation>> {
+        let mut notifications: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for event in events::events(change) {
+            let parent = event.location.listing_directory();
+            for (dir, name) in events::ancestors_with_paths(&event.location) {
+                let matches_event = |watch: &DirectoryWatch| {
+                    let is_in_scope = watch.recursive || dir == parent;
+                    is_in_scope && watch.filter.intersects(event.filter) && !watch.has_overflowed()
                 };
-                for (key, _) in self.on(dir).filter(|(_, watch)| sees(watch)) {
-                    let name = foreign_names::client_path(name);
-                    let told = FileNotifyInformation { action: event.action, name };
-                    seen.entry(*key).or_default().push(told);
+                for (key, _) in self.watches_on(dir).filter(|(_, watch)| matches_event(watch)) {
+                    let name = name_translation::to_client_path(name);
+                    let notification = FileNotifyInformation { action: event.action, name };
+                    notifications.entry(*key).or_default().push(notification);
                 }
             }
         }
-        seen
+        notifications
     }
 
-    fn update(&mut self, key: (FileKey, OpenRef), update: impl FnOnce(&mut Watch, usize)) {
+    fn update(&mut self, key: (FileKey, OpenRef), update: impl FnOnce(&mut DirectoryWatch, usize)) {
         let Some(watch) = self.watches.get_mut(&key) else { return };
-        let room = limits::CHANGES_PER_NODE_MAX.saturating_sub(self.kept);
-        self.kept -= watch.len();
+        let room = limits::CHANGES_PER_NODE_MAX.saturating_sub(self.buffered_bytes);
+        self.buffered_bytes -= watch.len();
         update(watch, room);
-        self.kept += watch.len();
+        self.buffered_bytes += watch.len();
     }
 
-    fn take_in(&mut self, change: &Change) {
+    fn record_change(&mut self, change: &DirectoryChange) {
         match change {
-            Change::Doomed { dir } => {
-                let doomed: Vec<_> = self.on(*dir).map(|(key, _)| *key).collect();
-                doomed.into_iter().for_each(|key| self.update(key, |watch, _| watch.doom()));
+            DirectoryChange::DeletePending { dir } => {
+                let keys: Vec<_> = self.watches_on(*dir).map(|(key, _)| *key).collect();
+                keys.into_iter()
+                    .for_each(|key| self.update(key, |watch, _| watch.notify_delete_pending()));
             }
-            Change::Unknown { parents, above, filter } => {
+            DirectoryChange::Unknown { parents, ancestors, filter } => {
                 sometimes!("changes_of_a_lost_node_under_a_watch", !self.watches.is_empty());
-                self.miss(|dir, watch| {
-                    let beneath = watch.tree && above.contains(&dir);
+                self.mark_overflowed(|dir, watch| {
+                    let beneath = watch.recursive && ancestors.contains(&dir);
                     watch.filter.intersects(*filter) && (parents.contains(&dir) || beneath)
                 });
             }
             change => {
-                for (key, changes) in self.seen(change) {
-                    self.update(key, |watch, room| watch.see(changes, room));
+                for (key, changes) in self.notifications_by_watch(change) {
+                    self.update(key, |watch, room| watch.record(changes, room));
                 }
             }
         }
     }
 
-    fn miss(&mut self, is_meant: impl Fn(FileKey, &Watch) -> bool) {
-        let meant = self.watches.iter().filter(|((dir, _), watch)| is_meant(*dir, watch));
-        let keys: Vec<_> = meant.map(|(key, _)| *key).collect();
-        keys.into_iter().for_each(|key| self.update(key, |watch, _| watch.miss()));
+    fn mark_overflowed(&mut self, is_affected: impl Fn(FileKey, &DirectoryWatch) -> bool) {
+        let affected = self.watches.iter().filter(|((dir, _), watch)| is_affected(*dir, watch));
+        let keys: Vec<_> = affected.map(|(key, _)| *key).collect();
+        keys.into_iter().for_each(|key| self.update(key, |watch, _| watch.mark_overflowed()));
     }
 }
 
-impl ChangeListener for Watches {
-    fn changed(&self, changes: &[Change]) {
-        self.outside.note(changes, Instant::now());
-        let mut book = self.book.lock();
-        if !book.watches.is_empty() {
-            changes.iter().for_each(|change| book.take_in(change));
+impl ChangeListener for DirectoryWatches {
+    fn on_changes(&self, changes: &[DirectoryChange]) {
+        self.host_changes.record_log_changes(changes, Instant::now());
+        let mut table = self.table.lock();
+        if !table.watches.is_empty() {
+            changes.iter().for_each(|change| table.record_change(change));
         }
     }
 
-    fn missed(&self) {
-        self.book.lock().miss(|_, _| true);
+    fn on_changes_missed(&self) {
+        self.table.lock().mark_overflowed(|_, _| true);
     }
 }
 
 /// Records in the log what was changed through opens that are about to end without a CLOSE. The
 /// command of a CLOSE contains its changes itself.
-pub async fn report(node: &Node, opens: &[Arc<LocalOpen>]) {
+pub async fn report_unclosed_changes(node: &Node, opens: &[Arc<LocalOpen>]) {
     let changed: Vec<ChangedOpen> = opens
         .iter()
-        .map(|open| ChangedOpen { open: open.open, changed: open.descriptor.take_changed() })
+        .map(|open| ChangedOpen { open: open.open_ref, changed: open.descriptor.take_changes() })
         .collect();
     submit_changes(node, changed).await;
 }
 
 async fn submit_changes(node: &Node, mut changed: Vec<ChangedOpen>) {
     changed.retain(|open| !open.changed.is_empty());
-    for some in changed.chunks(limits::CLOSES_PER_ENTRY_MAX) {
-        let command = Command::NoteChanges { opens: some.to_vec() };
+    for chunk in changed.chunks(limits::CLOSES_PER_ENTRY_MAX) {
+        let command = Command::ReportChanges { opens: chunk.to_vec() };
         submit_until_decided(node, command, "changes of files").await;
     }
 }

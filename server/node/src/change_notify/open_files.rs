@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_cluster::command::{ChangedOpen, OpenRef};
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -82,15 +82,16 @@ fn take_changes(node: &Node) -> Vec<ChangedOpen> {
     let opens = node.watches.reports.take_due();
     opens
         .iter()
-        .map(|open| ChangedOpen { open: open.open, changed: open.descriptor.take_unreported() })
+        .map(|open| ChangedOpen { open: open.open_ref, changed: open.descriptor.take_unreported() })
         .filter(|open| may_be_watched(&state, open.open))
         .collect()
 }
 
 /// True if a directory above the open's file is open on any node. The log does not record which of
 /// these opens watch.
-fn may_be_watched(state: &State, open: OpenRef) -> bool {
-    let Some(open) = state.open_at(open) else { return false };
-    let mut directories = open.place.ancestors.iter().copied().chain([open.place.listed_in()]);
+fn may_be_watched(state: &ClusterState, open: OpenRef) -> bool {
+    let Some(open) = state.open_by_ref(open) else { return false };
+    let mut directories =
+        open.location.ancestors.iter().copied().chain([open.location.listing_directory()]);
     directories.any(|dir| state.file(dir).is_some_and(|dir| dir.opens().next().is_some()))
 }

@@ -8,146 +8,147 @@ use holdfast_proto::info::notify::{ChangeList, FileNotifyInformation};
 use holdfast_proto::types::CompletionFilter;
 use tokio::sync::oneshot;
 
-use super::Waiter;
+use super::NotifyWaiter;
 
 /// Result of a CHANGE_NOTIFY request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum NotifyResult {
     /// FILE_NOTIFY_INFORMATION entries; never empty.
     Changes(Bytes),
     /// More has changed than can be reported: the client has to list the directory anew.
     Enumerate,
     /// The directory is to be deleted.
-    Doomed,
+    DeletePending,
     /// The open is closed.
     Closed,
 }
 
 /// A watch. Its first request sets filter, depth and buffer size ([MS-SMB2] 3.3.1.3).
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct DirectoryWatch {
     pub filter: CompletionFilter,
     /// SMB2_WATCH_TREE.
-    pub tree: bool,
+    pub recursive: bool,
     /// Maximum number of bytes of changes that are kept until a request fetches them.
     limit: usize,
-    kept: ChangeList,
+    buffered: ChangeList,
     last: Option<FileNotifyInformation>,
-    /// Something has changed that `kept` does not contain.
-    missed: bool,
-    waiting: VecDeque<Waiter>,
+    /// Something has changed that `buffered` does not contain.
+    overflowed: bool,
+    waiters: VecDeque<NotifyWaiter>,
 }
 
-impl Watch {
-    pub fn new(filter: CompletionFilter, tree: bool, limit: usize) -> Watch {
-        Watch {
+impl DirectoryWatch {
+    pub fn new(filter: CompletionFilter, recursive: bool, limit: usize) -> DirectoryWatch {
+        DirectoryWatch {
             filter,
-            tree,
+            recursive,
             limit,
-            kept: ChangeList::default(),
+            buffered: ChangeList::default(),
             last: None,
-            missed: false,
-            waiting: VecDeque::new(),
+            overflowed: false,
+            waiters: VecDeque::new(),
         }
     }
 
     /// Number of bytes of the kept changes.
     pub fn len(&self) -> usize {
-        self.kept.len()
+        self.buffered.len()
     }
 
     /// True if the client has to list the directory anew: what changes next need not be recorded.
-    pub fn has_missed(&self) -> bool {
-        self.missed
+    pub fn has_overflowed(&self) -> bool {
+        self.overflowed
     }
 
-    /// Records changes that belong together. `room` is the number of further bytes that the node
+    /// Records changes that belong together. `node_capacity` is the number of further bytes that the node
     /// may keep.
-    pub fn see(&mut self, changes: Vec<FileNotifyInformation>, room: usize) {
-        let limit = self.limit.min(self.kept.len().saturating_add(room));
+    pub fn record(&mut self, changes: Vec<FileNotifyInformation>, node_capacity: usize) {
+        let limit = self.limit.min(self.buffered.len().saturating_add(node_capacity));
         for change in changes {
-            if self.missed {
+            if self.overflowed {
                 break;
             }
             // A notification equal to the last one adds nothing.
             if self.last.as_ref() == Some(&change) {
                 continue;
             }
-            if self.kept.push(limit, &change) {
+            if self.buffered.push(limit, &change) {
                 self.last = Some(change);
             } else {
-                self.forget();
-                self.missed = true;
+                self.take_buffer();
+                self.overflowed = true;
             }
         }
-        self.tell();
+        self.complete_waiters();
     }
 
     /// Records that something unknown has changed.
-    pub fn miss(&mut self) {
+    pub fn mark_overflowed(&mut self) {
         if self.filter.intersects(CompletionFilter::ALL) {
-            self.forget();
-            self.missed = true;
-            self.tell();
+            self.take_buffer();
+            self.overflowed = true;
+            self.complete_waiters();
         }
     }
 
     /// Answers all waiting requests because the directory is to be deleted. Later requests read
     /// that from the state, since a deletion can be taken back.
-    pub fn doom(&mut self) {
-        self.forget();
-        for waiter in self.waiting.drain(..) {
+    pub fn notify_delete_pending(&mut self) {
+        self.take_buffer();
+        for waiter in self.waiters.drain(..) {
             // A request that no longer receives needs no answer.
-            let _ = waiter.answer.send(Told::Doomed);
+            let _ = waiter.result_sender.send(NotifyResult::DeletePending);
         }
     }
 
     /// Takes the recorded changes for the next request, whose buffer has `limit` bytes.
-    pub fn take(&mut self, limit: usize) -> Option<Told> {
-        if self.kept.is_empty() && !self.missed {
+    pub fn take_result(&mut self, limit: usize) -> Option<NotifyResult> {
+        if self.buffered.is_empty() && !self.overflowed {
             return None;
         }
-        let fits = !std::mem::take(&mut self.missed) && self.kept.len() <= limit;
-        let kept = self.forget();
-        Some(if fits { Told::Changes(kept.finish()) } else { Told::Enumerate })
+        let fits = !std::mem::take(&mut self.overflowed) && self.buffered.len() <= limit;
+        let buffered = self.take_buffer();
+        Some(if fits { NotifyResult::Changes(buffered.finish()) } else { NotifyResult::Enumerate })
     }
 
     /// True if earlier requests wait.
-    pub fn is_awaited(&self) -> bool {
-        !self.waiting.is_empty()
+    pub fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
     }
 
     /// Adds a request behind those that wait already.
-    pub fn wait(&mut self, waiter: Waiter) {
-        self.waiting.push_back(waiter);
+    pub fn add_waiter(&mut self, waiter: NotifyWaiter) {
+        self.waiters.push_back(waiter);
     }
 
     /// Removes a waiting request. False if it does not wait any more.
-    pub fn withdraw(&mut self, ticket: u64) -> bool {
-        let before = self.waiting.len();
-        self.waiting.retain(|waiter| waiter.ticket != ticket);
-        self.waiting.len() < before
+    pub fn remove_waiter(&mut self, waiter_id: u64) -> bool {
+        let before = self.waiters.len();
+        self.waiters.retain(|waiter| waiter.waiter_id != waiter_id);
+        self.waiters.len() < before
     }
 
     /// Ends the watch and returns the requests that still wait.
-    pub fn end(self) -> VecDeque<Waiter> {
-        self.waiting
+    pub fn into_waiters(self) -> VecDeque<NotifyWaiter> {
+        self.waiters
     }
 
-    fn forget(&mut self) -> ChangeList {
+    fn take_buffer(&mut self) -> ChangeList {
         self.last = None;
-        std::mem::take(&mut self.kept)
+        std::mem::take(&mut self.buffered)
     }
 
     /// Answers the request that has waited longest. What changes afterwards is for the next
     /// request.
-    fn tell(&mut self) {
-        while let Some(waiter) = self.waiting.front() {
-            let Some(told) = self.take(waiter.limit) else { return };
-            let answer = self.waiting.pop_front().map(|waiter| waiter.answer);
-            let heard = answer.map(|answer: oneshot::Sender<Told>| answer.send(told));
-            if let Some(Err(Told::Changes(_) | Told::Enumerate)) = heard {
-                self.missed = true;
+    fn complete_waiters(&mut self) {
+        while let Some(waiter) = self.waiters.front() {
+            let Some(result) = self.take_result(waiter.output_length) else { return };
+            let result_sender = self.waiters.pop_front().map(|waiter| waiter.result_sender);
+            let sent = result_sender
+                .map(|result_sender: oneshot::Sender<NotifyResult>| result_sender.send(result));
+            if let Some(Err(NotifyResult::Changes(_) | NotifyResult::Enumerate)) = sent {
+                self.overflowed = true;
             }
         }
     }
@@ -160,49 +161,60 @@ mod tests {
     use holdfast_proto::info::notify::{FileAction, decode_changes};
 
     use super::*;
-    use crate::request::Pending;
+    use crate::request::PendingRequest;
 
     fn added(name: &str) -> FileNotifyInformation {
         FileNotifyInformation { action: FileAction::ADDED, name: name.to_owned() }
     }
 
-    fn names(told: Option<Told>) -> Vec<String> {
-        let Some(Told::Changes(list)) = told else { panic!("{told:?}") };
+    fn names(result: Option<NotifyResult>) -> Vec<String> {
+        let Some(NotifyResult::Changes(list)) = result else { panic!("{result:?}") };
         decode_changes(&list).unwrap().into_iter().map(|change| change.name).collect()
     }
 
     #[test]
     fn changes_that_do_not_fit_ask_for_a_new_listing() {
-        let mut watch = Watch::new(CompletionFilter::FILE_NAME, false, 40);
-        assert_eq!(watch.take(usize::MAX), None);
-        watch.see(vec![added("a"), added("a"), added("b")], 100);
-        assert_eq!(names(watch.take(usize::MAX)), ["a", "b"], "what is said twice is no news");
-        watch.see(vec![added("a"), added("b")], 100);
-        assert_eq!(watch.take(29), Some(Told::Enumerate), "the request has no room");
-        watch.see(vec![added("a"), added("b"), added("c")], 100);
-        assert_eq!((watch.len(), watch.take(usize::MAX)), (0, Some(Told::Enumerate)));
-        watch.see(vec![added("a")], 13);
-        assert_eq!(watch.take(usize::MAX), Some(Told::Enumerate), "the node has no room");
-        assert_eq!(watch.take(usize::MAX), None);
+        let mut watch = DirectoryWatch::new(CompletionFilter::FILE_NAME, false, 40);
+        assert_eq!(watch.take_result(usize::MAX), None);
+        watch.record(vec![added("a"), added("a"), added("b")], 100);
+        assert_eq!(
+            names(watch.take_result(usize::MAX)),
+            ["a", "b"],
+            "what is said twice is no news"
+        );
+        watch.record(vec![added("a"), added("b")], 100);
+        assert_eq!(watch.take_result(29), Some(NotifyResult::Enumerate), "the request has no room");
+        watch.record(vec![added("a"), added("b"), added("c")], 100);
+        assert_eq!(
+            (watch.len(), watch.take_result(usize::MAX)),
+            (0, Some(NotifyResult::Enumerate))
+        );
+        watch.record(vec![added("a")], 13);
+        assert_eq!(
+            watch.take_result(usize::MAX),
+            Some(NotifyResult::Enumerate),
+            "the node has no room"
+        );
+        assert_eq!(watch.take_result(usize::MAX), None);
     }
 
     #[test]
     fn a_watch_without_known_filters_misses_nothing() {
-        let mut watch = Watch::new(CompletionFilter(0x1000), true, 40);
-        watch.miss();
-        assert_eq!(watch.take(usize::MAX), None);
+        let mut watch = DirectoryWatch::new(CompletionFilter(0x1000), true, 40);
+        watch.mark_overflowed();
+        assert_eq!(watch.take_result(usize::MAX), None);
     }
 
     #[test]
     fn a_pending_deletion_ends_the_wait_and_can_be_withdrawn() {
-        let mut watch = Watch::new(CompletionFilter::FILE_NAME, false, 40);
-        let (answer, mut told) = oneshot::channel();
-        let pending = Arc::new(Pending::new(1));
-        watch.wait(Waiter { ticket: 1, limit: 100, answer, pending });
-        watch.doom();
-        assert_eq!(told.try_recv(), Ok(Told::Doomed));
-        assert_eq!(watch.take(usize::MAX), None);
-        watch.see(vec![added("a")], 100);
-        assert_eq!(names(watch.take(usize::MAX)), ["a"]);
+        let mut watch = DirectoryWatch::new(CompletionFilter::FILE_NAME, false, 40);
+        let (result_sender, mut result) = oneshot::channel();
+        let pending = Arc::new(PendingRequest::new(1));
+        watch.add_waiter(NotifyWaiter { waiter_id: 1, output_length: 100, result_sender, pending });
+        watch.notify_delete_pending();
+        assert_eq!(result.try_recv(), Ok(NotifyResult::DeletePending));
+        assert_eq!(watch.take_result(usize::MAX), None);
+        watch.record(vec![added("a")], 100);
+        assert_eq!(names(watch.take_result(usize::MAX)), ["a"]);
     }
 }

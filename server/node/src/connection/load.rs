@@ -1,6 +1,6 @@
 //! The work that all connections of a node have under way, and what each may add to it.
 //!
-//! Below [`limits::NODE_CHARGES_MAX`], only the limits of each connection apply. Above it, the node is overloaded: more
+//! Below [`timeouts::NODE_CHARGES_MAX`], only the limits of each connection apply. Above it, the node is overloaded: more
 //! requests at a time would finish no sooner, and would only make all others wait longer. Each connection then gets an equal
 //! share.
 
@@ -13,24 +13,24 @@ use crate::limits;
 pub struct NodeLoad {
     charges: AtomicU32,
     /// Connections that have such requests.
-    busy: AtomicU32,
+    busy_connections: AtomicU32,
 }
 
 impl NodeLoad {
     /// Records that the charges of one connection have changed.
-    pub(super) fn note(&self, before: u32, now: u32) {
-        self.charges.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
-        match (before, now) {
-            (0, 1..) => self.busy.fetch_add(1, Ordering::Relaxed),
-            (1.., 0) => self.busy.fetch_sub(1, Ordering::Relaxed),
+    pub(super) fn record_change(&self, before: u32, after: u32) {
+        self.charges.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        match (before, after) {
+            (0, 1..) => self.busy_connections.fetch_add(1, Ordering::Relaxed),
+            (1.., 0) => self.busy_connections.fetch_sub(1, Ordering::Relaxed),
             _ => return,
         };
     }
 
     /// The charges that each connection may have under way, at least 1. None unless the node is overloaded.
-    pub(super) fn share(&self) -> Option<u32> {
+    pub(super) fn fair_share(&self) -> Option<u32> {
         let is_overloaded = self.charges.load(Ordering::Relaxed) >= limits::NODE_CHARGES_MAX;
-        let busy = || self.busy.load(Ordering::Relaxed).max(1);
+        let busy = || self.busy_connections.load(Ordering::Relaxed).max(1);
         is_overloaded.then(|| limits::NODE_CHARGES_MAX.div_ceil(busy()))
     }
 }

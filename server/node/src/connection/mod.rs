@@ -3,8 +3,8 @@
 //! All frames are sent through its outbox, in order. The outbox is bounded: if the client does not
 //! read, the connection is closed before the server runs out of memory.
 
-mod exchanges;
 mod load;
+mod pending_auth;
 #[cfg(test)]
 mod tests;
 mod unacked_timeout;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use holdfast_cluster::command::{ClientPath, OpenRef};
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderForm};
 use holdfast_proto::opcode::Opcode;
@@ -25,13 +25,14 @@ use tokio::sync::{Notify, oneshot};
 use tracing::{debug, info};
 
 use crate::framing::{
-    ConnectionCore, Inbound, Misuse, Negotiated, SessionSecurity, Violation, prefix,
+    ClientMisuse, ConnectionParameters, InboundRequest, ProtocolState, ProtocolViolation,
+    SessionSecurity, transport_prefix,
 };
 use crate::limits;
-use crate::request::Pending;
+use crate::request::PendingRequest;
 use crate::session::Session;
-pub use exchanges::Parked;
 pub use load::NodeLoad;
+pub use pending_auth::PendingAuth;
 use unacked_timeout::UnackedTimeout;
 
 /// Maximum number of a connection's users that the log names.
@@ -53,7 +54,7 @@ pub struct OutboundFrame {
     pub pieces: Vec<Bytes>,
     /// The opens that the frame reveals something about: the gate checks them once more before it
     /// is written.
-    pub about: Vec<OpenRef>,
+    pub opens: Vec<OpenRef>,
     /// Signalled once the frame was written and flushed.
     pub written: Option<oneshot::Sender<()>>,
 }
@@ -72,7 +73,7 @@ impl OutboundFrame {
 
 /// A session on one of its connections ([MS-SMB2] 3.3.1.14).
 #[derive(Clone, Debug)]
-pub struct Channel {
+pub struct SessionChannel {
     pub session: Arc<Session>,
     /// The session's keys on this connection, with Channel.SigningKey.
     pub security: Arc<SessionSecurity>,
@@ -86,54 +87,54 @@ pub struct Connection {
     pub peer: String,
     /// Local address and the client's address, if the connection runs over the network.
     pub path: Option<ClientPath>,
-    core: Mutex<ConnectionCore>,
-    sessions: Mutex<BTreeMap<SessionId, Channel>>,
-    exchanges: Mutex<BTreeMap<SessionId, Parked>>,
+    core: Mutex<ProtocolState>,
+    sessions: Mutex<BTreeMap<SessionId, SessionChannel>>,
+    pending_auths: Mutex<BTreeMap<SessionId, PendingAuth>>,
     logon_failures: AtomicU32,
     /// Kinds of misuse that were logged already, as bits.
-    misuses: AtomicU32,
-    requests: Mutex<Requests>,
+    logged_misuses: AtomicU32,
+    requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
-    outbox: Mutex<Outbox>,
+    outbox: Mutex<ConnectionOutbox>,
     /// Wakes the writer when something was queued.
     queued: Notify,
     /// Wakes the reader when there may be room for another request.
-    room: Notify,
-    closed: Signal,
+    capacity_freed: Notify,
+    closed: OnceSignal,
     /// Set by tests that let a channel fail.
-    pub unheard: UnackedTimeout,
+    pub unacked_timeout: UnackedTimeout,
 }
 
 #[derive(Debug, Default)]
-struct Outbox {
+struct ConnectionOutbox {
     frames: VecDeque<OutboundFrame>,
     bytes: usize,
 }
 
 /// Requests that were begun and not yet answered, by message id, which is also their AsyncId.
 #[derive(Debug, Default)]
-struct Requests {
-    pending: BTreeMap<u64, Arc<Pending>>,
+struct ActiveRequests {
+    pending: BTreeMap<u64, Arc<PendingRequest>>,
     /// Credit charges of the requests that got no interim response.
-    charges: u32,
+    sync_charges: u32,
     /// Credit charges of the requests that got an interim response.
-    asynchronous: u32,
+    async_charges: u32,
     /// The requests that got an interim response because they wait for other clients.
     waiting: BTreeSet<u64>,
     /// Credit charges of all other requests. They count for the [`NodeLoad`].
-    working: u32,
+    load_charges: u32,
 }
 
-impl Requests {
-    fn set_working(&mut self, charges: u32, load: &NodeLoad) {
-        load.note(std::mem::replace(&mut self.working, charges), charges);
+impl ActiveRequests {
+    fn set_load_charges(&mut self, charges: u32, load: &NodeLoad) {
+        load.record_change(std::mem::replace(&mut self.load_charges, charges), charges);
     }
 }
 
 impl Drop for Connection {
     /// Requests stay registered if their frame broke the protocol, or their handler panicked.
     fn drop(&mut self) {
-        self.requests.get_mut().set_working(0, &self.load);
+        self.requests.get_mut().set_load_charges(0, &self.load);
     }
 }
 
@@ -151,16 +152,16 @@ impl Connection {
             path,
             core: Mutex::default(),
             sessions: Mutex::default(),
-            exchanges: Mutex::default(),
+            pending_auths: Mutex::default(),
             logon_failures: AtomicU32::new(0),
-            misuses: AtomicU32::new(0),
+            logged_misuses: AtomicU32::new(0),
             requests: Mutex::default(),
             load,
             outbox: Mutex::default(),
             queued: Notify::new(),
-            room: Notify::new(),
-            closed: Signal::new(),
-            unheard: UnackedTimeout::default(),
+            capacity_freed: Notify::new(),
+            closed: OnceSignal::new(),
+            unacked_timeout: UnackedTimeout::default(),
         }
     }
 
@@ -170,13 +171,13 @@ impl Connection {
     }
 
     /// What NEGOTIATE agreed on.
-    pub fn negotiated(&self) -> Option<Negotiated> {
+    pub fn negotiated(&self) -> Option<ConnectionParameters> {
         self.core.lock().negotiated()
     }
 
     /// Runs a short operation on the protocol state, which is locked meanwhile.
-    pub fn core<T>(&self, look: impl FnOnce(&mut ConnectionCore) -> T) -> T {
-        look(&mut self.core.lock())
+    pub fn core<T>(&self, operation: impl FnOnce(&mut ProtocolState) -> T) -> T {
+        operation(&mut self.core.lock())
     }
 
     /// True once the connection is being closed.
@@ -197,9 +198,9 @@ impl Connection {
         }
         info!(peer = %self.peer, client = %self.client_guid(), user = %self.users(), why,
             "connection closed");
-        *self.outbox.lock() = Outbox::default();
+        *self.outbox.lock() = ConnectionOutbox::default();
         self.queued.notify_one();
-        self.room.notify_one();
+        self.capacity_freed.notify_one();
         let pending: Vec<_> = self.requests.lock().pending.values().cloned().collect();
         for pending in pending {
             pending.cancel();
@@ -209,13 +210,13 @@ impl Connection {
     /// Sends an unsolicited message ([MS-SMB2] 3.3.4.6, 3.3.4.7): a lease or oplock break
     /// notification. `message` is header and body, encrypted if necessary. Returns once it was
     /// written to the socket.
-    pub async fn notify(&self, message: Bytes) -> Result<(), ConnectionGone> {
+    pub async fn send_unsolicited(&self, message: Bytes) -> Result<(), ConnectionGone> {
         let (written_tx, written_rx) = oneshot::channel();
-        let pieces = vec![prefix(message.len()), message];
-        let frame = OutboundFrame { pieces, about: Vec::new(), written: Some(written_tx) };
+        let pieces = vec![transport_prefix(message.len()), message];
+        let frame = OutboundFrame { pieces, opens: Vec::new(), written: Some(written_tx) };
         self.enqueue(frame)?;
         written_rx.await.map_err(|_| ConnectionGone)?;
-        if self.unheard.is_forced() {
+        if self.unacked_timeout.is_forced() {
             self.close("a test has forced the timeout for unacknowledged messages");
             return Err(ConnectionGone);
         }
@@ -260,75 +261,79 @@ impl Connection {
     }
 
     /// Records that the writer has written a frame of `bytes` bytes.
-    pub fn note_written(&self, bytes: usize) {
+    pub fn record_written(&self, bytes: usize) {
         let mut outbox = self.outbox.lock();
         outbox.bytes = outbox.bytes.saturating_sub(bytes);
         drop(outbox);
-        self.room.notify_one();
+        self.capacity_freed.notify_one();
     }
 
     /// Waits until another request may be read: few enough requests run, and few enough bytes wait
     /// for the socket. A connection without a running request never waits for other connections. Only the reader may
     /// call this.
-    pub async fn wait_room(&self) {
+    pub async fn wait_for_capacity(&self) {
         loop {
-            let written = self.outbox.lock().bytes <= limits::OUTBOX_PAUSE;
-            let most = self.load.share().unwrap_or(u32::MAX).min(limits::CHARGES_IN_FLIGHT_MAX);
-            let idle = self.requests.lock().charges < most;
-            if (written && idle) || self.is_closed() {
+            let outbox_has_capacity = self.outbox.lock().bytes <= limits::OUTBOX_PAUSE;
+            let charges_max =
+                self.load.fair_share().unwrap_or(u32::MAX).min(limits::CHARGES_IN_FLIGHT_MAX);
+            let may_start_request = self.requests.lock().sync_charges < charges_max;
+            if (outbox_has_capacity && may_start_request) || self.is_closed() {
                 return;
             }
-            self.room.notified().await;
+            self.capacity_freed.notified().await;
         }
     }
 
     /// Registers a request: consumes its message ids and lets CANCEL find it.
-    pub fn begin(&self, request: &mut Inbound) -> Result<Arc<Pending>, Violation> {
+    pub fn register_request(
+        &self,
+        request: &mut InboundRequest,
+    ) -> Result<Arc<PendingRequest>, ProtocolViolation> {
         self.core.lock().admit(request)?;
-        let pending = Arc::new(Pending::new(request.charge()));
+        let pending = Arc::new(PendingRequest::new(request.charge()));
         let mut requests = self.requests.lock();
-        requests.charges += pending.charge;
-        let working = requests.working + pending.charge;
-        requests.set_working(working, &self.load);
+        requests.sync_charges += pending.charge;
+        let load_charges = requests.load_charges + pending.charge;
+        requests.set_load_charges(load_charges, &self.load);
         requests.pending.insert(request.header.message_id, pending.clone());
         Ok(pending)
     }
 
     /// Counts a request as asynchronous, before its interim response is sent. False if too many
     /// requests of the connection wait already.
-    pub fn go_async(&self, header: &Header, pending: &Pending) -> bool {
+    pub fn try_mark_async(&self, header: &Header, pending: &PendingRequest) -> bool {
         let charge = pending.charge;
         let mut requests = self.requests.lock();
-        if requests.asynchronous + charge > limits::ASYNC_CHARGES_MAX {
+        if requests.async_charges + charge > limits::ASYNC_CHARGES_MAX {
             return false;
         }
-        requests.asynchronous += charge;
-        requests.charges -= charge;
+        requests.async_charges += charge;
+        requests.sync_charges -= charge;
         if pending.is_waiting() {
             requests.waiting.insert(header.message_id);
-            let working = requests.working - charge;
-            requests.set_working(working, &self.load);
+            let load_charges = requests.load_charges - charge;
+            requests.set_load_charges(load_charges, &self.load);
         }
         drop(requests);
-        self.room.notify_one();
+        self.capacity_freed.notify_one();
         true
     }
 
     /// Removes a request that has ended.
-    pub fn finish(&self, header: &Header, pending: &Pending, asynchronous: bool) {
+    pub fn finish_request(&self, header: &Header, pending: &PendingRequest, is_async: bool) {
         let mut requests = self.requests.lock();
         requests.pending.remove(&header.message_id);
-        if asynchronous {
-            requests.asynchronous -= pending.charge;
+        if is_async {
+            requests.async_charges -= pending.charge;
         } else {
-            requests.charges -= pending.charge;
+            requests.sync_charges -= pending.charge;
         }
         if !requests.waiting.remove(&header.message_id) {
-            let working = requests.working - pending.charge;
-            requests.set_working(working, &self.load);
+            let load_charges = requests.load_charges - pending.charge;
+            requests.set_load_charges(load_charges, &self.load);
         }
         drop(requests);
-        self.room.notify_one();
+        self.capacity_freed.notify_one();
     }
 
     /// Handles CANCEL ([MS-SMB2] 3.3.5.16): cancels the request that it names, if that still runs.
@@ -354,32 +359,32 @@ impl Connection {
 
     /// Number of credits that a response grants, at most `requested`. An overloaded node grants none until the unused
     /// credits and the running requests of the client are within its share.
-    pub fn grant(&self, requested: u16) -> u16 {
-        let unused_max = self.load.share().and_then(|share| {
+    pub fn grant_credits(&self, requested: u16) -> u16 {
+        let unused_max = self.load.fair_share().and_then(|share| {
             let window = share.max(limits::CREDITS_MIN_OVERLOADED);
-            u16::try_from(window.saturating_sub(self.requests.lock().working)).ok()
+            u16::try_from(window.saturating_sub(self.requests.lock().load_charges)).ok()
         });
-        self.core.lock().grant(requested, unused_max.unwrap_or(limits::CREDITS_MAX))
+        self.core.lock().grant_credits(requested, unused_max.unwrap_or(limits::CREDITS_MAX))
     }
 
     /// Adds a response to the preauthentication hashes if it belongs there ([MS-SMB2] 3.3.5.4,
     /// 3.3.5.5). `frame` is a frame's pieces, the prefix first. Neither opcode is ever part of a
     /// compound.
-    pub fn note_response(&self, header: &Header, frame: &[Bytes]) {
+    pub fn hash_response(&self, header: &Header, frame: &[Bytes]) {
         let message: Vec<&[u8]> = frame.iter().skip(1).map(AsRef::as_ref).collect();
         match (header.command, header.status) {
             (Opcode::NEGOTIATE, NtStatus::SUCCESS) => {
-                self.core.lock().note_negotiate_response(&message);
+                self.core.lock().hash_negotiate_response(&message);
             }
             (Opcode::SESSION_SETUP, NtStatus::MORE_PROCESSING_REQUIRED) => {
-                self.core.lock().note_setup_response(header.session_id, &message);
+                self.core.lock().hash_setup_response(header.session_id, &message);
             }
             _ => {}
         }
     }
 
     /// The session with this id and its keys on this connection, if it is served here.
-    pub fn channel(&self, id: SessionId) -> Option<Channel> {
+    pub fn channel(&self, id: SessionId) -> Option<SessionChannel> {
         self.sessions.lock().get(&id).cloned()
     }
 
@@ -413,8 +418,8 @@ impl Connection {
 
     /// Logs that a request is refused, and why. Each kind is logged at info level once per
     /// connection, so that a client cannot fill the log.
-    pub fn note_misuse(&self, opcode: Opcode, why: Misuse) {
-        let before = self.misuses.fetch_or(why.bit(), Ordering::Relaxed);
+    pub fn log_misuse(&self, opcode: Opcode, why: ClientMisuse) {
+        let before = self.logged_misuses.fetch_or(why.bit(), Ordering::Relaxed);
         if before & why.bit() == 0 {
             info!(peer = %self.peer, client = %self.client_guid(), user = %self.users(), %opcode,
                 %why, "request refused; more of the kind on this connection are logged at debug");
@@ -426,7 +431,7 @@ impl Connection {
     /// Adds a session that was just logged on or bound. False if the connection was closed
     /// meanwhile, or has too many sessions.
     #[must_use]
-    pub fn add_session(&self, channel: Channel) -> bool {
+    pub fn add_session(&self, channel: SessionChannel) -> bool {
         let mut sessions = self.sessions.lock();
         if self.is_closed() || sessions.len() >= limits::SESSIONS_PER_CONNECTION_MAX {
             return false;
@@ -436,12 +441,12 @@ impl Connection {
     }
 
     /// Counts a failed logon. Returns how many there were.
-    pub fn note_logon_failure(&self) -> u32 {
+    pub fn record_logon_failure(&self) -> u32 {
         self.logon_failures.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Removes a session: later requests for it are refused.
-    pub fn forget_session(&self, id: SessionId) {
+    pub fn remove_session(&self, id: SessionId) {
         self.sessions.lock().remove(&id);
     }
 }

@@ -11,21 +11,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug, Default)]
 pub struct UnackedTimeout {
     #[cfg(feature = "smbtorture")]
-    asked: AtomicBool,
+    forced: AtomicBool,
 }
 
 impl UnackedTimeout {
     /// True if the next notification has to end the connection, as TCP's timeout would.
     pub fn is_forced(&self) -> bool {
         #[cfg(feature = "smbtorture")]
-        return self.asked.load(Ordering::Relaxed);
+        return self.forced.load(Ordering::Relaxed);
         #[cfg(not(feature = "smbtorture"))]
         false
     }
 
     /// Treats the connection as one on which nothing arrives, from now on.
     #[cfg(feature = "smbtorture")]
-    pub fn ask(&self) {
-        self.asked.store(true, Ordering::Relaxed);
+    pub fn force(&self) {
+        self.forced.store(true, Ordering::Relaxed);
     }
 }

@@ -1,15 +1,15 @@
 //! Whether shares on a volume may be continuously available, according to the log.
 
-use super::finding::Finding;
+use super::finding::DoctorFinding;
 
 /// Judges a volume. `unfit` is the log's reason against the volume, if there is one. `shares` are
 /// those that are to be continuously available.
-pub fn judge(volume: u64, unfit: Option<&str>, shares: &[&str]) -> Finding {
-    let shown = match shares {
+pub fn evaluate(volume: u64, unfit: Option<&str>, shares: &[&str]) -> DoctorFinding {
+    let figure = match shares {
         [] => "no share needs it".to_owned(),
         shares => format!("shares that need it: {}", shares.join(", ")),
     };
-    let finding = Finding::ok(format!("volume {volume}: availability"), shown);
+    let finding = DoctorFinding::ok(format!("volume {volume}: availability"), figure);
     match unfit {
         None => finding,
         Some(why) => finding.fail(
@@ -24,18 +24,18 @@ pub fn judge(volume: u64, unfit: Option<&str>, shares: &[&str]) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Level;
+    use super::super::finding::Severity;
     use super::*;
 
     #[test]
     fn the_recorded_verdict_of_a_volume_is_reported() {
-        let good = judge(1, None, &["demo", "films"]);
+        let good = evaluate(1, None, &["demo", "films"]);
         assert_eq!(
             (good.level, good.figure.as_str()),
-            (Level::Ok, "shares that need it: demo, films")
+            (Severity::Ok, "shares that need it: demo, films")
         );
-        let bad = judge(1, Some("data: stale"), &[]);
-        assert_eq!(bad.level, Level::Fail);
+        let bad = evaluate(1, Some("data: stale"), &[]);
+        assert_eq!(bad.level, Severity::Fail);
         assert!(bad.reason.contains("data: stale"), "{bad:?}");
     }
 }

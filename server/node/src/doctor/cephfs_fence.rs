@@ -3,11 +3,11 @@
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, fence_trial_client};
 
-use super::Finding;
-use super::finding::millis;
+use super::DoctorFinding;
+use super::finding::format_millis;
 
 /// One finding for each volume that has this fence.
-pub async fn examine(config: &NodeConfig) -> Vec<Finding> {
+pub async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for (volume, path) in &config.volumes {
         let Some(fence) = config.fence.cephfs(*volume) else { continue };
@@ -18,14 +18,14 @@ pub async fn examine(config: &NodeConfig) -> Vec<Finding> {
         };
         let check = format!("volume {}: fence", volume.0);
         findings.push(match trial.await {
-            Ok(took) => Finding::ok(
+            Ok(took) => DoctorFinding::ok(
                 check,
                 format!(
                     "a trial client was evicted in {}, and its next write failed",
-                    millis(took)
+                    format_millis(took)
                 ),
             ),
-            Err(why) => Finding::ok(check, "no eviction was proved").fail(
+            Err(why) => DoctorFinding::ok(check, "no eviction was proved").fail(
                 why,
                 "until this passes, the files of a lost node may stay locked: see docs/cephfs.md",
             ),

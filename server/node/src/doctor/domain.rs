@@ -13,16 +13,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::finding::Finding;
+use super::finding::DoctorFinding;
 use crate::auth::keytab::KeytabEntry;
-use crate::ports::{Clock, Random};
+use crate::ports::{Clock, RandomSource};
 
 /// Port of Kerberos servers.
 const PORT: u16 = 88;
 /// How long a domain controller may take to answer.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest answer. An error has some hundred bytes.
-const ANSWER_MAX: u32 = 16 << 10;
+const REPLY_MAX: u32 = 16 << 10;
 /// The most keys that one check tries.
 const CHECKED_KEYS_MAX: usize = 8;
 /// Difference above which Kerberos refuses tickets.
@@ -32,19 +32,19 @@ const SKEW_WARN: Duration = Duration::from_secs(60);
 
 /// Sends a request to a domain controller, and returns its answer. Controllers of a Windows domain have the name of the
 /// domain in DNS.
-async fn ask_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, String> {
+async fn query_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, String> {
     let host = realm.to_lowercase();
-    let asked = async {
+    let exchange = async {
         let mut stream = TcpStream::connect((host.as_str(), PORT)).await?;
         stream.write_all(&(request.len() as u32).to_be_bytes()).await?;
         stream.write_all(request).await?;
-        let length = stream.read_u32().await?.min(ANSWER_MAX);
-        let mut answer = vec![0; length as usize];
-        stream.read_exact(&mut answer).await.map(|_| answer)
+        let length = stream.read_u32().await?.min(REPLY_MAX);
+        let mut reply = vec![0; length as usize];
+        stream.read_exact(&mut reply).await.map(|_| reply)
     };
-    match timeout(ANSWER_WAIT, asked).await {
-        Ok(answer) => answer.map_err(|error| format!("{host}: {error}")),
-        Err(_) => Err(format!("{host}: no answer in {} s", ANSWER_WAIT.as_secs())),
+    match timeout(REPLY_TIMEOUT, exchange).await {
+        Ok(reply) => reply.map_err(|error| format!("{host}: {error}")),
+        Err(_) => Err(format!("{host}: no answer in {} s", REPLY_TIMEOUT.as_secs())),
     }
 }
 
@@ -55,9 +55,9 @@ fn wall_time(clock: &dyn Clock) -> FileTime {
 
 /// The difference between this host's clock and that of a domain controller, or why it is unknown.
 pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, String> {
-    let answer = ask_controller(realm, &time_request(realm)).await?;
+    let reply = query_controller(realm, &time_request(realm)).await?;
     let own = wall_time(clock);
-    let theirs = time_in(&answer).map_err(|error| format!("{}: {error}", realm.to_lowercase()))?;
+    let theirs = time_in(&reply).map_err(|error| format!("{}: {error}", realm.to_lowercase()))?;
     Ok(Duration::from_nanos(own.0.abs_diff(theirs.0).saturating_mul(100)))
 }
 
@@ -66,7 +66,7 @@ pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, String> {
 pub async fn check_keys(
     entries: &[KeytabEntry<'_>],
     clock: &dyn Clock,
-    random: &dyn Random,
+    random: &dyn RandomSource,
 ) -> KeyVerdict {
     let mut keys: Vec<_> = entries.iter().filter(|entry| entry.is_computer_account()).collect();
     // The key that is most likely right comes first.
@@ -80,8 +80,8 @@ pub async fn check_keys(
         let mut confounder = [0; 16];
         random.fill(&mut confounder);
         let Some(request) = key_check_request(key, wall_time(clock), confounder) else { continue };
-        let answer = ask_controller(realm, &request).await;
-        match answer.and_then(|answer| verdict_in(&answer).map_err(|error| error.to_string())) {
+        let reply = query_controller(realm, &request).await;
+        match reply.and_then(|reply| verdict_in(&reply).map_err(|error| error.to_string())) {
             Ok(KeyVerdict::Outdated) => verdict = KeyVerdict::Outdated,
             // An account that allows only AES-256 has no verdict for its AES-128 key.
             Ok(KeyVerdict::Inconclusive) => {}
@@ -96,20 +96,21 @@ pub async fn check_keys(
 }
 
 /// Judges the difference of the clocks.
-pub fn judge_clock(skew: &Result<Duration, String>) -> Finding {
+pub fn evaluate_clock(skew: &Result<Duration, String>) -> DoctorFinding {
     const REMEDY: &str = "set the clock by the same time service as the domain controllers";
     let check = "domain: clock";
     let skew = match skew {
         Ok(skew) => *skew,
         // Users who have a ticket can log on all the same.
         Err(why) => {
-            return Finding::ok(check, "unknown").warn(
+            return DoctorFinding::ok(check, "unknown").warn(
                 format!("no domain controller was asked for its time: {why}"),
                 "check DNS and the network; without a domain controller, nobody gets new tickets",
             );
         }
     };
-    let finding = Finding::ok(check, format!("{} s from a domain controller", skew.as_secs()));
+    let finding =
+        DoctorFinding::ok(check, format!("{} s from a domain controller", skew.as_secs()));
     if skew >= SKEW_MAX {
         return finding.fail("Kerberos refuses tickets if clocks differ by 5 minutes", REMEDY);
     }
@@ -120,35 +121,35 @@ pub fn judge_clock(skew: &Result<Duration, String>) -> Finding {
 }
 
 /// Judges the keytab and the names by the troubles that the node reports.
-pub fn judge_account(realm: &str, troubles: &[String]) -> Vec<Finding> {
-    let finding = Finding::ok("domain: account", realm);
-    let troubled = |why: &String| {
+pub fn evaluate_account(realm: &str, problems: &[String]) -> Vec<DoctorFinding> {
+    let finding = DoctorFinding::ok("domain: account", realm);
+    let failure = |why: &String| {
         finding.clone().fail(why.as_str(), "see `holdfast domain status` and docs/domain.md")
     };
-    match troubles.is_empty() {
+    match problems.is_empty() {
         true => vec![finding],
-        false => troubles.iter().map(troubled).collect(),
+        false => problems.iter().map(failure).collect(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Level;
+    use super::super::finding::Severity;
     use super::*;
 
     #[test]
     fn clocks_that_differ_too_much_are_a_failure() {
-        let level = |seconds| judge_clock(&Ok(Duration::from_secs(seconds))).level;
-        assert_eq!([2, 90, 600].map(level), [Level::Ok, Level::Warn, Level::Fail]);
-        assert_eq!(judge_clock(&Err("no route".to_owned())).level, Level::Warn);
+        let level = |seconds| evaluate_clock(&Ok(Duration::from_secs(seconds))).level;
+        assert_eq!([2, 90, 600].map(level), [Severity::Ok, Severity::Warn, Severity::Fail]);
+        assert_eq!(evaluate_clock(&Err("no route".to_owned())).level, Severity::Warn);
     }
 
     #[test]
     fn each_trouble_is_a_finding() {
-        let levels = |troubles: &[String]| -> Vec<Level> {
-            judge_account("EXAMPLE.ORG", troubles).iter().map(|finding| finding.level).collect()
+        let levels = |problems: &[String]| -> Vec<Severity> {
+            evaluate_account("EXAMPLE.ORG", problems).iter().map(|finding| finding.level).collect()
         };
-        assert_eq!(levels(&[]), [Level::Ok]);
-        assert_eq!(levels(&["a".to_owned(), "b".to_owned()]), [Level::Fail; 2]);
+        assert_eq!(levels(&[]), [Severity::Ok]);
+        assert_eq!(levels(&["a".to_owned(), "b".to_owned()]), [Severity::Fail; 2]);
     }
 }

@@ -2,24 +2,24 @@
 
 use holdfast_vfs::MountReport;
 
-use super::finding::Finding;
-pub use holdfast_vfs::mount_table::{Mount, mount_of};
+use super::finding::DoctorFinding;
+pub use holdfast_vfs::mount_table::{MountInfo, mount_of};
 
 /// Groups of file systems that are judged alike.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Nature {
+enum FileSystemClass {
     /// On a disk of this host.
     Disk,
     /// In memory.
     Memory,
     /// Layer of a container, which is lost with the container.
-    Layer,
+    ContainerLayer,
     /// Operations are carried out by another machine, or by another process. That may happen after
     /// the process that requested them has ended.
     Remote,
 }
 
-fn nature(kind: &str) -> Nature {
+fn classify(kind: &str) -> FileSystemClass {
     const MEMORY: [&str; 3] = ["tmpfs", "ramfs", "rootfs"];
     const LAYER: [&str; 3] = ["overlay", "aufs", "unionfs"];
     const REMOTE: [&str; 14] = [
@@ -39,25 +39,25 @@ fn nature(kind: &str) -> Nature {
         "vboxsf",
     ];
     match kind {
-        kind if MEMORY.contains(&kind) => Nature::Memory,
-        kind if LAYER.contains(&kind) => Nature::Layer,
+        kind if MEMORY.contains(&kind) => FileSystemClass::Memory,
+        kind if LAYER.contains(&kind) => FileSystemClass::ContainerLayer,
         // FUSE uses fuseblk for drivers of local disks, but they run in a process, too.
-        kind if REMOTE.contains(&kind) || kind.starts_with("fuse") => Nature::Remote,
-        _ => Nature::Disk,
+        kind if REMOTE.contains(&kind) || kind.starts_with("fuse") => FileSystemClass::Remote,
+        _ => FileSystemClass::Disk,
     }
 }
 
 /// An option with which a mount claims durability that the medium does not have.
-fn lying_option(mount: &Mount) -> Option<&str> {
-    const LIES: [&str; 3] = ["nobarrier", "barrier=0", "volatile"];
-    mount.options.iter().map(String::as_str).find(|option| LIES.contains(option))
+fn unsafe_sync_option(mount: &MountInfo) -> Option<&str> {
+    const UNSAFE_OPTIONS: [&str; 3] = ["nobarrier", "barrier=0", "volatile"];
+    mount.options.iter().map(String::as_str).find(|option| UNSAFE_OPTIONS.contains(option))
 }
 
 /// An option with which a shared file system breaks what nodes rely on.
 struct HarmfulOption {
     option: &'static str,
     kinds: &'static [&'static str],
-    what_happens: &'static str,
+    consequence: &'static str,
 }
 
 const LOCAL_LOCKS: &str = "locks do not reach the other nodes: two nodes that append to one file, \
@@ -67,34 +67,30 @@ const HARMFUL_OPTIONS: [HarmfulOption; 8] = [
     HarmfulOption {
         option: "recover_session=clean",
         kinds: &["ceph"],
-        what_happens: "a fenced node reconnects to this storage by itself, and continues to write",
+        consequence: "a fenced node reconnects to this storage by itself, and continues to write",
     },
     HarmfulOption {
         option: "soft",
         kinds: &["nfs", "nfs4"],
-        what_happens: "if the server does not answer for a while, writes fail that the node has \
+        consequence: "if the server does not answer for a while, writes fail that the node has \
             already confirmed",
     },
     HarmfulOption {
         option: "softerr",
         kinds: &["nfs", "nfs4"],
-        what_happens: "if the server does not answer for a while, writes fail that the node has \
+        consequence: "if the server does not answer for a while, writes fail that the node has \
             already confirmed",
     },
-    HarmfulOption { option: "nolock", kinds: &["nfs"], what_happens: LOCAL_LOCKS },
-    HarmfulOption { option: "local_lock=all", kinds: &["nfs", "nfs4"], what_happens: LOCAL_LOCKS },
-    HarmfulOption {
-        option: "local_lock=flock",
-        kinds: &["nfs", "nfs4"],
-        what_happens: LOCAL_LOCKS,
-    },
-    HarmfulOption { option: "localflock", kinds: &["lustre"], what_happens: LOCAL_LOCKS },
-    HarmfulOption { option: "localflocks", kinds: &["gfs2", "ocfs2"], what_happens: LOCAL_LOCKS },
+    HarmfulOption { option: "nolock", kinds: &["nfs"], consequence: LOCAL_LOCKS },
+    HarmfulOption { option: "local_lock=all", kinds: &["nfs", "nfs4"], consequence: LOCAL_LOCKS },
+    HarmfulOption { option: "local_lock=flock", kinds: &["nfs", "nfs4"], consequence: LOCAL_LOCKS },
+    HarmfulOption { option: "localflock", kinds: &["lustre"], consequence: LOCAL_LOCKS },
+    HarmfulOption { option: "localflocks", kinds: &["gfs2", "ocfs2"], consequence: LOCAL_LOCKS },
 ];
 
-fn harmful_option(mount: &Mount) -> Option<&'static HarmfulOption> {
+fn harmful_option(mount: &MountInfo) -> Option<&'static HarmfulOption> {
     let is_set = |harmful: &&HarmfulOption| {
-        harmful.kinds.contains(&mount.kind.as_str())
+        harmful.kinds.contains(&mount.fs_type.as_str())
             && mount.options.iter().any(|option| option == harmful.option)
     };
     HARMFUL_OPTIONS.iter().find(is_set)
@@ -102,16 +98,16 @@ fn harmful_option(mount: &Mount) -> Option<&'static HarmfulOption> {
 
 /// True for file systems that keep writes on the host's disk, and may send them after the host has
 /// booted again.
-fn sends_late(kind: &str) -> bool {
+fn has_persistent_write_back(kind: &str) -> bool {
     const KINDS: [&str; 4] = ["fuse.rclone", "fuse.juicefs", "fuse.s3fs", "fuse.goofys"];
     KINDS.contains(&kind.to_ascii_lowercase().as_str())
 }
 
-fn shown(mount: &Mount) -> String {
-    format!("{} ({})", mount.kind, mount.source)
+fn describe_mount(mount: &MountInfo) -> String {
+    format!("{} ({})", mount.fs_type, mount.source)
 }
 
-fn unsynced(finding: Finding, option: &str) -> Finding {
+fn unsafe_sync_finding(finding: DoctorFinding, option: &str) -> DoctorFinding {
     finding.fail(
         format!(
             "it is mounted with «{option}»: synced data may still be in a volatile cache, and a \
@@ -122,85 +118,90 @@ fn unsynced(finding: Finding, option: &str) -> Finding {
 }
 
 /// Judges the file system that contains a node's log.
-pub fn judge_log(mount: &Mount) -> Finding {
-    let finding = Finding::ok("log: file system", shown(mount));
-    const ELSEWHERE: &str = "put the data directory ([node] folder) on a disk of this host";
-    match nature(&mount.kind) {
-        Nature::Memory => finding.fail(
+pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
+    let finding = DoctorFinding::ok("log: file system", describe_mount(mount));
+    const REMEDY: &str = "put the data directory ([node] folder) on a disk of this host";
+    match classify(&mount.fs_type) {
+        FileSystemClass::Memory => finding.fail(
             "the data directory is in memory: a reboot deletes it, and the node can never use its \
              id again",
-            ELSEWHERE,
+            REMEDY,
         ),
-        Nature::Layer => finding.fail(
+        FileSystemClass::ContainerLayer => finding.fail(
             "the data directory is deleted with its container, and the node can then never use its \
              id again",
             "put the data directory ([node] folder) on a volume that outlives the container",
         ),
-        Nature::Remote => finding.warn(
+        FileSystemClass::Remote => finding.warn(
             "every open and lock waits for this storage, and the node cannot work without it",
-            ELSEWHERE,
+            REMEDY,
         ),
-        Nature::Disk => match lying_option(mount) {
-            Some(option) => unsynced(finding, option),
+        FileSystemClass::Disk => match unsafe_sync_option(mount) {
+            Some(option) => unsafe_sync_finding(finding, option),
             None => finding,
         },
     }
 }
 
-/// Judges the file system of a volume. `what` names the volume, such as «volume 1». `by_command` is
+/// Judges the file system of a volume. `subject` names the volume, such as «volume 1». `is_fenced_by_command` is
 /// set if the site's fence command fences every node.
-pub fn judge_volume(what: &str, mount: &Mount, by_command: bool) -> Finding {
-    let finding = Finding::ok(format!("{what}: file system"), shown(mount));
+pub fn evaluate_volume(
+    subject: &str,
+    mount: &MountInfo,
+    is_fenced_by_command: bool,
+) -> DoctorFinding {
+    let finding = DoctorFinding::ok(format!("{subject}: file system"), describe_mount(mount));
     if mount.options.iter().any(|option| option == "ro") {
         return finding.fail("it is mounted read-only", "mount it for writing");
     }
-    if let Some(HarmfulOption { option, what_happens, .. }) = harmful_option(mount) {
+    if let Some(HarmfulOption { option, consequence, .. }) = harmful_option(mount) {
         return finding.warn(
-            format!("it is mounted with «{option}»: {what_happens}"),
+            format!("it is mounted with «{option}»: {consequence}"),
             format!("mount it without «{option}» on every host"),
         );
     }
-    if sends_late(&mount.kind) {
+    if has_persistent_write_back(&mount.fs_type) {
         return finding.warn(
             "writes may wait on this host's disk and reach the storage after a reboot, when other \
              nodes have changed the same files",
             "mount it without a write-back cache, or put the volume on storage such as CephFS or NFS",
         );
     }
-    match nature(&mount.kind) {
-        Nature::Memory => finding.fail(
+    match classify(&mount.fs_type) {
+        FileSystemClass::Memory => finding.fail(
             "the volume is in memory: a reboot deletes everything that clients have stored",
             "put the volume on a disk",
         ),
-        Nature::Remote if !by_command => finding.warn(
+        FileSystemClass::Remote if !is_fenced_by_command => finding.warn(
             "the storage may still carry out writes of a node whose process was killed, although a \
              killed process counts as fenced",
             "set [fence] command to a program that cuts nodes off from this storage, with \
              use = \"command\"",
         ),
-        Nature::Layer => finding.warn(
+        FileSystemClass::ContainerLayer => finding.warn(
             "the volume is deleted with its container",
             "put the volume on storage that outlives the container",
         ),
-        Nature::Disk | Nature::Remote => match lying_option(mount) {
-            Some(option) => unsynced(finding, option),
+        FileSystemClass::Disk | FileSystemClass::Remote => match unsafe_sync_option(mount) {
+            Some(option) => unsafe_sync_finding(finding, option),
             None => finding,
         },
     }
 }
 
 /// Warns of a mount with which this host would miss changes of other hosts. Nodes on one host can use it.
-pub fn judge_caches(what: &str, report: MountReport) -> Option<Finding> {
-    let finding = Finding::ok(format!("{what}: caches"), "this host misses changes of other hosts");
+pub fn evaluate_caches(subject: &str, report: MountReport) -> Option<DoctorFinding> {
+    let finding =
+        DoctorFinding::ok(format!("{subject}: caches"), "this host misses changes of other hosts");
     (!report.problems.is_empty()).then(|| finding.warn(report.problems.join(", "), report.remedy))
 }
 
 /// Reports what watching clients do not notice, if other hosts can mount the file system, too.
-pub fn judge_watches(what: &str, mount: &Mount) -> Option<Finding> {
+pub fn evaluate_watches(subject: &str, mount: &MountInfo) -> Option<DoctorFinding> {
     const SHARED_DISKS: [&str; 2] = ["gfs2", "ocfs2"];
-    let is_shared =
-        nature(&mount.kind) == Nature::Remote || SHARED_DISKS.contains(&mount.kind.as_str());
-    let finding = Finding::ok(format!("{what}: watched folders"), shown(mount));
+    let is_shared = classify(&mount.fs_type) == FileSystemClass::Remote
+        || SHARED_DISKS.contains(&mount.fs_type.as_str());
+    let finding = DoctorFinding::ok(format!("{subject}: watched folders"), describe_mount(mount));
     is_shared.then(|| {
         finding.note(
             "if a program on another host changes files directly, and not through Holdfast, \
@@ -213,7 +214,7 @@ pub fn judge_watches(what: &str, mount: &Mount) -> Option<Finding> {
 mod tests {
     use std::path::Path;
 
-    use super::super::finding::Level;
+    use super::super::finding::Severity;
     use super::*;
 
     const MOUNTS: &str = "\
@@ -227,14 +228,14 @@ mod tests {
 36 22 0:51 / /tmp rw - ext4 /dev/vdd rw
 ";
 
-    fn at(path: &str) -> Mount {
+    fn at(path: &str) -> MountInfo {
         mount_of(MOUNTS, Path::new(path)).unwrap()
     }
 
     #[test]
     fn a_path_lies_on_the_nearest_mount() {
-        assert_eq!(at("/etc").kind, "ext4");
-        assert_eq!(at("/srv/a b/x").kind, "nfs4");
+        assert_eq!(at("/etc").fs_type, "ext4");
+        assert_eq!(at("/srv/a b/x").fs_type, "nfs4");
         assert_eq!(at("/srv/a b/x").source, "files:/export");
         assert_eq!(at("/srv/a").source, "/dev/vda", "whole components");
         assert_eq!(at("/tmp/x").source, "/dev/vdd", "the later one");
@@ -247,20 +248,20 @@ mod tests {
     fn a_log_needs_a_disk() {
         let memory =
             mount_of(&MOUNTS.replace("36 22 0:51 / /tmp", "36 22 0:51 / /x"), Path::new("/tmp"));
-        assert_eq!(judge_log(&at("/etc")).level, Level::Ok);
-        assert_eq!(judge_log(&memory.clone().unwrap()).level, Level::Fail);
-        assert_eq!(judge_log(&at("/srv/layer")).level, Level::Fail);
-        assert_eq!(judge_log(&at("/srv/fast")).level, Level::Fail);
-        assert_eq!(judge_log(&at("/srv/a b")).level, Level::Warn);
-        assert_eq!(judge_log(&at("/srv/far")).level, Level::Warn);
-        assert_eq!(judge_volume("v", &memory.unwrap(), false).level, Level::Fail);
+        assert_eq!(evaluate_log(&at("/etc")).level, Severity::Ok);
+        assert_eq!(evaluate_log(&memory.clone().unwrap()).level, Severity::Fail);
+        assert_eq!(evaluate_log(&at("/srv/layer")).level, Severity::Fail);
+        assert_eq!(evaluate_log(&at("/srv/fast")).level, Severity::Fail);
+        assert_eq!(evaluate_log(&at("/srv/a b")).level, Severity::Warn);
+        assert_eq!(evaluate_log(&at("/srv/far")).level, Severity::Warn);
+        assert_eq!(evaluate_volume("v", &memory.unwrap(), false).level, Severity::Fail);
     }
 
     #[test]
     fn mount_options_that_break_fences_or_locks_are_reported() {
-        let judged = |kind: &str, options: &str| {
+        let evaluate = |kind: &str, options: &str| {
             let line = format!("31 22 0:40 / /srv rw,relatime - {kind} source rw,{options}");
-            judge_volume("v", &mount_of(&line, Path::new("/srv")).unwrap(), true)
+            evaluate_volume("v", &mount_of(&line, Path::new("/srv")).unwrap(), true)
         };
         for (kind, option) in [
             ("ceph", "recover_session=clean"),
@@ -269,33 +270,33 @@ mod tests {
             ("lustre", "localflock"),
             ("ocfs2", "localflocks"),
         ] {
-            let found = judged(kind, &format!("acl,{option}"));
-            assert_eq!(found.level, Level::Warn, "{kind}");
+            let found = evaluate(kind, &format!("acl,{option}"));
+            assert_eq!(found.level, Severity::Warn, "{kind}");
             assert!(found.reason.contains(option) && found.remedy.contains(option), "{found:?}");
         }
-        assert_eq!(judged("ceph", "recover_session=no").level, Level::Ok);
+        assert_eq!(evaluate("ceph", "recover_session=no").level, Severity::Ok);
         // As the kernel shows «actimeo=0», and also «noac».
         let none = "lookupcache=none,acregmin=0,acregmax=0,acdirmin=0,acdirmax=0";
-        assert_eq!(judged("nfs4", &format!("hard,{none},local_lock=none")).level, Level::Ok);
-        assert_eq!(judged("fuse.rclone", "user_id=0").level, Level::Warn);
+        assert_eq!(evaluate("nfs4", &format!("hard,{none},local_lock=none")).level, Severity::Ok);
+        assert_eq!(evaluate("fuse.rclone", "user_id=0").level, Severity::Warn);
     }
 
     #[test]
     fn cluster_file_systems_are_reported_to_miss_changes_of_other_hosts() {
-        let told = |path| judge_watches("v", &at(path));
-        assert_eq!(told("/etc"), None);
-        let finding = told("/srv/a b").unwrap();
-        assert_eq!(finding.level, Level::Ok);
+        let evaluate = |path| evaluate_watches("v", &at(path));
+        assert_eq!(evaluate("/etc"), None);
+        let finding = evaluate("/srv/a b").unwrap();
+        assert_eq!(finding.level, Severity::Ok);
         assert!(finding.reason.contains("another host"));
     }
 
     #[test]
     fn a_shared_volume_needs_a_fence_command() {
-        assert_eq!(judge_volume("v", &at("/etc"), false).level, Level::Ok);
-        assert_eq!(judge_volume("v", &at("/srv/far"), false).level, Level::Warn);
-        assert_eq!(judge_volume("v", &at("/srv/far"), true).level, Level::Ok);
-        assert_eq!(judge_volume("v", &at("/srv/layer"), false).level, Level::Warn);
-        assert_eq!(judge_volume("v", &at("/srv/fast"), true).level, Level::Fail);
-        assert_eq!(judge_volume("v", &at("/srv/read"), true).level, Level::Fail);
+        assert_eq!(evaluate_volume("v", &at("/etc"), false).level, Severity::Ok);
+        assert_eq!(evaluate_volume("v", &at("/srv/far"), false).level, Severity::Warn);
+        assert_eq!(evaluate_volume("v", &at("/srv/far"), true).level, Severity::Ok);
+        assert_eq!(evaluate_volume("v", &at("/srv/layer"), false).level, Severity::Warn);
+        assert_eq!(evaluate_volume("v", &at("/srv/fast"), true).level, Severity::Fail);
+        assert_eq!(evaluate_volume("v", &at("/srv/read"), true).level, Severity::Fail);
     }
 }

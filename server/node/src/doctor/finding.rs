@@ -2,7 +2,7 @@
 
 /// How serious a finding is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Level {
+pub enum Severity {
     /// Everything is in order.
     Ok,
     /// The system works, but an operator should look at this.
@@ -15,24 +15,24 @@ pub enum Level {
 
 /// Result of one check.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Finding {
+pub struct DoctorFinding {
     /// What was checked, such as «log: sync» or «volume 1: size».
     pub check: String,
-    pub level: Level,
+    pub level: Severity,
     /// What was measured.
     pub figure: String,
-    /// Why it is not [`Level::Ok`], or what to know about it although it is. May be empty.
+    /// Why it is not [`Severity::Ok`], or what to know about it although it is. May be empty.
     pub reason: String,
     /// What to do about it; empty if there is nothing to do.
     pub remedy: String,
 }
 
-impl Finding {
+impl DoctorFinding {
     /// A check that has passed.
-    pub fn ok(check: impl Into<String>, figure: impl Into<String>) -> Finding {
-        Finding {
+    pub fn ok(check: impl Into<String>, figure: impl Into<String>) -> DoctorFinding {
+        DoctorFinding {
             check: check.into(),
-            level: Level::Ok,
+            level: Severity::Ok,
             figure: figure.into(),
             reason: String::new(),
             remedy: String::new(),
@@ -41,38 +41,53 @@ impl Finding {
 
     /// Adds a remark that is no fault.
     #[must_use]
-    pub fn note(self, reason: impl Into<String>) -> Finding {
-        Finding { reason: reason.into(), ..self }
+    pub fn note(self, reason: impl Into<String>) -> DoctorFinding {
+        DoctorFinding { reason: reason.into(), ..self }
     }
 
     /// Turns the finding into a warning.
     #[must_use]
-    pub fn warn(self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
-        Finding { level: Level::Warn, reason: reason.into(), remedy: remedy.into(), ..self }
+    pub fn warn(self, reason: impl Into<String>, remedy: impl Into<String>) -> DoctorFinding {
+        DoctorFinding {
+            level: Severity::Warn,
+            reason: reason.into(),
+            remedy: remedy.into(),
+            ..self
+        }
     }
 
     /// Marks the check as not carried out.
     #[must_use]
-    pub fn unknown(self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
-        Finding { level: Level::Unknown, reason: reason.into(), remedy: remedy.into(), ..self }
+    pub fn unknown(self, reason: impl Into<String>, remedy: impl Into<String>) -> DoctorFinding {
+        DoctorFinding {
+            level: Severity::Unknown,
+            reason: reason.into(),
+            remedy: remedy.into(),
+            ..self
+        }
     }
 
     /// Turns the finding into a failure.
     #[must_use]
-    pub fn fail(self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
-        Finding { level: Level::Fail, reason: reason.into(), remedy: remedy.into(), ..self }
+    pub fn fail(self, reason: impl Into<String>, remedy: impl Into<String>) -> DoctorFinding {
+        DoctorFinding {
+            level: Severity::Fail,
+            reason: reason.into(),
+            remedy: remedy.into(),
+            ..self
+        }
     }
 }
 
 /// The worst level of all findings.
-pub fn verdict(findings: &[Finding]) -> Level {
-    findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok)
+pub fn worst_severity(findings: &[DoctorFinding]) -> Severity {
+    findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok)
 }
 
 /// A duration for operators, such as «3.9 ms».
-pub fn millis(time: std::time::Duration) -> String {
-    let millis = time.as_secs_f64() * 1000.0;
-    match millis {
+pub fn format_millis(time: std::time::Duration) -> String {
+    let value = time.as_secs_f64() * 1000.0;
+    match value {
         short if short < 0.1 => format!("{short:.3} ms"),
         short if short < 10.0 => format!("{short:.1} ms"),
         long => format!("{long:.0} ms"),
@@ -80,7 +95,7 @@ pub fn millis(time: std::time::Duration) -> String {
 }
 
 /// A size for operators, such as «1.5 GiB».
-pub fn bytes(size: u64) -> String {
+pub fn format_bytes(size: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let mut value = size as f64 / 1024.0;
     let mut unit = 0;
@@ -103,19 +118,22 @@ mod tests {
 
     #[test]
     fn the_worst_finding_is_the_verdict() {
-        let good = Finding::ok("a", "1");
-        assert_eq!(verdict(&[]), Level::Ok);
-        assert_eq!(verdict(&[good.clone(), good.clone().warn("b", "c")]), Level::Warn);
-        assert_eq!(verdict(&[good.clone().fail("b", "c"), good.warn("b", "c")]), Level::Fail);
+        let good = DoctorFinding::ok("a", "1");
+        assert_eq!(worst_severity(&[]), Severity::Ok);
+        assert_eq!(worst_severity(&[good.clone(), good.clone().warn("b", "c")]), Severity::Warn);
+        assert_eq!(
+            worst_severity(&[good.clone().fail("b", "c"), good.warn("b", "c")]),
+            Severity::Fail
+        );
     }
 
     #[test]
     fn times_and_sizes_are_short() {
-        assert_eq!(millis(Duration::from_micros(12)), "0.012 ms");
-        assert_eq!(millis(Duration::from_micros(3_940)), "3.9 ms");
-        assert_eq!(millis(Duration::from_millis(1_500)), "1500 ms");
-        assert_eq!(bytes(64 << 20), "64 MiB");
-        assert_eq!(bytes(3 << 29), "1.5 GiB");
-        assert_eq!(bytes(512), "0.5 KiB");
+        assert_eq!(format_millis(Duration::from_micros(12)), "0.012 ms");
+        assert_eq!(format_millis(Duration::from_micros(3_940)), "3.9 ms");
+        assert_eq!(format_millis(Duration::from_millis(1_500)), "1500 ms");
+        assert_eq!(format_bytes(64 << 20), "64 MiB");
+        assert_eq!(format_bytes(3 << 29), "1.5 GiB");
+        assert_eq!(format_bytes(512), "0.5 KiB");
     }
 }

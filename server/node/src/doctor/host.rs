@@ -8,98 +8,104 @@ use std::{fs, io};
 use holdfast_cluster::disk::{Disk, LocalDisk};
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::folder::{NodeFolder, lacks_mark};
+use holdfast_host::data_directory::{DataDirectory, is_id_file_missing};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::LocalVolume;
-use holdfast_vfs::name_rules::TRIAL_FOLDER;
-use holdfast_vfs::{Issuer, Vfs};
+use holdfast_vfs::name_rules::DOCTOR_DIRECTORY;
+use holdfast_vfs::{IoIssuer, Vfs};
 
-use super::filesystem::{self, Mount};
+use super::filesystem::{self, MountInfo};
 use super::sync::{self, SyncLimits};
-use super::{Finding, Level, clock, mac_metadata, space};
+use super::{DoctorFinding, Severity, clock, mac_metadata, space};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 
-/// Examines this host. `trials` is set if no important data depends on the cluster. Storage that
+/// Examines this host. `is_trial_cluster` is set if no important data depends on the cluster. Storage that
 /// loses data is then only a warning.
-pub async fn examine(config: &NodeConfig, trials: bool) -> Vec<Finding> {
-    let mut findings = clock::judge(&clock::probe(&HostClock).await);
+pub async fn examine(config: &NodeConfig, is_trial_cluster: bool) -> Vec<DoctorFinding> {
+    let mut findings = clock::evaluate(&clock::probe(&HostClock).await);
     let mut durable = examine_log(config).await;
     for (id, path) in &config.volumes {
-        let by_command = config.fence.demands_command(*id);
-        durable.extend(match lacks_mark(&config.folder, *id, path) {
-            true => vec![unmounted(*id, path)],
-            false => examine_volume(*id, path, by_command).await,
+        let is_fenced_by_command = config.fence.requires_command_proof(*id);
+        durable.extend(match is_id_file_missing(&config.data_directory, *id, path) {
+            true => vec![unmounted_finding(*id, path)],
+            false => examine_volume(*id, path, is_fenced_by_command).await,
         });
     }
-    if trials {
-        durable = durable.into_iter().map(for_trials).collect();
+    if is_trial_cluster {
+        durable = durable.into_iter().map(downgrade_for_trial_cluster).collect();
     }
     findings.extend(durable);
     findings
 }
 
 /// Turns failures that a trial cluster may have into warnings.
-fn for_trials(finding: Finding) -> Finding {
-    let forgets = finding.check.ends_with(": file system") || finding.check.ends_with(": sync");
-    if finding.level != Level::Fail || !forgets {
+fn downgrade_for_trial_cluster(finding: DoctorFinding) -> DoctorFinding {
+    let concerns_durability =
+        finding.check.ends_with(": file system") || finding.check.ends_with(": sync");
+    if finding.level != Severity::Fail || !concerns_durability {
         return finding;
     }
     let reason = format!("{} (allowed in a trial cluster)", finding.reason);
-    Finding { level: Level::Warn, reason, ..finding }
+    DoctorFinding { level: Severity::Warn, reason, ..finding }
 }
 
-async fn examine_log(config: &NodeConfig) -> Vec<Finding> {
+async fn examine_log(config: &NodeConfig) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    let wal = NodeFolder::at(&config.folder).wal();
+    let wal = DataDirectory::at(&config.data_directory).wal();
     // Before «cluster init» the folder does not exist yet. Its nearest existing parent is on the
     // same disk.
-    let Some(there) = wal.ancestors().find(|path| path.is_dir()).map(Path::to_owned) else {
-        let finding = Finding::ok("log: folder", config.folder.display().to_string());
+    let Some(existing) = wal.ancestors().find(|path| path.is_dir()).map(Path::to_owned) else {
+        let finding = DoctorFinding::ok("log: folder", config.data_directory.display().to_string());
         return vec![finding.fail("no part of this path exists", "mount its disk")];
     };
-    if there != wal {
-        let finding = Finding::ok("log: folder", config.folder.display().to_string());
+    if existing != wal {
+        let finding = DoctorFinding::ok("log: folder", config.data_directory.display().to_string());
         findings.push(finding.warn(
-            format!("there is no data directory yet; {} was examined instead", there.display()),
+            format!("there is no data directory yet; {} was examined instead", existing.display()),
             "if the node already has one, mount its disk; otherwise «holdfast cluster init» \
              creates it",
         ));
     }
-    let mount = mount_of(&there);
+    let mount = mount_of(&existing);
     if let Some(mount) = &mount {
-        findings.push(filesystem::judge_log(mount));
+        findings.push(filesystem::evaluate_log(mount));
     }
     let limits = SyncLimits {
         volatile_cache: mount.as_ref().is_some_and(has_volatile_cache),
         election: Some(config.timers.election_max),
     };
-    findings.push(examine_sync("log", &there, &limits).await);
-    let free = match LocalDisk::open(&there) {
-        Ok(disk) => disk.free().await,
+    findings.push(examine_sync("log", &existing, &limits).await);
+    let free = match LocalDisk::open(&existing) {
+        Ok(disk) => disk.free_bytes().await,
         Err(error) => Err(error),
     };
     findings.push(match free {
-        Ok(free) => space::judge_log(free),
-        Err(error) => refused("log: space", &there, &error.to_string()),
+        Ok(free) => space::evaluate_log(free),
+        Err(error) => failed_test("log: space", &existing, &error.to_string()),
     });
     findings
 }
 
 /// The finding for an empty mount point. Nothing is tested there, and nothing written.
-fn unmounted(id: VolumeId, path: &Path) -> Finding {
-    Finding::ok(format!("volume {}: needs", id.0), path.display().to_string()).fail(
+fn unmounted_finding(id: VolumeId, path: &Path) -> DoctorFinding {
+    DoctorFinding::ok(format!("volume {}: needs", id.0), path.display().to_string()).fail(
         "the volume has no mark, so this is not the storage that the node has served",
         "mount the storage of this volume; if it is mounted, see «holdfast status»",
     )
 }
 
-async fn examine_volume(id: VolumeId, path: &Path, by_command: bool) -> Vec<Finding> {
-    let what = format!("volume {}", id.0);
+async fn examine_volume(
+    id: VolumeId,
+    path: &Path,
+    is_fenced_by_command: bool,
+) -> Vec<DoctorFinding> {
+    let subject = format!("volume {}", id.0);
     let volume = match LocalVolume::open(path, id) {
         Ok(volume) => volume,
         Err(refusal) => {
-            let finding = Finding::ok(format!("{what}: needs"), path.display().to_string());
+            let finding =
+                DoctorFinding::ok(format!("{subject}: needs"), path.display().to_string());
             return vec![finding.fail(
                 refusal.to_string(),
                 "mount a file system with user extended attributes (user.*) there (NFS: version \
@@ -107,77 +113,77 @@ async fn examine_volume(id: VolumeId, path: &Path, by_command: bool) -> Vec<Find
             )];
         }
     };
-    let shown = format!("{}: openat2, extended attributes", path.display());
-    let mut findings = vec![Finding::ok(format!("{what}: needs"), shown)];
+    let figure = format!("{}: openat2, extended attributes", path.display());
+    let mut findings = vec![DoctorFinding::ok(format!("{subject}: needs"), figure)];
     let mount = mount_of(path);
     if let Some(mount) = &mount {
-        findings.push(filesystem::judge_volume(&what, mount, by_command));
+        findings.push(filesystem::evaluate_volume(&subject, mount, is_fenced_by_command));
     }
-    findings.extend(mount.as_ref().and_then(|mount| filesystem::judge_watches(&what, mount)));
-    findings.extend(mac_metadata::judge(&what, path, &volume).await);
-    let by = Issuer::default();
-    findings.extend(match volume.inspect_mount(by).await {
-        Ok(report) => filesystem::judge_caches(&what, report),
-        Err(error) => Some(refused(&format!("{what}: caches"), path, &error.to_string())),
+    findings.extend(mount.as_ref().and_then(|mount| filesystem::evaluate_watches(&subject, mount)));
+    findings.extend(mac_metadata::evaluate(&subject, path, &volume).await);
+    let issuer = IoIssuer::default();
+    findings.extend(match volume.inspect_mount(issuer).await {
+        Ok(report) => filesystem::evaluate_caches(&subject, report),
+        Err(error) => Some(failed_test(&format!("{subject}: caches"), path, &error.to_string())),
     });
     let limits = SyncLimits {
         volatile_cache: mount.as_ref().is_some_and(has_volatile_cache),
         election: None,
     };
-    findings.push(match volume.trial_folder(by).await {
-        Ok(_) => examine_sync(&what, &path.join(TRIAL_FOLDER), &limits).await,
-        Err(error) => refused(&format!("{what}: trial"), path, &error.to_string()),
+    findings.push(match volume.doctor_directory(issuer).await {
+        Ok(_) => examine_sync(&subject, &path.join(DOCTOR_DIRECTORY), &limits).await,
+        Err(error) => failed_test(&format!("{subject}: trial"), path, &error.to_string()),
     });
-    findings.push(match volume.statistics(by).await {
-        Ok(sizes) => space::judge_volume(&what, sizes.available, sizes.total),
-        Err(error) => refused(&format!("{what}: space"), path, &error.to_string()),
+    findings.push(match volume.statistics(issuer).await {
+        Ok(sizes) => space::evaluate_volume(&subject, sizes.available, sizes.total),
+        Err(error) => failed_test(&format!("{subject}: space"), path, &error.to_string()),
     });
     findings
 }
 
 /// Tests syncs in a new folder, so that no existing file can be replaced.
-async fn examine_sync(what: &str, folder: &Path, limits: &SyncLimits) -> Finding {
-    let own = folder.join(format!("doctor-{}", std::process::id()));
-    match sync_in(&own).await {
-        Ok(figures) => sync::judge(what, &figures, limits),
-        Err(error) => refused(&format!("{what}: trial"), &own, &error.to_string()),
+async fn examine_sync(subject: &str, directory: &Path, limits: &SyncLimits) -> DoctorFinding {
+    let scratch_dir = directory.join(format!("doctor-{}", std::process::id()));
+    match measure_sync_in(&scratch_dir).await {
+        Ok(measurement) => sync::evaluate(subject, &measurement, limits),
+        Err(error) => failed_test(&format!("{subject}: trial"), &scratch_dir, &error.to_string()),
     }
 }
 
-async fn sync_in(own: &Path) -> io::Result<sync::SyncFigures> {
-    fs::create_dir(own)?;
-    let figures = match LocalDisk::open(own) {
+async fn measure_sync_in(scratch_dir: &Path) -> io::Result<sync::SyncMeasurement> {
+    fs::create_dir(scratch_dir)?;
+    let measurement = match LocalDisk::open(scratch_dir) {
         Ok(disk) => sync::probe(&disk, &HostClock).await,
         Err(error) => Err(error),
     };
-    fs::remove_dir(own)?;
-    figures
+    fs::remove_dir(scratch_dir)?;
+    measurement
 }
 
-fn refused(check: &str, path: &Path, why: &str) -> Finding {
-    Finding::ok(check, path.display().to_string()).fail(
+fn failed_test(check: &str, path: &Path, why: &str) -> DoctorFinding {
+    DoctorFinding::ok(check, path.display().to_string()).fail(
         format!("the test failed: {why}"),
         "run this as the user who runs the node, and check the disk",
     )
 }
 
 /// The mount that contains a path; none if the kernel's list does not show it.
-fn mount_of(path: &Path) -> Option<Mount> {
+fn mount_of(path: &Path) -> Option<MountInfo> {
     let path: PathBuf = path.canonicalize().ok()?;
     filesystem::mount_of(&fs::read_to_string(MOUNTS).ok()?, &path)
 }
 
 /// True if the block device reports a volatile write cache. A partition uses the queue of its disk.
-fn has_volatile_cache(mount: &Mount) -> bool {
+fn has_volatile_cache(mount: &MountInfo) -> bool {
     let (major, minor) = mount.device;
     let device = format!("/sys/dev/block/{major}:{minor}");
     let read = |queue: &str| fs::read_to_string(format!("{device}/{queue}/write_cache")).ok();
-    let told = read("queue").or_else(|| read("../queue"));
-    told.is_some_and(|cache| cache.trim() == "write back")
+    let write_cache = read("queue").or_else(|| read("../queue"));
+    write_cache.is_some_and(|cache| cache.trim() == "write back")
 }
 
 /// Timeout for an answer of the cluster that does not wait for storage, by the number of its nodes.
-pub fn answer_wait(config: &NodeConfig) -> Duration {
+pub fn reply_timeout(config: &NodeConfig) -> Duration {
     Duration::from_secs(30) * u32::try_from(config.peers.len() + 1).unwrap_or(u32::MAX)
 }
 
@@ -195,7 +201,7 @@ mod tests {
         assert!(finding.figure.contains("median"), "{finding:?}");
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
         let missing = examine_sync("log", &scratch.path().join("missing"), &limits).await;
-        assert_eq!(missing.level, Level::Fail);
+        assert_eq!(missing.level, Severity::Fail);
     }
 
     #[tokio::test]
@@ -203,18 +209,20 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let found = examine_volume(VolumeId(3), &scratch.path().join("missing"), false).await;
         assert_eq!(found.len(), 1);
-        assert_eq!((found[0].check.as_str(), found[0].level), ("volume 3: needs", Level::Fail));
+        assert_eq!((found[0].check.as_str(), found[0].level), ("volume 3: needs", Severity::Fail));
         let found = examine_volume(VolumeId(3), scratch.path(), false).await;
-        assert_eq!(found[0].level, Level::Ok, "{found:?}");
+        assert_eq!(found[0].level, Severity::Ok, "{found:?}");
         assert!(found.iter().any(|finding| finding.check == "volume 3: sync"), "{found:?}");
     }
 
     #[test]
     fn in_trial_clusters_only_durability_failures_are_warnings() {
-        let fails = |check: &str| for_trials(Finding::ok(check, "").fail("a", "b")).level;
-        assert_eq!(fails("log: file system"), Level::Warn);
-        assert_eq!(fails("volume 1: sync"), Level::Warn);
-        assert_eq!(fails("log: space"), Level::Fail);
-        assert_eq!(fails("volume 1: data"), Level::Fail);
+        let fails = |check: &str| {
+            downgrade_for_trial_cluster(DoctorFinding::ok(check, "").fail("a", "b")).level
+        };
+        assert_eq!(fails("log: file system"), Severity::Warn);
+        assert_eq!(fails("volume 1: sync"), Severity::Warn);
+        assert_eq!(fails("log: space"), Severity::Fail);
+        assert_eq!(fails("volume 1: data"), Severity::Fail);
     }
 }

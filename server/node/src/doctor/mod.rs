@@ -2,16 +2,16 @@
 //! to clients.
 //!
 //! Each check has a file of its own, with two independent parts. A probe measures through a port: a
-//! clock, a disk, the cluster, a volume. A judge is pure, and turns the figures into [`Finding`]s.
+//! clock, a disk, the cluster, a volume. A judge is pure, and turns the figures into [`DoctorFinding`]s.
 //!
 //! The command itself examines its host. What concerns the cluster is examined by the node that the
 //! command asks, with help of the others ([`answering`]).
 
-pub mod answering;
 pub mod availability;
 #[cfg(not(madsim))]
 pub mod cephfs_fence;
 pub mod clock;
+pub mod clock_rate;
 pub mod coherence;
 #[cfg(not(madsim))]
 pub mod domain;
@@ -22,11 +22,11 @@ pub mod host;
 #[cfg(not(madsim))]
 pub mod mac_metadata;
 pub mod network;
-pub mod pace;
+pub mod peer_requests;
 #[cfg(not(madsim))]
-pub mod reach;
+pub mod reachability;
 pub mod space;
 pub mod sync;
 
-pub use coherence::Benches;
-pub use finding::{Finding, Level, verdict};
+pub use coherence::ExaminationSides;
+pub use finding::{DoctorFinding, Severity, worst_severity};

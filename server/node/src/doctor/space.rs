@@ -1,43 +1,43 @@
 //! Judges the free space on disks.
 
-use super::finding::{Finding, bytes};
+use super::finding::{DoctorFinding, format_bytes};
 
 /// With less free space a node refuses new opens and locks, and hands leadership over.
-const LOG_NEEDS: u64 = 64 << 20;
+const LOG_FREE_MIN: u64 = 64 << 20;
 /// Space that a log and its snapshots take as they grow.
-const LOG_GROWS: u64 = 300 << 20;
+const LOG_GROWTH: u64 = 300 << 20;
 /// With less free space on a volume, clients will soon be refused.
-const VOLUME_LOW: u64 = 1 << 30;
+const VOLUME_FREE_LOW: u64 = 1 << 30;
 
 /// Judges the free space for a node's log.
-pub fn judge_log(free: u64) -> Finding {
-    let finding = Finding::ok("log: space", format!("{} free", bytes(free)));
-    if free < LOG_NEEDS {
+pub fn evaluate_log(free: u64) -> DoctorFinding {
+    let finding = DoctorFinding::ok("log: space", format!("{} free", format_bytes(free)));
+    if free < LOG_FREE_MIN {
         return finding.fail(
             format!(
                 "with less than {} free, a node refuses new opens, locks and settings",
-                bytes(LOG_NEEDS)
+                format_bytes(LOG_FREE_MIN)
             ),
             "free up space on the disk of the data directory",
         );
     }
-    if free < LOG_NEEDS + LOG_GROWS {
+    if free < LOG_FREE_MIN + LOG_GROWTH {
         return finding.warn(
-            format!("the log may grow by about {}", bytes(LOG_GROWS)),
+            format!("the log may grow by about {}", format_bytes(LOG_GROWTH)),
             "free up space on the disk of the data directory before it is needed",
         );
     }
     finding
 }
 
-/// Judges the free space on a volume. `what` names it, such as «volume 1».
-pub fn judge_volume(what: &str, free: u64, total: u64) -> Finding {
-    let shown = format!("{} of {} free", bytes(free), bytes(total));
-    let finding = Finding::ok(format!("{what}: space"), shown);
+/// Judges the free space on a volume. `subject` names it, such as «volume 1».
+pub fn evaluate_volume(subject: &str, free: u64, total: u64) -> DoctorFinding {
+    let figure = format!("{} of {} free", format_bytes(free), format_bytes(total));
+    let finding = DoctorFinding::ok(format!("{subject}: space"), figure);
     if free == 0 {
         return finding.fail("clients cannot write", "delete files, or enlarge the volume");
     }
-    if free < VOLUME_LOW || free < total / 50 {
+    if free < VOLUME_FREE_LOW || free < total / 50 {
         return finding.warn("the volume is almost full", "delete files, or enlarge the volume");
     }
     finding
@@ -45,17 +45,21 @@ pub fn judge_volume(what: &str, free: u64, total: u64) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Level;
+    use super::super::finding::Severity;
     use super::*;
 
     #[test]
     fn free_space_is_judged() {
-        assert_eq!(judge_log(10 << 30).level, Level::Ok);
-        assert_eq!(judge_log(100 << 20).level, Level::Warn);
-        assert_eq!(judge_log(63 << 20).level, Level::Fail);
-        assert_eq!(judge_volume("v", 500 << 30, 1 << 40).level, Level::Ok);
-        assert_eq!(judge_volume("v", 500 << 20, 1 << 40).level, Level::Warn);
-        assert_eq!(judge_volume("v", 10 << 30, 1 << 40).level, Level::Warn, "one in a hundred");
-        assert_eq!(judge_volume("v", 0, 1 << 40).level, Level::Fail);
+        assert_eq!(evaluate_log(10 << 30).level, Severity::Ok);
+        assert_eq!(evaluate_log(100 << 20).level, Severity::Warn);
+        assert_eq!(evaluate_log(63 << 20).level, Severity::Fail);
+        assert_eq!(evaluate_volume("v", 500 << 30, 1 << 40).level, Severity::Ok);
+        assert_eq!(evaluate_volume("v", 500 << 20, 1 << 40).level, Severity::Warn);
+        assert_eq!(
+            evaluate_volume("v", 10 << 30, 1 << 40).level,
+            Severity::Warn,
+            "one in a hundred"
+        );
+        assert_eq!(evaluate_volume("v", 0, 1 << 40).level, Severity::Fail);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::Disk;
 
-use super::finding::{Finding, millis};
+use super::finding::{DoctorFinding, format_millis};
 use crate::ports::Clock;
 
 /// Number of bytes that one sync covers.
@@ -24,7 +24,7 @@ const SYNCS_MIN: usize = 8;
 const NAME: &str = "doctor-sync";
 
 /// No storage makes data stable faster: the fastest disks with capacitors take about twice as long.
-const IMPOSSIBLE: Duration = Duration::from_micros(10);
+const SYNC_DURATION_MIN: Duration = Duration::from_micros(10);
 /// No disk flushes a volatile write cache faster.
 const FLUSH_MIN: Duration = Duration::from_micros(80);
 /// With slower syncs, clients notice the delay of every create and lock.
@@ -32,12 +32,12 @@ const SLOW: Duration = Duration::from_millis(20);
 
 /// Measured duration of syncs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SyncFigures {
+pub struct SyncMeasurement {
     /// Duration of each sync of 4 KiB, shortest first.
     pub syncs: Vec<Duration>,
 }
 
-impl SyncFigures {
+impl SyncMeasurement {
     /// The duration that `permille` of a thousand syncs do not exceed; zero if there are none.
     pub fn permille(&self, permille: usize) -> Duration {
         let at = (self.syncs.len().saturating_sub(1) * permille).div_ceil(1000);
@@ -58,12 +58,12 @@ pub struct SyncLimits {
 ///
 /// # Errors
 /// Errors of the disk.
-pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncFigures> {
+pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncMeasurement> {
     let file = disk.create(NAME).await?;
     let measured = async {
         file.set_len(BLOCK as u64 * BLOCKS).await?;
         file.sync_data().await?;
-        let begun = clock.boot();
+        let started_at = clock.boot();
         let mut syncs = Vec::with_capacity(SYNCS_MAX);
         while syncs.len() < SYNCS_MAX {
             let number = syncs.len() as u64;
@@ -73,7 +73,7 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncFigures
             file.sync_data().await?;
             let after = clock.boot();
             syncs.push(after.saturating_sub(before));
-            if after.saturating_sub(begun) > TIME_MAX && syncs.len() >= SYNCS_MIN {
+            if after.saturating_sub(started_at) > TIME_MAX && syncs.len() >= SYNCS_MIN {
                 break;
             }
         }
@@ -84,30 +84,34 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncFigures
     let mut syncs = measured?;
     removed?;
     syncs.sort_unstable();
-    Ok(SyncFigures { syncs })
+    Ok(SyncMeasurement { syncs })
 }
 
-/// Judges a disk's syncs. `what` names it, such as «log» or «volume 1».
-pub fn judge(what: &str, figures: &SyncFigures, limits: &SyncLimits) -> Finding {
-    let median = figures.permille(500);
-    let slow = figures.permille(990);
-    let finding = Finding::ok(
-        format!("{what}: sync"),
+/// Judges a disk's syncs. `subject` names it, such as «log» or «volume 1».
+pub fn evaluate(
+    subject: &str,
+    measurement: &SyncMeasurement,
+    limits: &SyncLimits,
+) -> DoctorFinding {
+    let median = measurement.permille(500);
+    let p99 = measurement.permille(990);
+    let finding = DoctorFinding::ok(
+        format!("{subject}: sync"),
         format!(
             "median {}, p99 {}, {} of 4 KiB",
-            millis(median),
-            millis(slow),
-            figures.syncs.len()
+            format_millis(median),
+            format_millis(p99),
+            measurement.syncs.len()
         ),
     );
-    const CACHE: &str = "make the disk, its controller or its hypervisor carry out flushes (no \
+    const CACHE_REMEDY: &str = "make the disk, its controller or its hypervisor carry out flushes (no \
         cache=unsafe, no nobarrier, no libeatmydata), or use a write cache that survives \
         a power cut";
-    if median < IMPOSSIBLE {
+    if median < SYNC_DURATION_MIN {
         return finding.fail(
             "no disk syncs this fast: syncs are answered from memory, and a power cut loses data \
              that clients believe to be stored",
-            CACHE,
+            CACHE_REMEDY,
         );
     }
     if limits.volatile_cache && median < FLUSH_MIN {
@@ -115,17 +119,17 @@ pub fn judge(what: &str, figures: &SyncFigures, limits: &SyncLimits) -> Finding 
             "the disk reports a volatile write cache, but syncs faster than such disks can: it may \
              ignore flushes, and a power cut would then lose data that clients believe \
              to be stored",
-            CACHE,
+            CACHE_REMEDY,
         );
     }
     if let Some(election) = limits.election
-        && slow > election
+        && p99 > election
     {
         return finding.fail(
             format!(
                 "one sync in a hundred takes longer than the election timeout ({}): a node with \
                  this disk cannot stay leader",
-                millis(election)
+                format_millis(election)
             ),
             "put the data directory on a faster disk, or on one that nothing else uses",
         );
@@ -136,7 +140,7 @@ pub fn judge(what: &str, figures: &SyncFigures, limits: &SyncLimits) -> Finding 
             "use a disk whose write cache survives a power cut, and let nothing else sync to it",
         );
     }
-    if limits.election.is_some_and(|election| slow > election / 2) {
+    if limits.election.is_some_and(|election| p99 > election / 2) {
         return finding.warn(
             "the slowest syncs take more than half of the election timeout: the node may lose \
              leadership",
@@ -154,60 +158,60 @@ mod tests {
     use async_trait::async_trait;
     use holdfast_cluster::disk::DiskFile;
 
-    use super::super::finding::Level;
+    use super::super::finding::Severity;
     use super::*;
 
     const LOG: SyncLimits =
         SyncLimits { volatile_cache: false, election: Some(Duration::from_millis(500)) };
     const VOLATILE: SyncLimits = SyncLimits { volatile_cache: true, ..LOG };
 
-    fn level(micros: &[u64], limits: SyncLimits) -> Level {
+    fn level(micros: &[u64], limits: SyncLimits) -> Severity {
         let syncs = micros.iter().copied().map(Duration::from_micros).collect();
-        judge("log", &SyncFigures { syncs }, &limits).level
+        evaluate("log", &SyncMeasurement { syncs }, &limits).level
     }
 
     #[test]
     fn figures_are_judged() {
-        assert_eq!(level(&[3_900; 200], LOG), Level::Ok);
-        assert_eq!(level(&[30; 200], LOG), Level::Ok, "a disk with capacitors");
-        assert_eq!(level(&[30; 200], VOLATILE), Level::Warn, "which it says it has not");
-        assert_eq!(level(&[2; 200], LOG), Level::Fail);
-        assert_eq!(level(&[25_000; 100], LOG), Level::Warn);
+        assert_eq!(level(&[3_900; 200], LOG), Severity::Ok);
+        assert_eq!(level(&[30; 200], LOG), Severity::Ok, "a disk with capacitors");
+        assert_eq!(level(&[30; 200], VOLATILE), Severity::Warn, "which it says it has not");
+        assert_eq!(level(&[2; 200], LOG), Severity::Fail);
+        assert_eq!(level(&[25_000; 100], LOG), Severity::Warn);
         let mut stalling = vec![4_000; 96];
         stalling.extend([300_000; 4]);
-        assert_eq!(level(&stalling, LOG), Level::Warn);
+        assert_eq!(level(&stalling, LOG), Severity::Warn);
         stalling[96..].fill(600_000);
-        assert_eq!(level(&stalling, LOG), Level::Fail);
-        assert_eq!(level(&stalling, SyncLimits { election: None, ..LOG }), Level::Ok);
+        assert_eq!(level(&stalling, LOG), Severity::Fail);
+        assert_eq!(level(&stalling, SyncLimits { election: None, ..LOG }), Severity::Ok);
     }
 
     #[test]
     fn percentiles_of_sync_times_are_right() {
         let syncs = (1..=100).map(Duration::from_millis).collect();
-        let figures = SyncFigures { syncs };
-        assert_eq!(figures.permille(500), Duration::from_millis(51));
-        assert_eq!(figures.permille(990), Duration::from_millis(100));
-        assert_eq!(SyncFigures { syncs: Vec::new() }.permille(990), Duration::ZERO);
+        let measurement = SyncMeasurement { syncs };
+        assert_eq!(measurement.permille(500), Duration::from_millis(51));
+        assert_eq!(measurement.permille(990), Duration::from_millis(100));
+        assert_eq!(SyncMeasurement { syncs: Vec::new() }.permille(990), Duration::ZERO);
     }
 
     /// A disk whose syncs take a given time, by a clock of its own.
-    struct Paced {
+    struct DiskModel {
         now: AtomicU64,
         sync: Duration,
-        refuses: bool,
+        fails: bool,
         files: AtomicU64,
     }
 
-    impl Paced {
-        fn new(sync: Duration) -> Arc<Paced> {
+    impl DiskModel {
+        fn new(sync: Duration) -> Arc<DiskModel> {
             let now = AtomicU64::new(1_000_000_000);
-            Arc::new(Paced { now, sync, refuses: false, files: AtomicU64::new(0) })
+            Arc::new(DiskModel { now, sync, fails: false, files: AtomicU64::new(0) })
         }
     }
 
-    struct PacedDisk(Arc<Paced>);
+    struct ModelDisk(Arc<DiskModel>);
 
-    impl Clock for Paced {
+    impl Clock for DiskModel {
         fn boot(&self) -> Duration {
             Duration::from_nanos(self.now.load(Ordering::Relaxed))
         }
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[async_trait]
-    impl Disk for PacedDisk {
+    impl Disk for ModelDisk {
         async fn list(&self) -> io::Result<Vec<String>> {
             Ok(Vec::new())
         }
@@ -229,7 +233,7 @@ mod tests {
 
         async fn create(&self, _name: &str) -> io::Result<Arc<dyn DiskFile>> {
             self.0.files.fetch_add(1, Ordering::Relaxed);
-            Ok(Arc::new(PacedDisk(Arc::clone(&self.0))))
+            Ok(Arc::new(ModelDisk(Arc::clone(&self.0))))
         }
 
         async fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
@@ -245,17 +249,17 @@ mod tests {
             Ok(())
         }
 
-        async fn free(&self) -> io::Result<u64> {
+        async fn free_bytes(&self) -> io::Result<u64> {
             Ok(1 << 40)
         }
 
-        fn blocks(&self) -> bool {
+        fn is_blocking(&self) -> bool {
             false
         }
     }
 
     #[async_trait]
-    impl DiskFile for PacedDisk {
+    impl DiskFile for ModelDisk {
         async fn read_at(&self, _offset: u64, _length: usize) -> io::Result<Vec<u8>> {
             Ok(Vec::new())
         }
@@ -267,7 +271,7 @@ mod tests {
         }
 
         async fn sync_data(&self) -> io::Result<()> {
-            if self.0.refuses {
+            if self.0.fails {
                 return Err(io::Error::other("medium error"));
             }
             self.0.now.fetch_add(self.0.sync.as_nanos() as u64, Ordering::Relaxed);
@@ -283,21 +287,21 @@ mod tests {
         }
     }
 
-    async fn level_of(sync: Duration) -> (Level, usize) {
-        let paced = Paced::new(sync);
-        let figures = probe(&PacedDisk(Arc::clone(&paced)), &*paced).await.unwrap();
-        assert_eq!(paced.files.load(Ordering::Relaxed), 0, "it leaves nothing behind");
-        (judge("log", &figures, &LOG).level, figures.syncs.len())
+    async fn level_of(sync: Duration) -> (Severity, usize) {
+        let model = DiskModel::new(sync);
+        let measurement = probe(&ModelDisk(Arc::clone(&model)), &*model).await.unwrap();
+        assert_eq!(model.files.load(Ordering::Relaxed), 0, "it leaves nothing behind");
+        (evaluate("log", &measurement, &LOG).level, measurement.syncs.len())
     }
 
     #[tokio::test]
     async fn disks_that_skip_or_delay_syncs_are_found() {
-        assert_eq!(level_of(Duration::from_millis(4)).await, (Level::Ok, SYNCS_MAX));
-        assert_eq!(level_of(Duration::from_nanos(300)).await, (Level::Fail, SYNCS_MAX));
-        assert_eq!(level_of(Duration::from_millis(600)).await, (Level::Fail, SYNCS_MIN));
-        let failing = Paced::new(Duration::ZERO);
-        let failing = Arc::new(Paced { refuses: true, ..Arc::into_inner(failing).unwrap() });
-        assert!(probe(&PacedDisk(Arc::clone(&failing)), &*failing).await.is_err());
+        assert_eq!(level_of(Duration::from_millis(4)).await, (Severity::Ok, SYNCS_MAX));
+        assert_eq!(level_of(Duration::from_nanos(300)).await, (Severity::Fail, SYNCS_MAX));
+        assert_eq!(level_of(Duration::from_millis(600)).await, (Severity::Fail, SYNCS_MIN));
+        let failing = DiskModel::new(Duration::ZERO);
+        let failing = Arc::new(DiskModel { fails: true, ..Arc::into_inner(failing).unwrap() });
+        assert!(probe(&ModelDisk(Arc::clone(&failing)), &*failing).await.is_err());
         assert_eq!(failing.files.load(Ordering::Relaxed), 0, "not even then");
     }
 }

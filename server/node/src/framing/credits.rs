@@ -14,8 +14,8 @@ const SPAN_MAX: usize = 4 * limits::CREDITS_MAX as usize;
 #[derive(Debug)]
 pub struct MessageWindow {
     /// The oldest id that was granted and not used.
-    low: u64,
-    /// Whether each id was used, from `low` on.
+    lowest_unused: u64,
+    /// Whether each id was used, from `lowest_unused` on.
     used: VecDeque<bool>,
     /// Number of ids that are granted and unused.
     available: usize,
@@ -30,15 +30,16 @@ impl Default for MessageWindow {
 impl MessageWindow {
     /// The window of a new connection: id 0, for the NEGOTIATE.
     pub fn new() -> MessageWindow {
-        MessageWindow { low: 0, used: VecDeque::from([false]), available: 1 }
+        MessageWindow { lowest_unused: 0, used: VecDeque::from([false]), available: 1 }
     }
 
     /// Uses `charge` consecutive ids from `id` on; 0 counts as 1. Uses all of them or none. Returns
     /// false if any of them was not granted, or was used before.
     #[must_use]
-    pub fn take(&mut self, id: u64, charge: u16) -> bool {
+    pub fn consume(&mut self, id: u64, charge: u16) -> bool {
         let charge = usize::from(charge.max(1));
-        let Some(first) = id.checked_sub(self.low).and_then(|n| usize::try_from(n).ok()) else {
+        let Some(first) = id.checked_sub(self.lowest_unused).and_then(|n| usize::try_from(n).ok())
+        else {
             return false;
         };
         let Some(end) = first.checked_add(charge).filter(|end| *end <= self.used.len()) else {
@@ -51,7 +52,7 @@ impl MessageWindow {
         self.available -= charge;
         while self.used.front() == Some(&true) {
             self.used.pop_front();
-            self.low += 1;
+            self.lowest_unused += 1;
         }
         true
     }
@@ -61,14 +62,14 @@ impl MessageWindow {
     pub fn grant(&mut self, requested: u16, limit: u16) -> u16 {
         let room = usize::from(limit).saturating_sub(self.available);
         let span = SPAN_MAX.saturating_sub(self.used.len());
-        let wanted = usize::from(requested.max(1));
-        let mut granted = wanted.min(room).min(span);
+        let at_least_one = usize::from(requested.max(1));
+        let mut granted = at_least_one.min(room).min(span);
         if self.available == 0 {
             granted = granted.max(1);
         }
         self.used.extend(std::iter::repeat_n(false, granted));
         self.available += granted;
-        // `wanted` came from 16 bits, and at least one fits.
+        // `at_least_one` came from 16 bits, and at least one fits.
         u16::try_from(granted).unwrap_or(u16::MAX)
     }
 
@@ -85,28 +86,28 @@ mod tests {
     #[test]
     fn ids_are_taken_once_and_in_any_order() {
         let mut window = MessageWindow::new();
-        assert!(!window.take(1, 1), "not granted");
-        assert!(window.take(0, 0));
-        assert!(!window.take(0, 1), "used");
+        assert!(!window.consume(1, 1), "not granted");
+        assert!(window.consume(0, 0));
+        assert!(!window.consume(0, 1), "used");
         assert_eq!(window.grant(10, 16), 10);
-        assert!(window.take(5, 3));
-        assert!(!window.take(4, 2), "overlaps");
-        assert!(!window.take(9, 3), "runs out of the window");
-        assert!(window.take(1, 4));
-        assert!(window.take(8, 3));
+        assert!(window.consume(5, 3));
+        assert!(!window.consume(4, 2), "overlaps");
+        assert!(!window.consume(9, 3), "runs out of the window");
+        assert!(window.consume(1, 4));
+        assert!(window.consume(8, 3));
         assert_eq!(window.available(), 0);
-        assert!(!window.take(u64::MAX, 1));
-        assert!(!window.take(u64::MAX, u16::MAX));
+        assert!(!window.consume(u64::MAX, 1));
+        assert!(!window.consume(u64::MAX, u16::MAX));
     }
 
     #[test]
     fn credit_grants_are_limited_but_never_zero_at_the_end() {
         let mut window = MessageWindow::new();
-        assert!(window.take(0, 1));
+        assert!(window.consume(0, 1));
         assert_eq!(window.grant(u16::MAX, 16), 16);
         assert_eq!(window.grant(100, 16), 0, "there is enough");
         for id in 1..=16 {
-            assert!(window.take(id, 1));
+            assert!(window.consume(id, 1));
         }
         assert_eq!(window.grant(0, 0), 1, "the last one is always given");
     }
@@ -121,12 +122,12 @@ mod tests {
                 break;
             }
             for _ in 0..granted {
-                assert!(window.take(next, 1));
+                assert!(window.consume(next, 1));
                 next += 1;
             }
             assert!(window.used.len() <= SPAN_MAX);
         }
-        assert!(window.take(0, 1), "the one left out still counts");
+        assert!(window.consume(0, 1), "the one left out still counts");
         assert!(window.grant(1, 16) > 0);
     }
 }

@@ -12,7 +12,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use holdfast_proto::wire::DecodeError;
 
-use super::{SessionSecurity, Violation};
+use super::{ProtocolViolation, SessionSecurity};
 use crate::limits;
 
 /// How a request was protected.
@@ -26,7 +26,7 @@ pub enum InboundProtection {
 
 /// One request.
 #[derive(Clone, Debug)]
-pub struct Inbound {
+pub struct InboundRequest {
     pub header: Header,
     /// Header, body and padding. Offsets count from its beginning, and signatures cover all of it. It has
     /// an allocation of its own, so that a waiting request keeps no other part of the frame in memory.
@@ -36,14 +36,14 @@ pub struct Inbound {
 
 /// Content of a frame.
 #[derive(Debug)]
-pub enum Frame {
+pub enum InboundFrame {
     /// The NEGOTIATE of SMB1.
     Smb1Negotiate(Smb1Negotiate),
     /// Requests, in order; at least one.
-    Requests(Vec<Inbound>),
+    Requests(Vec<InboundRequest>),
 }
 
-impl Inbound {
+impl InboundRequest {
     /// True if the header announces a signature.
     pub fn is_signed(&self) -> bool {
         self.header.flags.contains(HeaderFlags::SIGNED)
@@ -58,8 +58,8 @@ impl Inbound {
     /// requires, if that is higher. The limit on charges in flight therefore also limits the memory
     /// that a client can use ([MS-SMB2] 3.3.5.2.5).
     pub fn charge(&self) -> u32 {
-        let weight = self.message.len().saturating_sub(limits::MESSAGE_OVERHEAD);
-        let needed = weight.div_ceil(limits::CREDIT_UNIT as usize) as u32;
+        let payload = self.message.len().saturating_sub(limits::MESSAGE_OVERHEAD);
+        let needed = payload.div_ceil(limits::CREDIT_UNIT as usize) as u32;
         u32::from(self.header.credit_charge.max(1)).max(needed)
     }
 
@@ -71,29 +71,29 @@ impl Inbound {
 }
 
 /// Splits a frame into requests. `keys` finds the keys of a session of this connection.
-pub fn open_frame<K>(
+pub fn decode_frame<K>(
     frame: BytesMut,
     keys: impl Fn(SessionId) -> Option<K>,
-) -> Result<Frame, Violation>
+) -> Result<InboundFrame, ProtocolViolation>
 where
     K: AsRef<SessionSecurity>,
 {
     match FrameKind::of(&frame) {
-        FrameKind::Smb1 => Ok(Frame::Smb1Negotiate(Smb1Negotiate::decode(&frame.freeze())?)),
+        FrameKind::Smb1 => Ok(InboundFrame::Smb1Negotiate(Smb1Negotiate::decode(&frame.freeze())?)),
         FrameKind::Smb2 => requests(frame.freeze(), InboundProtection::Clear),
         FrameKind::Encrypted => {
             let (session, plain) = decrypt(frame, keys)?;
             requests(plain, InboundProtection::Encrypted(session))
         }
-        FrameKind::Compressed => Err(Violation::Compressed),
-        FrameKind::Unknown => Err(Violation::NotSmb2),
+        FrameKind::Compressed => Err(ProtocolViolation::Compressed),
+        FrameKind::Unknown => Err(ProtocolViolation::NotSmb2),
     }
 }
 
 fn decrypt<K>(
     mut frame: BytesMut,
     keys: impl Fn(SessionId) -> Option<K>,
-) -> Result<(SessionId, Bytes), Violation>
+) -> Result<(SessionId, Bytes), ProtocolViolation>
 where
     K: AsRef<SessionSecurity>,
 {
@@ -106,39 +106,42 @@ where
     if header.flags != TransformFlags::ENCRYPTED
         || header.original_message_size as usize != data.len()
     {
-        return Err(Violation::Undecryptable(session));
+        return Err(ProtocolViolation::Undecryptable(session));
     }
-    let security = keys(session).ok_or(Violation::UnknownSession(session))?;
-    let key = security.as_ref().inbound().ok_or(Violation::UnknownSession(session))?;
+    let security = keys(session).ok_or(ProtocolViolation::UnknownSession(session))?;
+    let key = security.as_ref().inbound().ok_or(ProtocolViolation::UnknownSession(session))?;
     key.open(&header.authenticated_data(), &mut data, &header.signature)
-        .map_err(|_| Violation::Undecryptable(session))?;
+        .map_err(|_| ProtocolViolation::Undecryptable(session))?;
     if FrameKind::of(&data) != FrameKind::Smb2 {
-        return Err(Violation::NotSmb2);
+        return Err(ProtocolViolation::NotSmb2);
     }
     Ok((session, data.freeze()))
 }
 
-fn requests(frame: Bytes, protection: InboundProtection) -> Result<Frame, Violation> {
+fn requests(
+    frame: Bytes,
+    protection: InboundProtection,
+) -> Result<InboundFrame, ProtocolViolation> {
     let parts = compound::split(&frame, limits::COMPOUND_MAX)?;
-    let alone = parts.len() == 1;
+    let is_single = parts.len() == 1;
     let mut requests = Vec::with_capacity(parts.len());
     for part in parts {
         let header = part.header;
         if header.is_response() {
-            return Err(Violation::Response);
+            return Err(ProtocolViolation::Response);
         }
         check_length(header.command, part.message.len())?;
         if let InboundProtection::Encrypted(session) = protection {
             check_session(&header, session, requests.is_empty())?;
         }
-        let message = if alone { part.message } else { Bytes::copy_from_slice(&part.message) };
-        requests.push(Inbound { header, message, protection });
+        let message = if is_single { part.message } else { Bytes::copy_from_slice(&part.message) };
+        requests.push(InboundRequest { header, message, protection });
     }
-    Ok(Frame::Requests(requests))
+    Ok(InboundFrame::Requests(requests))
 }
 
 /// Checks the length of a message ([MS-SMB2] 3.3.5.2). Each message of a compound is checked separately.
-fn check_length(opcode: Opcode, length: usize) -> Result<(), Violation> {
+fn check_length(opcode: Opcode, length: usize) -> Result<(), ProtocolViolation> {
     let limit = match opcode {
         Opcode::READ
         | Opcode::WRITE
@@ -149,18 +152,22 @@ fn check_length(opcode: Opcode, length: usize) -> Result<(), Violation> {
         | Opcode::SET_INFO => limits::MESSAGE_MAX,
         _ => limits::MESSAGE_MAX_WITHOUT_DATA,
     };
-    if length > limit { Err(Violation::TooLong(opcode, length)) } else { Ok(()) }
+    if length > limit { Err(ProtocolViolation::TooLong(opcode, length)) } else { Ok(()) }
 }
 
 /// Checks the session of a message in an encrypted frame ([MS-SMB2] 3.3.5.2.1.1). Every message must
 /// belong to the session of the frame. The first one must not be related, because there is none before it.
-fn check_session(header: &Header, session: SessionId, first: bool) -> Result<(), Violation> {
+fn check_session(
+    header: &Header,
+    session: SessionId,
+    first: bool,
+) -> Result<(), ProtocolViolation> {
     let related = header.flags.contains(HeaderFlags::RELATED_OPERATIONS);
     if first && related {
-        return Err(Violation::RelatedFirst(session));
+        return Err(ProtocolViolation::RelatedFirst(session));
     }
     if !related && header.session_id != session {
-        return Err(Violation::ForeignMessage(session));
+        return Err(ProtocolViolation::ForeignMessage(session));
     }
     Ok(())
 }
@@ -183,10 +190,10 @@ mod tests {
         frame
     }
 
-    fn open(opcode: Opcode, lengths: &[usize]) -> Result<Vec<Inbound>, Violation> {
-        match open_frame(frame(opcode, lengths), |_| None::<std::sync::Arc<SessionSecurity>>)? {
-            Frame::Requests(requests) => Ok(requests),
-            Frame::Smb1Negotiate(_) => panic!("not SMB2"),
+    fn open(opcode: Opcode, lengths: &[usize]) -> Result<Vec<InboundRequest>, ProtocolViolation> {
+        match decode_frame(frame(opcode, lengths), |_| None::<std::sync::Arc<SessionSecurity>>)? {
+            InboundFrame::Requests(requests) => Ok(requests),
+            InboundFrame::Smb1Negotiate(_) => panic!("not SMB2"),
         }
     }
 
@@ -202,7 +209,7 @@ mod tests {
             let long = limit + 8;
             for lengths in [vec![long], vec![64, long], vec![long, 64]] {
                 let refused = open(opcode, &lengths).unwrap_err();
-                assert_eq!(refused, Violation::TooLong(opcode, long));
+                assert_eq!(refused, ProtocolViolation::TooLong(opcode, long));
             }
         }
     }
@@ -218,7 +225,7 @@ mod tests {
         let charge = |credit_charge, length: usize| {
             let header = Header { credit_charge, ..Header::request(Opcode::WRITE, 0) };
             let message = Bytes::from(vec![0; length]);
-            Inbound { header, message, protection: InboundProtection::Clear }.charge()
+            InboundRequest { header, message, protection: InboundProtection::Clear }.charge()
         };
         assert_eq!([charge(0, 200), charge(1, 200), charge(16, 200)], [1, 1, 16]);
         assert_eq!([charge(1, 68 << 10), charge(1, (68 << 10) + 1)], [1, 2]);

@@ -5,7 +5,7 @@ use holdfast_proto::wire::DecodeError;
 /// A mistake of a client that is answered with a status. Clients that work as intended hardly ever
 /// make it. The text describes the mistake, and never contains parts of the message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Misuse {
+pub enum ClientMisuse {
     #[error("it is malformed: {0}")]
     Malformed(DecodeError),
     #[error(
@@ -13,7 +13,7 @@ pub enum Misuse {
     )]
     Unsigned,
     #[error("its signature is wrong")]
-    Forged,
+    BadSignature,
     #[error("it is not encrypted, and its session demands that")]
     UnencryptedForSession,
     #[error(
@@ -26,24 +26,24 @@ pub enum Misuse {
     #[error("it is a NEGOTIATE and signed, before there is a key")]
     SignedNegotiate,
     #[error("its credits do not pay for what it brings or asks for")]
-    Underpaid,
+    InsufficientCreditCharge,
     #[error("it is a CANCEL and neither signed nor encrypted")]
     UnprotectedCancel,
 }
 
-impl Misuse {
+impl ClientMisuse {
     /// A bit for each kind of mistake, whatever its details. A connection records the kinds that it has seen.
     pub fn bit(self) -> u32 {
         match self {
-            Misuse::Malformed(_) => 1,
-            Misuse::Unsigned => 1 << 1,
-            Misuse::UnencryptedForSession => 1 << 2,
-            Misuse::UnencryptedForShare => 1 << 3,
-            Misuse::UnknownSession => 1 << 4,
-            Misuse::SignedNegotiate => 1 << 5,
-            Misuse::Underpaid => 1 << 6,
-            Misuse::UnprotectedCancel => 1 << 7,
-            Misuse::Forged => 1 << 8,
+            ClientMisuse::Malformed(_) => 1,
+            ClientMisuse::Unsigned => 1 << 1,
+            ClientMisuse::UnencryptedForSession => 1 << 2,
+            ClientMisuse::UnencryptedForShare => 1 << 3,
+            ClientMisuse::UnknownSession => 1 << 4,
+            ClientMisuse::SignedNegotiate => 1 << 5,
+            ClientMisuse::InsufficientCreditCharge => 1 << 6,
+            ClientMisuse::UnprotectedCancel => 1 << 7,
+            ClientMisuse::BadSignature => 1 << 8,
         }
     }
 }

@@ -3,19 +3,19 @@
 //!
 //! This module does not know tokio, sockets, the storage, the cluster or any clock.
 
-mod connection_core;
 mod credits;
 mod inbound;
 mod misuse;
 mod outbound;
+mod protocol_state;
 mod session_security;
 mod violation;
 
-pub use connection_core::{ConnectionCore, Exchange, Negotiated, Negotiation};
 pub use credits::MessageWindow;
-pub use inbound::{Frame, Inbound, InboundProtection, open_frame};
-pub use misuse::Misuse;
-pub use outbound::prefix;
-pub use outbound::{Outgoing, OutgoingProtection, seal};
+pub use inbound::{InboundFrame, InboundProtection, InboundRequest, decode_frame};
+pub use misuse::ClientMisuse;
+pub use outbound::transport_prefix;
+pub use outbound::{OutgoingProtection, OutgoingResponse, encode_frames};
+pub use protocol_state::{ConnectionParameters, NegotiateValidation, PreauthChain, ProtocolState};
 pub use session_security::{SecurityTerms, SessionSecurity};
-pub use violation::Violation;
+pub use violation::ProtocolViolation;

@@ -32,13 +32,13 @@ pub struct SessionSecurity {
     /// Signing key of the channel. That of the first channel is the session's own.
     signing: SigningKey,
     /// `None`: the session cannot encrypt.
-    ciphers: Option<Arc<Ciphers>>,
+    ciphers: Option<Arc<SessionCiphers>>,
     application: Key128,
 }
 
 /// Encryption keys that all channels of a session share.
 #[derive(Debug)]
-struct Ciphers {
+struct SessionCiphers {
     /// Decrypts what the client sends.
     inbound: EncryptionKey,
     /// Encrypts what the server sends.
@@ -51,7 +51,7 @@ impl SessionSecurity {
     /// Prepares the derived keys for use.
     pub fn new(id: SessionId, terms: SecurityTerms, keys: &SessionKeys) -> SessionSecurity {
         let ciphers = keys.ciphers.as_ref().map(|keys| {
-            Arc::new(Ciphers {
+            Arc::new(SessionCiphers {
                 inbound: EncryptionKey::new(keys.cipher, &keys.client_to_server),
                 outbound: EncryptionKey::new(keys.cipher, &keys.server_to_client),
                 nonces: AtomicU64::new(0),
@@ -67,7 +67,7 @@ impl SessionSecurity {
     }
 
     /// The keys of this session for another connection, which signs with a key of its own.
-    pub fn on_channel(&self, signing: SigningAlgorithm, key: &Key128) -> SessionSecurity {
+    pub fn for_channel(&self, signing: SigningAlgorithm, key: &Key128) -> SessionSecurity {
         SessionSecurity {
             id: self.id,
             terms: SecurityTerms { signing, ..self.terms },

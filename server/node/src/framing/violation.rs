@@ -7,7 +7,7 @@ use holdfast_proto::wire::DecodeError;
 /// A violation of the protocol that ends the connection. The text describes it, and never contains
 /// parts of the message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Violation {
+pub enum ProtocolViolation {
     #[error("a frame is malformed: {0}")]
     Malformed(#[from] DecodeError),
     #[error("a frame is neither SMB2 nor an SMB1 NEGOTIATE")]

@@ -1,20 +1,20 @@
 //! Logons of domain users with NTLM, where that is allowed: a domain controller verifies the password.
 
-use super::{LoggedOn, domain_user};
+use super::{CompletedLogon, domain_user};
 use crate::Node;
-use crate::auth::{AuthError, Claim, DomainPasswords, DomainRefusal, DomainUser};
+use crate::auth::{AuthError, DomainLogonError, DomainPasswordVerifier, DomainUser, NtlmClaim};
 
 /// Has a domain controller verify the claim.
-pub(super) async fn judge(
+pub(super) async fn authenticate(
     node: &Node,
-    passwords: &dyn DomainPasswords,
-    claim: &Claim,
-) -> Result<LoggedOn, AuthError> {
+    passwords: &dyn DomainPasswordVerifier,
+    claim: &NtlmClaim,
+) -> Result<CompletedLogon, AuthError> {
     let accepted = passwords.verify(claim.domain_request()?).await;
-    let accepted = accepted.map_err(DomainRefusal::Winbind)?;
-    let verified = claim.judge_with_key(&accepted.key)?;
+    let accepted = accepted.map_err(DomainLogonError::Winbind)?;
+    let verified = claim.verify_with_key(&accepted.key)?;
     let state = node.cluster.state();
-    let domain = state.domain().ok_or(DomainRefusal::NoDomain)?;
-    let user = DomainUser::of_account(accepted.account, domain);
-    Ok(LoggedOn { user: domain_user(user, None), verified })
+    let domain = state.domain().ok_or(DomainLogonError::NoDomain)?;
+    let user = DomainUser::from_account(accepted.account, domain);
+    Ok(CompletedLogon { user: domain_user(user, None), verified })
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_cluster::command::LeaseName;
-use holdfast_cluster::durations::{DurationCounts, Durations};
+use holdfast_cluster::durations::{DurationCounts, DurationHistogram};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::ClientGuid;
 use parking_lot::Mutex;
@@ -19,25 +19,25 @@ const SHARDS: usize = 16;
 /// Opcodes have numbers below this one.
 const OPCODES: usize = 0x13;
 /// The most lease breaks whose acknowledgements are timed at the same time.
-const BREAKS_MAX: usize = 16_384;
+const TIMED_BREAKS_MAX: usize = 16_384;
 
 /// The counters of a node.
 #[derive(Default)]
-pub struct Metrics(OnceLock<Box<Counters>>);
+pub struct NodeMetrics(OnceLock<Box<NodeCounters>>);
 
 #[derive(Default)]
-struct Counters {
-    shards: [Shard; SHARDS],
+struct NodeCounters {
+    shards: [CounterShard; SHARDS],
     /// When break notifications were sent whose acknowledgement has not come.
-    breaks: Mutex<BTreeMap<(ClientGuid, LeaseName), Instant>>,
-    break_times: Durations,
-    takeovers: Durations,
+    breaks_sent_at: Mutex<BTreeMap<(ClientGuid, LeaseName), Instant>>,
+    break_times: DurationHistogram,
+    takeovers: DurationHistogram,
 }
 
 /// Aligned to two cache lines, which some processors load together.
 #[derive(Default)]
 #[repr(align(128))]
-struct Shard {
+struct CounterShard {
     opcodes: [OpcodeCounters; OPCODES],
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
@@ -45,13 +45,13 @@ struct Shard {
 
 #[derive(Default)]
 struct OpcodeCounters {
-    times: Durations,
+    times: DurationHistogram,
     errors: AtomicU64,
 }
 
 /// The beginning of a request. Empty if nothing is counted.
 #[derive(Clone, Copy)]
-pub struct RequestBegun(Option<Instant>);
+pub struct RequestStart(Option<Instant>);
 
 /// How a request ended.
 pub struct RequestEnd {
@@ -72,7 +72,7 @@ pub struct OpcodeCounts {
 
 /// All counts at one moment.
 #[derive(Default)]
-pub struct Counts {
+pub struct MetricsSnapshot {
     pub opcodes: Vec<OpcodeCounts>,
     pub read_bytes: u64,
     pub written_bytes: u64,
@@ -80,23 +80,23 @@ pub struct Counts {
     pub takeovers: DurationCounts,
 }
 
-impl Metrics {
+impl NodeMetrics {
     /// Counts from now on.
     pub fn enable(&self) {
         self.0.get_or_init(Box::default);
     }
 
     /// Notes the beginning of a request.
-    pub fn begin_request(&self) -> RequestBegun {
-        RequestBegun(self.0.get().map(|_| Instant::now()))
+    pub fn begin_request(&self) -> RequestStart {
+        RequestStart(self.0.get().map(|_| Instant::now()))
     }
 
     /// Counts a request that has ended.
-    pub fn end_request(&self, begun: RequestBegun, end: &RequestEnd) {
-        let (Some(counters), Some(begun)) = (self.0.get(), begun.0) else { return };
+    pub fn end_request(&self, start: RequestStart, end: &RequestEnd) {
+        let (Some(counters), Some(start)) = (self.0.get(), start.0) else { return };
         let shard = &counters.shards[shard_of_this_thread()];
         let Some(opcode) = shard.opcodes.get(usize::from(end.opcode.0)) else { return };
-        opcode.times.note(begun.elapsed());
+        opcode.times.record(start.elapsed());
         if end.is_error {
             opcode.errors.fetch_add(1, Ordering::Relaxed);
         }
@@ -111,8 +111,8 @@ impl Metrics {
     /// Notes that a client was asked to give up a lease.
     pub fn break_sent(&self, client: ClientGuid, lease: LeaseName) {
         let Some(counters) = self.0.get() else { return };
-        let mut breaks = counters.breaks.lock();
-        if breaks.len() >= BREAKS_MAX {
+        let mut breaks = counters.breaks_sent_at.lock();
+        if breaks.len() >= TIMED_BREAKS_MAX {
             // Some clients never acknowledge, or do so through another node.
             breaks.clear();
         }
@@ -122,22 +122,22 @@ impl Metrics {
     /// Counts a break that the client has acknowledged.
     pub fn break_acknowledged(&self, client: ClientGuid, lease: LeaseName) {
         let Some(counters) = self.0.get() else { return };
-        if let Some(sent) = counters.breaks.lock().remove(&(client, lease)) {
-            counters.break_times.note(sent.elapsed());
+        if let Some(sent) = counters.breaks_sent_at.lock().remove(&(client, lease)) {
+            counters.break_times.record(sent.elapsed());
         }
     }
 
     /// Counts a lost node whose files could be taken over after `took`.
     pub fn node_fenced(&self, took: Duration) {
         if let Some(counters) = self.0.get() {
-            counters.takeovers.note(took);
+            counters.takeovers.record(took);
         }
     }
 
     /// Reads all counters.
-    pub fn read(&self) -> Counts {
-        let Some(counters) = self.0.get() else { return Counts::default() };
-        let sum = |of: fn(&Shard) -> &AtomicU64| {
+    pub fn read(&self) -> MetricsSnapshot {
+        let Some(counters) = self.0.get() else { return MetricsSnapshot::default() };
+        let sum = |of: fn(&CounterShard) -> &AtomicU64| {
             counters.shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum()
         };
         let opcode = |opcode: &Opcode| {
@@ -146,17 +146,17 @@ impl Metrics {
             let rows =
                 counters.shards.iter().filter_map(|it| it.opcodes.get(usize::from(opcode.0)));
             for row in rows {
-                counts.times.add(&row.times.read());
+                counts.times.merge(&row.times.snapshot());
                 counts.errors += row.errors.load(Ordering::Relaxed);
             }
             counts
         };
-        Counts {
+        MetricsSnapshot {
             opcodes: Opcode::ALL.iter().map(opcode).collect(),
             read_bytes: sum(|shard| &shard.read_bytes),
             written_bytes: sum(|shard| &shard.written_bytes),
-            lease_breaks: counters.break_times.read(),
-            takeovers: counters.takeovers.read(),
+            lease_breaks: counters.break_times.snapshot(),
+            takeovers: counters.takeovers.snapshot(),
         }
     }
 }
@@ -176,13 +176,13 @@ mod tests {
 
     #[test]
     fn requests_are_counted_once_somebody_wants_to_know() {
-        let metrics = Metrics::default();
+        let metrics = NodeMetrics::default();
         let read = RequestEnd { opcode: Opcode::READ, is_error: true, read: 5, written: 0 };
-        let begun = metrics.begin_request();
-        metrics.end_request(begun, &read);
+        let start = metrics.begin_request();
+        metrics.end_request(start, &read);
         assert!(metrics.read().opcodes.is_empty());
         metrics.enable();
-        metrics.end_request(begun, &read);
+        metrics.end_request(start, &read);
         for _ in 0..3 {
             metrics.end_request(metrics.begin_request(), &read);
         }
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn lease_breaks_are_timed_until_they_are_acknowledged() {
-        let metrics = Metrics::default();
+        let metrics = NodeMetrics::default();
         metrics.enable();
         let client = ClientGuid::default();
         let lease = LeaseName::Oplock(Default::default());

@@ -6,24 +6,24 @@ use holdfast_cluster::planted::{self, PlantedBug};
 
 use crate::caching::break_wait;
 use crate::opens::descriptors;
-use crate::opens::descriptors::{InUse, Unreached};
-use crate::opens::gate::{GateError, Io};
-use crate::request::submit::{Settled, settle};
-use crate::request::{Failure, RequestContext};
+use crate::opens::descriptors::{FileAccessError, FileGuard};
+use crate::opens::gate::{GateError, IoKind};
+use crate::request::submit::{FinalOutcome, submit_and_wait};
+use crate::request::{RequestContext, RequestFailure};
 use crate::session::LocalOpen;
 
 /// Leases that an operation has broken. Their clients have to be notified before the operation is
 /// answered.
 #[derive(Debug, Default)]
 #[must_use = "the clients have to be told before the operation is answered"]
-pub struct BrokenLeases {
-    by_entry: Vec<(u64, Vec<BrokenLease>)>,
+pub struct PendingBreaks {
+    by_log_index: Vec<(u64, Vec<BrokenLease>)>,
 }
 
-impl BrokenLeases {
+impl PendingBreaks {
     /// Waits until every client was notified, or cannot be.
     pub async fn wait_until_breaks_sent(self, ctx: &RequestContext) {
-        for (index, leases) in self.by_entry {
+        for (index, leases) in self.by_log_index {
             break_wait::wait_until_breaks_sent(&ctx.node, index, &leases).await;
         }
     }
@@ -34,40 +34,46 @@ impl BrokenLeases {
 pub async fn begin_io<'a>(
     ctx: &'a RequestContext,
     open: &'a LocalOpen,
-    io: &Io,
-) -> Result<(InUse<'a>, BrokenLeases), Failure> {
-    let mut broken = BrokenLeases::default();
-    let mut caught_up = false;
+    io: &IoKind,
+) -> Result<(FileGuard<'a>, PendingBreaks), RequestFailure> {
+    let mut pending_breaks = PendingBreaks::default();
+    let mut has_read_index = false;
     loop {
-        let entered = match broken.by_entry.is_empty() {
+        let entered = match pending_breaks.by_log_index.is_empty() {
             true => descriptors::enter(&ctx.node, open, io).await,
             false => descriptors::enter_after_break(&ctx.node, open, io).await,
         };
         match entered {
             Ok(file) => {
-                if !broken.by_entry.is_empty() && !planted::is(PlantedBug::LaterBreaksOverlooked) {
+                if !pending_breaks.by_log_index.is_empty()
+                    && !planted::is(PlantedBug::LaterBreaksOverlooked)
+                {
                     // Other clients may have got leases, and lost them, since the last entry.
-                    let leases = ctx.node.cluster.state().untold_by(open.file, open.open.open);
-                    broken.by_entry.push((ctx.node.cluster.applied(), leases));
+                    let leases = ctx
+                        .node
+                        .cluster
+                        .state()
+                        .pending_break_notifications(open.file, open.open_ref.open);
+                    pending_breaks.by_log_index.push((ctx.node.cluster.applied_index(), leases));
                 }
-                return Ok((file, broken));
+                return Ok((file, pending_breaks));
             }
-            Err(Unreached::Gate(GateError::MustBreak)) => {
-                let command = Command::BreakForIo { open: open.open };
-                match settle(&ctx.node, &ctx.pending, command).await? {
-                    Settled::Refused(refusal) => return Err(refusal.into()),
-                    Settled::Decided(Outcome::Broken { index, leases }) => {
-                        broken.by_entry.push((index, leases));
+            Err(FileAccessError::Gate(GateError::MustBreak)) => {
+                let command = Command::BreakForIo { open: open.open_ref };
+                match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
+                    FinalOutcome::Refused(refusal) => return Err(refusal.into()),
+                    FinalOutcome::Decided(Outcome::LeasesBroken { index, leases }) => {
+                        pending_breaks.by_log_index.push((index, leases));
                     }
                     // The command had to wait. The leases are broken now.
-                    Settled::Decided(_) => {}
+                    FinalOutcome::Decided(_) => {}
                 }
             }
-            Err(Unreached::Gate(GateError::Locked)) if !caught_up => {
+            Err(FileAccessError::Gate(GateError::Locked)) if !has_read_index => {
                 // A lock conflict counts only once the replica has applied every unlock that was
                 // answered.
                 ctx.node.cluster.read_index().await?;
-                caught_up = true;
+                has_read_index = true;
             }
             Err(error) => return Err(error.into()),
         }

@@ -14,67 +14,69 @@ use parking_lot::Mutex;
 
 use crate::Node;
 use crate::opens::descriptors;
-use crate::opens::gate::Io;
-use crate::request::Failure;
+use crate::opens::gate::IoKind;
+use crate::request::RequestFailure;
 use crate::session::LocalOpen;
 
 /// A sync that takes longer counts as hung. Even writing back all of a machine's cached data takes
 /// less.
-const BELIEVED: Duration = Duration::from_secs(120);
+const HUNG_SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
-struct Tables {
-    next: u64,
+struct SyncTable {
+    last_id: u64,
     /// The session of each sync in progress, and its start on the boot clock.
-    under_way: BTreeMap<u64, (SessionId, Duration)>,
+    in_progress: BTreeMap<u64, (SessionId, Duration)>,
 }
 
 /// The syncs of one node.
 #[derive(Default)]
-pub struct Syncs(Mutex<Tables>);
+pub struct SyncTracker(Mutex<SyncTable>);
 
 /// A sync in progress, until this is dropped.
 #[must_use = "it is over at once"]
-pub struct Syncing {
-    all: Arc<Syncs>,
-    number: u64,
+pub struct SyncGuard {
+    tracker: Arc<SyncTracker>,
+    id: u64,
 }
 
-impl Syncs {
+impl SyncTracker {
     /// Records that an open of the session is being synced.
-    pub fn begin(self: &Arc<Self>, session: SessionId, now: Duration) -> Syncing {
-        let mut tables = self.0.lock();
-        tables.next += 1;
-        let number = tables.next;
-        tables.under_way.insert(number, (session, now));
-        Syncing { all: Arc::clone(self), number }
+    pub fn begin(self: &Arc<Self>, session: SessionId, now: Duration) -> SyncGuard {
+        let mut table = self.0.lock();
+        table.last_id += 1;
+        let id = table.last_id;
+        table.in_progress.insert(id, (session, now));
+        SyncGuard { tracker: Arc::clone(self), id }
     }
 
     /// True if the end of the session may be waiting for a sync.
-    pub fn hold_up(&self, session: SessionId, now: Duration) -> bool {
-        let tables = self.0.lock();
-        let mut under_way = tables.under_way.values();
-        under_way.any(|(of, since)| *of == session && now.saturating_sub(*since) < BELIEVED)
+    pub fn is_syncing(&self, session: SessionId, now: Duration) -> bool {
+        let table = self.0.lock();
+        let mut in_progress = table.in_progress.values();
+        in_progress.any(|(owner, started_at)| {
+            *owner == session && now.saturating_sub(*started_at) < HUNG_SYNC_TIMEOUT
+        })
     }
 }
 
 /// Syncs the data of an open. The caller must have passed the gate.
 pub async fn make_stable(node: &Node, open: &LocalOpen) -> VfsResult<()> {
-    let _syncing = node.syncs.begin(open.session, node.clock.boot());
+    let _sync_guard = node.syncs.begin(open.session, node.clock.boot());
     open.descriptor.sync().await
 }
 
 /// Passes the gate and syncs the data of an open, for a request of its client.
-pub async fn flush(node: &Node, open: &LocalOpen) -> Result<(), Failure> {
-    let file = descriptors::enter(node, open, &Io::Other).await?;
+pub async fn flush(node: &Node, open: &LocalOpen) -> Result<(), RequestFailure> {
+    let file = descriptors::enter(node, open, &IoKind::Other).await?;
     let synced = make_stable(node, open).await;
     file.leave().await?;
     Ok(synced?)
 }
 
-impl Drop for Syncing {
+impl Drop for SyncGuard {
     fn drop(&mut self) {
-        self.all.0.lock().under_way.remove(&self.number);
+        self.tracker.0.lock().in_progress.remove(&self.id);
     }
 }
 
@@ -84,16 +86,18 @@ mod tests {
 
     #[test]
     fn a_sync_delays_the_end_of_its_session_for_a_limited_time() {
-        let all = Arc::<Syncs>::default();
+        let tracker = Arc::<SyncTracker>::default();
         let session = SessionId(7);
-        let begun = Duration::from_secs(100);
-        let syncing = all.begin(session, begun);
-        let shorter = all.begin(session, begun);
+        let started_at = Duration::from_secs(100);
+        let guard = tracker.begin(session, started_at);
+        let shorter = tracker.begin(session, started_at);
         drop(shorter);
-        assert!(all.hold_up(session, begun + BELIEVED - Duration::from_secs(1)));
-        assert!(!all.hold_up(SessionId(8), begun));
-        assert!(!all.hold_up(session, begun + BELIEVED));
-        drop(syncing);
-        assert!(!all.hold_up(session, begun));
+        assert!(
+            tracker.is_syncing(session, started_at + HUNG_SYNC_TIMEOUT - Duration::from_secs(1))
+        );
+        assert!(!tracker.is_syncing(SessionId(8), started_at));
+        assert!(!tracker.is_syncing(session, started_at + HUNG_SYNC_TIMEOUT));
+        drop(guard);
+        assert!(!tracker.is_syncing(session, started_at));
     }
 }

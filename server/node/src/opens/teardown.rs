@@ -18,36 +18,38 @@ use crate::session::LocalOpen;
 use crate::{Node, change_notify, duties};
 
 /// Files that are synced at the same time when a session ends.
-const SYNCS_MAX: usize = 16;
+const CONCURRENT_SYNCS_MAX: usize = 16;
 /// How long a sync is repeated while the storage cannot be reached.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a sync is repeated.
 const SYNC_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Seals opens of this node and waits until their storage operations have ended; no new one begins.
 /// Written data is stable then, except through the returned opens, which their clients must not use
 /// again. A repeated call does no harm.
-pub async fn seal(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId> {
+pub async fn seal_and_sync(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId> {
     for open in opens {
-        node.gate.seal(open.open);
+        node.gate.seal(open.open_ref);
     }
     if !planted::is(PlantedBug::NoDrainAtRelease) {
         for open in opens {
-            node.gate.drain_open(open.open).await;
+            node.gate.drain_open(open.open_ref).await;
         }
     }
     let must_sync = |open: &&Arc<LocalOpen>| {
         open.descriptor.is_unsynced() && !planted::is(PlantedBug::ReleasedUnsynced)
     };
     let unsynced: Vec<_> = opens.iter().filter(must_sync).collect();
-    let mut lost = Vec::new();
-    for some in unsynced.chunks(SYNCS_MAX) {
-        let synced = join_all(some.iter().map(|open| make_stable(node, open))).await;
-        lost.extend(some.iter().zip(synced).filter(|(_, ok)| !ok).map(|(open, _)| open.open.open));
+    let mut failed = Vec::new();
+    for chunk in unsynced.chunks(CONCURRENT_SYNCS_MAX) {
+        let synced = join_all(chunk.iter().map(|open| final_sync(node, open))).await;
+        failed.extend(
+            chunk.iter().zip(synced).filter(|(_, ok)| !ok).map(|(open, _)| open.open_ref.open),
+        );
     }
-    change_notify::report(node, opens).await;
+    change_notify::report_unclosed_changes(node, opens).await;
     gap::pass(Gap::DrainToRelease).await;
-    lost
+    failed
 }
 
 /// Releases opens whose end is in the log. Closes their descriptors, refuses requests that still
@@ -60,7 +62,7 @@ pub async fn release(
     duties: Vec<Duty>,
 ) {
     debug!(opens = opens.len(), detached = detached.len(), "opens of a session ended");
-    node.watches.end(&opens).await;
+    node.watches.remove_for_opens(&opens).await;
     drop(opens);
     for duty in duties {
         // The result is recorded in the log, where waiting requests read it.
@@ -72,39 +74,40 @@ pub async fn release(
 ///
 /// The session and another node may end the open at the same time. Both get the result of one sync,
 /// because none may reach the storage after either of them has recorded the end.
-async fn make_stable(node: &Node, open: &LocalOpen) -> bool {
+async fn final_sync(node: &Node, open: &LocalOpen) -> bool {
     // Other nodes that wait for the open get the answer "not now" between two attempts, too.
-    let _syncing = node.syncs.begin(open.session, node.clock.boot());
-    *open.last_sync.get_or_init(|| sync_until_answered(node, open)).await
+    let _sync_guard = node.syncs.begin(open.session, node.clock.boot());
+    *open.final_sync.get_or_init(|| sync_with_retries(node, open)).await
 }
 
 /// False if the sync fails. A node that no longer owns the open cannot judge that, and returns true.
 ///
 /// A storage that cannot be reached has lost nothing yet, so the sync is repeated for a while. The
 /// open would otherwise end with its connection although its client was promised that it stays.
-async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
-    let begun = node.clock.boot();
+async fn sync_with_retries(node: &Node, open: &LocalOpen) -> bool {
+    let started_at = node.clock.boot();
     loop {
-        let Ok(permit) = node.gate.enter_sealed(open.open).await else { return true };
+        let Ok(permit) = node.gate.enter_sealed(open.open_ref).await else { return true };
         let synced = syncs::make_stable(node, open).await;
         drop(permit);
         match synced {
             Ok(()) => return true,
             // Every write that was acknowledged is stable. The sync was for one that failed, which the client repeats.
-            Err(_) if open.stable_writes && node.storage.is_lost(open.file.volume) => {
+            Err(_) if open.stable_writes && node.storage_health.is_missing(open.file.volume) => {
                 sometimes!("open_outlives_its_mount");
                 return true;
             }
             Err(VfsError::Unavailable)
-                if !node.storage.is_lost(open.file.volume) && may_recover(node, begun) =>
+                if !node.storage_health.is_missing(open.file.volume)
+                    && may_retry(node, started_at) =>
             {
                 sometimes!("sync_at_the_end_is_repeated");
-                node.storage.request_probe();
+                node.storage_health.request_probe();
                 tokio::time::sleep(SYNC_RETRY_INTERVAL).await;
             }
             Err(error) => {
                 warn!(
-                    open = %open.open.open, %error,
+                    open = %open.open_ref.open, %error,
                     "cannot sync a file: its last writes may be lost, and its open is closed"
                 );
                 return false;
@@ -113,8 +116,8 @@ async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
     }
 }
 
-/// True if a sync that has had no answer since `begun` is tried again. There is no limit while the whole volume is stalled.
-fn may_recover(node: &Node, begun: Duration) -> bool {
+/// True if a sync that has had no answer since `started_at` is tried again. There is no limit while the whole volume is stalled.
+fn may_retry(node: &Node, started_at: Duration) -> bool {
     let now = node.clock.boot();
-    now.saturating_sub(begun) < UNREACHABLE_MAX || node.storage.is_slow(now)
+    now.saturating_sub(started_at) < UNREACHABLE_TIMEOUT || node.storage_health.is_slow(now)
 }

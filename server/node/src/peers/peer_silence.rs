@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::version;
 use tracing::warn;
 
@@ -17,38 +17,38 @@ use crate::Node;
 use crate::ports::{PeerReply, PeerRequest};
 
 /// Most time that counts between two timeouts. If more has passed, this node stood still.
-const STEP_MAX: Duration = Duration::from_secs(2);
+const TIMEOUT_GAP_MAX: Duration = Duration::from_secs(2);
 
 /// How long an incarnation has not answered one request. This node's own is never reported.
 #[derive(Debug)]
-pub struct PeerSilence {
-    life: NodeLife,
-    silent: Duration,
+pub struct PeerSilenceTracker {
+    peer: NodeIncarnation,
+    silent_for: Duration,
     /// Time of the last timeout or reply, on the boot clock.
-    looked: Duration,
+    last_event_at: Duration,
 }
 
-impl PeerSilence {
+impl PeerSilenceTracker {
     /// Starts to measure the silence of an incarnation.
-    pub fn new(node: &Node, life: NodeLife) -> PeerSilence {
-        PeerSilence { life, silent: Duration::ZERO, looked: node.clock.boot() }
+    pub fn new(node: &Node, peer: NodeIncarnation) -> PeerSilenceTracker {
+        PeerSilenceTracker { peer, silent_for: Duration::ZERO, last_event_at: node.clock.boot() }
     }
 
-    /// Sends a request to the node, and records whether it answered. `what` is for the log.
-    pub async fn ask(
+    /// Sends a request to the node, and records whether it answered. `description` is for the log.
+    pub async fn request(
         &mut self,
         node: &Node,
         request: PeerRequest,
         timeout: Duration,
-        what: &str,
+        description: &str,
     ) -> Option<PeerReply> {
-        match node.cluster.ask(self.life.node, request, timeout).await {
+        match node.cluster.request_peer(self.peer.node, request, timeout).await {
             Ok(reply) => {
                 self.record_reply(node);
                 Some(reply)
             }
             Err(_) => {
-                self.record_timeout(node, what);
+                self.record_timeout(node, description);
                 None
             }
         }
@@ -56,42 +56,43 @@ impl PeerSilence {
 
     /// Records an answer, even if it is only "not now".
     pub fn record_reply(&mut self, node: &Node) {
-        *self = PeerSilence::new(node, self.life);
+        *self = PeerSilenceTracker::new(node, self.peer);
     }
 
-    /// Records that a request about `what` timed out. Reports the node after the configured
+    /// Records that a request about `description` timed out. Reports the node after the configured
     /// silence, and again after each further such time, because the leader may have ended with the
     /// report.
-    pub fn record_timeout(&mut self, node: &Node, what: &str) {
+    pub fn record_timeout(&mut self, node: &Node, description: &str) {
         let now = node.clock.boot();
-        if !self.is_to_blame(node, now) {
+        if !self.is_peer_at_fault(node, now) {
             return self.record_reply(node);
         }
-        self.silent += now.saturating_sub(self.looked).min(STEP_MAX);
-        self.looked = now;
-        if self.silent >= node.storage.timers().peer_silence {
-            self.silent = Duration::ZERO;
+        self.silent_for += now.saturating_sub(self.last_event_at).min(TIMEOUT_GAP_MAX);
+        self.last_event_at = now;
+        if self.silent_for >= node.storage_health.timers().peer_silence {
+            self.silent_for = Duration::ZERO;
             warn!(
-                peer = %self.life.node, what,
+                peer = %self.peer.node, what = description,
                 "a node does not reply to requests: reporting it to the leader"
             );
-            node.cluster.report_stuck(self.life);
+            node.cluster.report_stuck(self.peer);
         }
     }
 
     /// False if the silence may have a cause that a fence does not remove.
-    fn is_to_blame(&self, node: &Node, now: Duration) -> bool {
-        if self.life == node.cluster.life() || !node.cluster.node_lease().holds(now) {
+    fn is_peer_at_fault(&self, node: &Node, now: Duration) -> bool {
+        if self.peer == node.cluster.incarnation() || !node.cluster.node_lease().is_valid_at(now) {
             return false;
         }
         let state = node.cluster.state();
-        let known = state.node(self.life.node).map(|record| record.identity.known_version());
-        if known >= Some(version::VOLUME_HEALTH) {
+        let peer_version =
+            state.node(self.peer.node).map(|record| record.identity.supported_version());
+        if peer_version >= Some(version::VOLUME_HEALTH) {
             return true;
         }
         // An older version is silent while it waits for its storage, which may be slow for all nodes.
-        node.storage.request_probe();
-        !node.storage.is_slow(now)
+        node.storage_health.request_probe();
+        !node.storage_health.is_slow(now)
     }
 }
 
@@ -109,38 +110,38 @@ mod tests {
     async fn only_long_silence_is_reported_and_repeatedly() {
         let (node, cluster) = testing::node(BTreeMap::new());
         cluster.join(NodeId(2));
-        let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
-        let mut silence = PeerSilence::new(&node, life);
+        let peer = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
+        let mut silence = PeerSilenceTracker::new(&node, peer);
         for _ in 0..40 {
-            testing::move_clocks(Duration::from_millis(300));
+            testing::advance_clocks(Duration::from_millis(300));
             silence.record_timeout(&node, "a test");
         }
-        assert_eq!(cluster.reported(), [life; 2]);
+        assert_eq!(cluster.reported_stuck(), [peer; 2]);
         for _ in 0..40 {
-            testing::move_clocks(Duration::from_secs(1));
+            testing::advance_clocks(Duration::from_secs(1));
             silence.record_timeout(&node, "a test");
             silence.record_reply(&node);
         }
         // The clock moves on because this node stood still.
-        testing::move_clocks(Duration::from_secs(60));
+        testing::advance_clocks(Duration::from_secs(60));
         silence.record_timeout(&node, "a test");
-        assert_eq!(cluster.reported(), [life; 2]);
+        assert_eq!(cluster.reported_stuck(), [peer; 2]);
     }
 
     #[tokio::test]
     async fn a_node_reports_neither_itself_nor_silence_during_its_own_isolation() {
         let (node, cluster) = testing::node(BTreeMap::new());
         cluster.join(NodeId(2));
-        let stay_silent = |life| {
-            let mut silence = PeerSilence::new(&node, life);
+        let stay_silent = |peer| {
+            let mut silence = PeerSilenceTracker::new(&node, peer);
             for _ in 0..20 {
-                testing::move_clocks(Duration::from_secs(1));
+                testing::advance_clocks(Duration::from_secs(1));
                 silence.record_timeout(&node, "a test");
             }
         };
-        stay_silent(cluster.life());
-        cluster.node_lease().lapse(node.clock.boot());
-        stay_silent(cluster.state().node(NodeId(2)).unwrap().life(NodeId(2)));
-        assert_eq!(cluster.reported(), []);
+        stay_silent(cluster.incarnation());
+        cluster.node_lease().expire_at(node.clock.boot());
+        stay_silent(cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2)));
+        assert_eq!(cluster.reported_stuck(), []);
     }
 }

@@ -8,8 +8,8 @@ use holdfast_proto::types::SessionId;
 
 use crate::Node;
 use crate::connection::Connection;
-use crate::request::Pending;
-use crate::session::{Session, Tree};
+use crate::request::PendingRequest;
+use crate::session::{DiskTree, Session};
 
 /// Fields of the request's header, and how it was protected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,9 +22,9 @@ pub struct RequestInfo {
     /// SMB2_FLAGS_RELATED_OPERATIONS.
     pub related: bool,
     /// Another request of the same compound follows.
-    pub followed: bool,
+    pub has_next_in_compound: bool,
     /// What the related requests that follow do with the open of this one.
-    pub open_use: OpenUse,
+    pub open_use: CompoundOpenUse,
     /// The request came encrypted.
     pub encrypted: bool,
     /// The request was signed, and the signature is right.
@@ -33,7 +33,7 @@ pub struct RequestInfo {
 
 /// What a compound does with the open that its CREATE makes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum OpenUse {
+pub enum CompoundOpenUse {
     /// More than queries, or the open outlives the compound.
     #[default]
     Other,
@@ -63,7 +63,7 @@ pub struct SessionContext {
     pub node: Arc<Node>,
     pub connection: Arc<Connection>,
     pub info: RequestInfo,
-    pub pending: Arc<Pending>,
+    pub pending: Arc<PendingRequest>,
     pub session: Arc<Session>,
 }
 
@@ -73,7 +73,7 @@ pub struct PipeContext {
     pub node: Arc<Node>,
     pub connection: Arc<Connection>,
     pub info: RequestInfo,
-    pub pending: Arc<Pending>,
+    pub pending: Arc<PendingRequest>,
     pub session: Arc<Session>,
     /// TreeId.
     pub tree: u32,
@@ -86,16 +86,16 @@ pub struct RequestContext {
     pub node: Arc<Node>,
     pub connection: Arc<Connection>,
     pub info: RequestInfo,
-    pub pending: Arc<Pending>,
+    pub pending: Arc<PendingRequest>,
     pub session: Arc<Session>,
-    pub tree: Arc<Tree>,
+    pub tree: Arc<DiskTree>,
 }
 
 impl RequestContext {
     /// Announces that the request is about to wait for other clients. Its interim response is then
-    /// sent at once, and not only after [`crate::limits::INTERIM_AFTER`].
-    pub fn will_wait(&self) {
-        self.pending.will_wait();
+    /// sent at once, and not only after [`crate::timeouts::INTERIM_AFTER`].
+    pub fn announce_wait(&self) {
+        self.pending.announce_wait();
     }
 
     /// Waits until the client cancels the request or its connection closes. The handler decides

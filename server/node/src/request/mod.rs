@@ -8,7 +8,7 @@ mod reply;
 pub mod submit;
 
 pub use context::{
-    ConnectionContext, OpenUse, PipeContext, RequestContext, RequestInfo, SessionContext,
+    CompoundOpenUse, ConnectionContext, PipeContext, RequestContext, RequestInfo, SessionContext,
 };
-pub use pending::Pending;
-pub use reply::{Failure, Given, HandlerResult, Reply};
+pub use pending::PendingRequest;
+pub use reply::{AssignedId, HandlerResponse, HandlerResult, RequestFailure};

@@ -2,54 +2,54 @@
 //!
 //! Every variant is listed by name, so that a new one does not compile until it has a status.
 
-use holdfast_cluster::outcome::Refusal;
+use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_proto::NtStatus;
-use holdfast_vfs::{NameRefusal, VfsError};
+use holdfast_vfs::{NameError, VfsError};
 
 /// Status of a request whose command the cluster refused.
-pub fn of_refusal(refusal: Refusal) -> NtStatus {
+pub fn from_refusal(refusal: CommandRefusal) -> NtStatus {
     match refusal {
-        Refusal::NodeGone => NtStatus::SERVER_UNAVAILABLE,
-        Refusal::StaleOpen => NtStatus::FILE_CLOSED,
-        Refusal::ForcedClosed => NtStatus::FILE_FORCED_CLOSED,
-        Refusal::NoSession => NtStatus::USER_SESSION_DELETED,
-        Refusal::SharingViolation => NtStatus::SHARING_VIOLATION,
-        Refusal::FileNotAvailable => NtStatus::FILE_NOT_AVAILABLE,
-        Refusal::AccessDenied => NtStatus::ACCESS_DENIED,
-        Refusal::ObjectNameNotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
-        Refusal::ObjectNameCollision => NtStatus::OBJECT_NAME_COLLISION,
-        Refusal::DuplicateObjectId => NtStatus::DUPLICATE_OBJECTID,
-        Refusal::ContextMismatch => NtStatus::CONTEXT_MISMATCH,
-        Refusal::InvalidParameter => NtStatus::INVALID_PARAMETER,
-        Refusal::DeletePending => NtStatus::DELETE_PENDING,
-        Refusal::CannotDelete => NtStatus::CANNOT_DELETE,
+        CommandRefusal::NodeGone => NtStatus::SERVER_UNAVAILABLE,
+        CommandRefusal::StaleOpen => NtStatus::FILE_CLOSED,
+        CommandRefusal::ForcedClosed => NtStatus::FILE_FORCED_CLOSED,
+        CommandRefusal::NoSession => NtStatus::USER_SESSION_DELETED,
+        CommandRefusal::SharingViolation => NtStatus::SHARING_VIOLATION,
+        CommandRefusal::FileNotAvailable => NtStatus::FILE_NOT_AVAILABLE,
+        CommandRefusal::AccessDenied => NtStatus::ACCESS_DENIED,
+        CommandRefusal::ObjectNameNotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
+        CommandRefusal::ObjectNameCollision => NtStatus::OBJECT_NAME_COLLISION,
+        CommandRefusal::DuplicateObjectId => NtStatus::DUPLICATE_OBJECTID,
+        CommandRefusal::ContextMismatch => NtStatus::CONTEXT_MISMATCH,
+        CommandRefusal::InvalidParameter => NtStatus::INVALID_PARAMETER,
+        CommandRefusal::DeletePending => NtStatus::DELETE_PENDING,
+        CommandRefusal::CannotDelete => NtStatus::CANNOT_DELETE,
         // The handler has already looked the name up as often as it may.
-        Refusal::PlaceChanged => NtStatus::FILE_NOT_AVAILABLE,
-        Refusal::Delegated => NtStatus::FILE_NOT_AVAILABLE,
-        Refusal::LockNotGranted => NtStatus::LOCK_NOT_GRANTED,
-        Refusal::RangeNotLocked => NtStatus::RANGE_NOT_LOCKED,
-        Refusal::Cancelled => NtStatus::CANCELLED,
-        Refusal::Unsuccessful => NtStatus::UNSUCCESSFUL,
-        Refusal::RequestNotAccepted => NtStatus::REQUEST_NOT_ACCEPTED,
-        Refusal::InvalidDeviceState => NtStatus::INVALID_DEVICE_STATE,
-        Refusal::InvalidOplockProtocol => NtStatus::INVALID_OPLOCK_PROTOCOL,
-        Refusal::InsufficientResources => NtStatus::INSUFFICIENT_RESOURCES,
-        Refusal::Exists => NtStatus::OBJECT_NAME_COLLISION,
-        Refusal::NotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
-        Refusal::InUse => NtStatus::DEVICE_BUSY,
-        Refusal::UnfitVolume | Refusal::OtherFencing | Refusal::OldVersion => {
+        CommandRefusal::PlaceChanged => NtStatus::FILE_NOT_AVAILABLE,
+        CommandRefusal::Delegated => NtStatus::FILE_NOT_AVAILABLE,
+        CommandRefusal::LockNotGranted => NtStatus::LOCK_NOT_GRANTED,
+        CommandRefusal::RangeNotLocked => NtStatus::RANGE_NOT_LOCKED,
+        CommandRefusal::Cancelled => NtStatus::CANCELLED,
+        CommandRefusal::Unsuccessful => NtStatus::UNSUCCESSFUL,
+        CommandRefusal::RequestNotAccepted => NtStatus::REQUEST_NOT_ACCEPTED,
+        CommandRefusal::InvalidDeviceState => NtStatus::INVALID_DEVICE_STATE,
+        CommandRefusal::InvalidOplockProtocol => NtStatus::INVALID_OPLOCK_PROTOCOL,
+        CommandRefusal::InsufficientResources => NtStatus::INSUFFICIENT_RESOURCES,
+        CommandRefusal::Exists => NtStatus::OBJECT_NAME_COLLISION,
+        CommandRefusal::NotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
+        CommandRefusal::InUse => NtStatus::DEVICE_BUSY,
+        CommandRefusal::UnfitVolume | CommandRefusal::OtherFencing | CommandRefusal::OldVersion => {
             NtStatus::NOT_SUPPORTED
         }
-        Refusal::NodeLives | Refusal::OtherFolder | Refusal::Removed => {
+        CommandRefusal::NodeLives | CommandRefusal::OtherDirectory | CommandRefusal::Removed => {
             NtStatus::REQUEST_NOT_ACCEPTED
         }
-        Refusal::OtherDialect => NtStatus::USER_SESSION_DELETED,
-        Refusal::InvalidLockRange => NtStatus::INVALID_LOCK_RANGE,
+        CommandRefusal::OtherDialect => NtStatus::USER_SESSION_DELETED,
+        CommandRefusal::InvalidLockRange => NtStatus::INVALID_LOCK_RANGE,
     }
 }
 
 /// Status of a request whose operation the storage did not carry out.
-pub fn of_vfs(error: &VfsError) -> NtStatus {
+pub fn from_vfs_error(error: &VfsError) -> NtStatus {
     match error {
         VfsError::NotFound => NtStatus::OBJECT_NAME_NOT_FOUND,
         VfsError::PathNotFound => NtStatus::OBJECT_PATH_NOT_FOUND,
@@ -60,7 +60,7 @@ pub fn of_vfs(error: &VfsError) -> NtStatus {
         VfsError::IsADirectory => NtStatus::FILE_IS_A_DIRECTORY,
         VfsError::DirectoryNotEmpty => NtStatus::DIRECTORY_NOT_EMPTY,
         VfsError::IntoItself => NtStatus::ACCESS_DENIED,
-        VfsError::InvalidName(refusal) => of_name_refusal(*refusal),
+        VfsError::InvalidName(refusal) => from_name_refusal(*refusal),
         VfsError::InvalidPath => NtStatus::OBJECT_PATH_SYNTAX_BAD,
         // Internal: an append that gets this error reads the new end of the file and tries again.
         VfsError::EndMoved => NtStatus::FILE_NOT_AVAILABLE,
@@ -86,12 +86,12 @@ pub fn of_vfs(error: &VfsError) -> NtStatus {
 }
 
 /// Status of a request with an invalid name.
-pub fn of_name_refusal(refusal: NameRefusal) -> NtStatus {
+pub fn from_name_refusal(refusal: NameError) -> NtStatus {
     match refusal {
-        NameRefusal::Reserved => NtStatus::ACCESS_DENIED,
+        NameError::Reserved => NtStatus::ACCESS_DENIED,
         // Linux clients take OBJECT_NAME_INVALID for a missing file.
-        NameRefusal::TooLong => NtStatus::NAME_TOO_LONG,
-        NameRefusal::Empty | NameRefusal::DotName | NameRefusal::ReservedCharacter => {
+        NameError::TooLong => NtStatus::NAME_TOO_LONG,
+        NameError::Empty | NameError::DotName | NameError::ReservedCharacter => {
             NtStatus::OBJECT_NAME_INVALID
         }
     }

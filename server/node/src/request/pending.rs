@@ -1,33 +1,33 @@
 //! State of a request in progress: its interim response and its cancellation ([MS-SMB2] 3.3.4.2,
 //! 3.3.5.16).
 
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 
 /// Shared by the handler, which may wait, and the dispatcher, which responds and cancels.
 #[derive(Debug)]
-pub struct Pending {
+pub struct PendingRequest {
     /// Credits that the request counts as.
     pub charge: u32,
-    waiting: Signal,
-    crowded: Signal,
-    cancelled: Signal,
-    answered: Signal,
+    waiting: OnceSignal,
+    interim_denied: OnceSignal,
+    cancelled: OnceSignal,
+    response_queued: OnceSignal,
 }
 
-impl Pending {
+impl PendingRequest {
     /// State of a request that has just begun and counts as `charge` credits.
-    pub fn new(charge: u32) -> Pending {
-        Pending {
+    pub fn new(charge: u32) -> PendingRequest {
+        PendingRequest {
             charge,
-            waiting: Signal::default(),
-            crowded: Signal::default(),
-            cancelled: Signal::default(),
-            answered: Signal::default(),
+            waiting: OnceSignal::default(),
+            interim_denied: OnceSignal::default(),
+            cancelled: OnceSignal::default(),
+            response_queued: OnceSignal::default(),
         }
     }
 
     /// Announces that the handler is about to wait: the interim response is due now.
-    pub fn will_wait(&self) {
+    pub fn announce_wait(&self) {
         self.waiting.raise();
     }
 
@@ -42,24 +42,24 @@ impl Pending {
     }
 
     /// Denies the request an interim response, because too many requests of its connection wait.
-    pub fn crowd(&self) {
-        self.crowded.raise();
+    pub fn deny_interim_response(&self) {
+        self.interim_denied.raise();
     }
 
     /// Waits until the request is denied an interim response because too many requests of its
     /// connection wait. CHANGE_NOTIFY then fails; other requests continue.
-    pub async fn crowded(&self) {
-        self.crowded.wait().await;
+    pub async fn interim_denied(&self) {
+        self.interim_denied.wait().await;
     }
 
     /// Records that the response is in the connection's outbox.
-    pub fn note_answered(&self) {
-        self.answered.raise();
+    pub fn mark_response_queued(&self) {
+        self.response_queued.raise();
     }
 
     /// Waits until the response is in the connection's outbox.
-    pub async fn answered(&self) {
-        self.answered.wait().await;
+    pub async fn response_queued(&self) {
+        self.response_queued.wait().await;
     }
 
     /// Cancels the request, because of a CANCEL or because its connection was closed.

@@ -9,76 +9,80 @@ use holdfast_proto::rpc::lsarpc::{
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::types::Sid;
 
-use super::Facts;
-use super::channel::Answer;
-use super::principals::{self, Principal};
-use crate::auth::DomainQuestion;
+use super::RpcContext;
+use super::channel::CallResult;
+use super::principals::{self, SecurityPrincipal};
+use crate::auth::DomainQuery;
 
 /// The handle that every client gets. Nothing is stored for it, so that one handle is enough for all.
 const POLICY: PolicyHandle = PolicyHandle(*b"\0\0\0\0holdfast, policy");
 
 /// Returns the encoded results of one call, or what a domain controller must be asked first.
-pub(super) fn answer(opnum: u16, stub: &[u8], facts: &Facts<'_>) -> Result<Answer, FaultStatus> {
+pub(super) fn handle_call(
+    opnum: u16,
+    stub: &[u8],
+    context: &RpcContext<'_>,
+) -> Result<CallResult, FaultStatus> {
     let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    let questions: Vec<DomainQuestion> = match &request {
+    let queries: Vec<DomainQuery> = match &request {
         Request::LookupSids { sids, .. } => {
-            sids.iter().filter_map(|sid| principals::question_of_sid(facts, sid)).collect()
+            sids.iter().filter_map(|sid| principals::query_for_sid(context, sid)).collect()
         }
         Request::LookupNames { names, .. } => {
-            names.iter().filter_map(|name| principals::question_of_name(facts, name)).collect()
+            names.iter().filter_map(|name| principals::query_for_name(context, name)).collect()
         }
         _ => Vec::new(),
     };
-    match questions.is_empty() {
-        true => results(request, facts).map(Answer::Now),
-        false => Ok(Answer::AfterLookUp(questions)),
+    match queries.is_empty() {
+        true => results(request, context).map(CallResult::Ready),
+        false => Ok(CallResult::AfterLookUp(queries)),
     }
 }
 
 /// Returns the encoded results of one call with what is known now.
-pub(super) fn answer_now(
+pub(super) fn handle_call_from_cache(
     opnum: u16,
     stub: &[u8],
-    facts: &Facts<'_>,
+    context: &RpcContext<'_>,
 ) -> Result<Vec<u8>, FaultStatus> {
-    results(Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?, facts)
+    results(Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?, context)
 }
 
-fn results(request: Request, facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> {
+fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {
     match request {
         Request::OpenPolicy => {
             Ok(HandleResponse { policy: POLICY, status: NtStatus::SUCCESS }.encode())
         }
         Request::Close(policy) => {
-            check(policy)?;
+            check_policy_handle(policy)?;
             Ok(HandleResponse { policy: PolicyHandle::NONE, status: NtStatus::SUCCESS }.encode())
         }
         Request::QueryPolicy { policy, class } => {
-            check(policy)?;
-            Ok(QueryPolicyResponse(policy_information(class, facts)).encode())
+            check_policy_handle(policy)?;
+            Ok(QueryPolicyResponse(policy_information(class, context)).encode())
         }
         Request::LookupSids { policy, sids, flags } => {
-            check(policy)?;
-            let mut domains = Domains::default();
-            let names = sids.iter().map(|sid| domains.name_of(facts, sid)).collect();
+            check_policy_handle(policy)?;
+            let mut domains = ReferencedDomains::default();
+            let names = sids.iter().map(|sid| domains.name_of(context, sid)).collect();
             Ok(LookupSidsResponse { domains: domains.0, names, flags }.encode())
         }
         Request::LookupNames { policy, names, form } => {
-            check(policy)?;
-            let mut domains = Domains::default();
-            let sids = names.iter().map(|name| domains.sid_of(facts, name)).collect();
+            check_policy_handle(policy)?;
+            let mut domains = ReferencedDomains::default();
+            let sids = names.iter().map(|name| domains.sid_of(context, name)).collect();
             Ok(LookupNamesResponse { domains: domains.0, sids, form }.encode())
         }
         Request::Unknown(_) => Err(FaultStatus::OP_RANGE_ERROR),
     }
 }
 
-fn check(policy: PolicyHandle) -> Result<(), FaultStatus> {
+fn check_policy_handle(policy: PolicyHandle) -> Result<(), FaultStatus> {
     if policy == POLICY { Ok(()) } else { Err(FaultStatus::CONTEXT_MISMATCH) }
 }
 
-fn policy_information(class: u16, facts: &Facts<'_>) -> Result<PolicyInformation, NtStatus> {
-    let domain = principals::own_domain(facts);
+fn policy_information(class: u16, context: &RpcContext<'_>) -> Result<PolicyInformation, NtStatus> {
+    let domain = principals::own_domain(context);
     match class {
         // A server without a domain is a workgroup of its own, as in wkssvc.
         PolicyInformation::PRIMARY_DOMAIN => {
@@ -91,9 +95,9 @@ fn policy_information(class: u16, facts: &Facts<'_>) -> Result<PolicyInformation
 
 /// The domains to which a response refers.
 #[derive(Default)]
-struct Domains(Vec<Domain>);
+struct ReferencedDomains(Vec<Domain>);
 
-impl Domains {
+impl ReferencedDomains {
     fn index(&mut self, domain: Domain) -> u32 {
         let at = self.0.iter().position(|known| *known == domain).unwrap_or_else(|| {
             self.0.push(domain);
@@ -102,9 +106,9 @@ impl Domains {
         at as u32
     }
 
-    fn name_of(&mut self, facts: &Facts<'_>, sid: &Sid) -> TranslatedName {
-        match principals::by_sid(facts, sid) {
-            Some(Principal { used_for, name, domain, .. }) => {
+    fn name_of(&mut self, context: &RpcContext<'_>, sid: &Sid) -> TranslatedName {
+        match principals::by_sid(context, sid) {
+            Some(SecurityPrincipal { used_for, name, domain, .. }) => {
                 TranslatedName { used_for, name, domain: Some(self.index(domain)) }
             }
             // [MS-LSAT] 3.1.4.9: the SID as text.
@@ -114,9 +118,9 @@ impl Domains {
         }
     }
 
-    fn sid_of(&mut self, facts: &Facts<'_>, name: &str) -> TranslatedSid {
-        match principals::by_name(facts, name) {
-            Some(Principal { sid, used_for, domain, .. }) => {
+    fn sid_of(&mut self, context: &RpcContext<'_>, name: &str) -> TranslatedSid {
+        match principals::by_name(context, name) {
+            Some(SecurityPrincipal { sid, used_for, domain, .. }) => {
                 TranslatedSid { used_for, sid: Some(sid), domain: Some(self.index(domain)) }
             }
             None => TranslatedSid { used_for: SidUse::UNKNOWN, sid: None, domain: None },
@@ -130,14 +134,14 @@ mod tests {
     use holdfast_proto::types::{FileTime, Guid, SessionId};
 
     use super::*;
-    use crate::access::Token;
+    use crate::access::AccessToken;
     use crate::ports::Cluster;
     use crate::server_identity::ServerIdentity;
-    use crate::testing::{LocalCluster, USER};
+    use crate::testing::{SingleNodeCluster, USER};
 
     #[test]
     fn users_and_well_known_sids_are_translated_both_ways() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         let settings = UserSettings {
             name: USER.to_owned(),
             nt_hash: [0; 16],
@@ -146,13 +150,13 @@ mod tests {
         };
         cluster.apply(Command::PutUser { settings, replace: false });
         let state = cluster.state();
-        let identity = ServerIdentity::of(&state).expect("a cluster");
+        let identity = ServerIdentity::from_state(&state).expect("a cluster");
         let nobody = Sid::new(5, &[7]);
-        let caller = Token::new(&nobody, &[]);
+        let caller = AccessToken::new(&nobody, &[]);
         let now = FileTime::default();
         let domain_names = None;
-        let facts = Facts { state: &state, identity: &identity, caller, now, domain_names };
-        let own = principals::own_domain(&facts);
+        let context = RpcContext { state: &state, identity: &identity, caller, now, domain_names };
+        let own = principals::own_domain(&context);
         let qualified = format!(r"{}\ALICE", own.name.to_lowercase());
         let at = format!("alice@{}", identity.names.dns);
         for (name, domain, full) in [
@@ -163,30 +167,30 @@ mod tests {
             (r"BUILTIN\users", "BUILTIN", "Users"),
             (r"nt authority\system", "NT AUTHORITY", "SYSTEM"),
         ] {
-            let mut domains = Domains::default();
-            let sid = domains.sid_of(&facts, name).sid.expect(name);
-            let told = domains.name_of(&facts, &sid);
-            assert_eq!((&*told.name, told.domain), (full, Some(0)));
+            let mut domains = ReferencedDomains::default();
+            let sid = domains.sid_of(&context, name).sid.expect(name);
+            let translated = domains.name_of(&context, &sid);
+            assert_eq!((&*translated.name, translated.domain), (full, Some(0)));
             assert_eq!((domains.0.len(), &*domains.0[0].name), (1, domain));
         }
-        let mut domains = Domains::default();
+        let mut domains = ReferencedDomains::default();
         for unknown in ["bob", r"elsewhere\alice", "", r"BUILTIN\alice"] {
-            assert_eq!(domains.sid_of(&facts, unknown).used_for, SidUse::UNKNOWN, "{unknown}");
+            assert_eq!(domains.sid_of(&context, unknown).used_for, SidUse::UNKNOWN, "{unknown}");
         }
         let stranger = Sid::new(5, &[21, 1, 2, 3, 4]);
-        assert_eq!(domains.name_of(&facts, &stranger).name, "S-1-5-21-1-2-3-4");
+        assert_eq!(domains.name_of(&context, &stranger).name, "S-1-5-21-1-2-3-4");
         assert!(domains.0.is_empty());
     }
 
     #[test]
     fn domain_users_who_have_logged_on_have_the_name_of_their_domain() {
-        let cluster = LocalCluster::new();
+        let cluster = SingleNodeCluster::new();
         cluster.apply(Command::SetDomain { settings: Some(DomainSettings::default()) });
         let sid = Sid::new(5, &[21, 7, 8, 9, 1104]);
         let name = "EXAMPLE\\a\"<b>'";
-        let life = cluster.life();
+        let incarnation = cluster.incarnation();
         cluster.apply(Command::LogOn {
-            life,
+            incarnation,
             session: SessionId::new(cluster.session_prefix(), 1),
             user: name.to_owned(),
             client_guid: Guid([1; 16]),
@@ -195,17 +199,17 @@ mod tests {
             domain_sid: Some(sid.clone()),
         });
         let state = cluster.state();
-        let identity = ServerIdentity::of(&state).expect("a cluster");
+        let identity = ServerIdentity::from_state(&state).expect("a cluster");
         let nobody = Sid::new(5, &[7]);
-        let caller = Token::new(&nobody, &[]);
+        let caller = AccessToken::new(&nobody, &[]);
         let now = FileTime::default();
         let domain_names = None;
-        let facts = Facts { state: &state, identity: &identity, caller, now, domain_names };
-        let mut domains = Domains::default();
-        assert_eq!(domains.name_of(&facts, &sid).name, "a\"<b>'");
+        let context = RpcContext { state: &state, identity: &identity, caller, now, domain_names };
+        let mut domains = ReferencedDomains::default();
+        assert_eq!(domains.name_of(&context, &sid).name, "a\"<b>'");
         let expected = Domain { name: "EXAMPLE".to_owned(), sid: Sid::new(5, &[21, 7, 8, 9]) };
         assert_eq!(domains.0, [expected]);
-        assert_eq!(domains.sid_of(&facts, &name.to_lowercase()).sid, Some(sid));
-        assert_eq!(domains.sid_of(&facts, "OTHER\\a\"<b>'").sid, None);
+        assert_eq!(domains.sid_of(&context, &name.to_lowercase()).sid, Some(sid));
+        assert_eq!(domains.sid_of(&context, "OTHER\\a\"<b>'").sid, None);
     }
 }

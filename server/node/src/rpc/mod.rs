@@ -14,11 +14,11 @@ use holdfast_proto::rpc::SyntaxId;
 use holdfast_proto::types::{FileTime, OpenId};
 use parking_lot::Mutex;
 
-use channel::Channel;
-use holdfast_cluster::state::State;
+use channel::PipeChannel;
+use holdfast_cluster::state::ClusterState;
 
-use crate::access::Token;
-use crate::auth::DomainNames;
+use crate::access::AccessToken;
+use crate::auth::DomainNameCache;
 use crate::server_identity::ServerIdentity;
 
 /// The share of named pipes, which every server has.
@@ -33,49 +33,49 @@ pub struct PipeOpen {
     pub persistent: OpenId,
     /// The tree connect to IPC$.
     pub tree: u32,
-    pub channel: Mutex<Channel>,
+    pub channel: Mutex<PipeChannel>,
 }
 
 /// A service that can be opened by name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Service {
+pub enum PipeService {
     Lsarpc,
     Srvsvc,
     Wkssvc,
 }
 
-impl Service {
+impl PipeService {
     /// Finds a service by the name of its pipe, without case, and with or without a leading separator.
-    pub fn by_name(name: &str) -> Option<Service> {
+    pub fn by_name(name: &str) -> Option<PipeService> {
         let name = name.strip_prefix('\\').unwrap_or(name);
-        let all = [Service::Lsarpc, Service::Srvsvc, Service::Wkssvc];
+        let all = [PipeService::Lsarpc, PipeService::Srvsvc, PipeService::Wkssvc];
         all.into_iter().find(|service| service.name().eq_ignore_ascii_case(name))
     }
 
     fn name(self) -> &'static str {
         match self {
-            Service::Lsarpc => "lsarpc",
-            Service::Srvsvc => "srvsvc",
-            Service::Wkssvc => "wkssvc",
+            PipeService::Lsarpc => "lsarpc",
+            PipeService::Srvsvc => "srvsvc",
+            PipeService::Wkssvc => "wkssvc",
         }
     }
 
     fn interface(self) -> SyntaxId {
         match self {
-            Service::Lsarpc => holdfast_proto::rpc::lsarpc::INTERFACE,
-            Service::Srvsvc => holdfast_proto::rpc::srvsvc::INTERFACE,
-            Service::Wkssvc => holdfast_proto::rpc::wkssvc::INTERFACE,
+            PipeService::Lsarpc => holdfast_proto::rpc::lsarpc::INTERFACE,
+            PipeService::Srvsvc => holdfast_proto::rpc::srvsvc::INTERFACE,
+            PipeService::Wkssvc => holdfast_proto::rpc::wkssvc::INTERFACE,
         }
     }
 }
 
 /// Data on which the services base their responses.
-pub struct Facts<'a> {
-    pub state: &'a State,
+pub struct RpcContext<'a> {
+    pub state: &'a ClusterState,
     pub identity: &'a ServerIdentity,
     /// The user who makes the call.
-    pub caller: Token<'a>,
+    pub caller: AccessToken<'a>,
     pub now: FileTime,
     /// Users and groups of the cluster's domain. None if it is in no domain.
-    pub domain_names: Option<&'a DomainNames>,
+    pub domain_names: Option<&'a DomainNameCache>,
 }

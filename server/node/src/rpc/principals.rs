@@ -5,17 +5,17 @@ use holdfast_cluster::state::{GroupRecord, UserRecord};
 use holdfast_proto::rpc::lsarpc::{Domain, SidUse};
 use holdfast_proto::types::{FoldedName, Sid};
 
-use super::Facts;
-use crate::auth::{DomainPrincipal, DomainQuestion, sid_of, sid_of_group, user_sid};
+use super::RpcContext;
+use crate::auth::{DomainPrincipal, DomainQuery, cluster_sid, sid_of_group, sid_of_user};
 
 /// Last part of the SID of the group that contains all users of the cluster, as in [`crate::access::Token`].
 const USERS_GROUP: u32 = 513;
 
 /// Domain, authority, further parts of the domain's SID, last part of the SID, type and name.
-type Known = (&'static str, u64, &'static [u32], u32, SidUse, &'static str);
+type WellKnownPrincipal = (&'static str, u64, &'static [u32], u32, SidUse, &'static str);
 
 /// Users and groups that are the same on every machine.
-const KNOWN: [Known; 12] = [
+const WELL_KNOWN_PRINCIPALS: [WellKnownPrincipal; 12] = [
     ("", 1, &[], 0, SidUse::WELL_KNOWN_GROUP, "Everyone"),
     ("", 3, &[], 0, SidUse::WELL_KNOWN_GROUP, "CREATOR OWNER"),
     ("", 3, &[], 1, SidUse::WELL_KNOWN_GROUP, "CREATOR GROUP"),
@@ -32,7 +32,7 @@ const KNOWN: [Known; 12] = [
 
 /// A user or a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Principal {
+pub struct SecurityPrincipal {
     pub sid: Sid,
     pub used_for: SidUse,
     pub name: String,
@@ -40,21 +40,21 @@ pub struct Principal {
 }
 
 /// The domain of the cluster's own users.
-pub(super) fn own_domain(facts: &Facts<'_>) -> Domain {
-    let mut sid = user_sid(facts.identity.cluster_id, 0);
+pub(super) fn own_domain(context: &RpcContext<'_>) -> Domain {
+    let mut sid = cluster_sid(context.identity.cluster_id, 0);
     sid.sub_authorities.pop();
-    Domain { name: facts.identity.names.netbios.clone(), sid }
+    Domain { name: context.identity.names.netbios.clone(), sid }
 }
 
 /// Finds the user or group with this SID.
-pub fn by_sid(facts: &Facts<'_>, sid: &Sid) -> Option<Principal> {
-    let own = own_domain(facts);
-    let has_it = |user: &&UserRecord| user.settings.sid.as_ref() == Some(sid);
-    if let Some(user) = facts.state.users().find(has_it) {
-        return Some(of_user(facts, user));
+pub fn by_sid(context: &RpcContext<'_>, sid: &Sid) -> Option<SecurityPrincipal> {
+    let own = own_domain(context);
+    let matches = |user: &&UserRecord| user.settings.sid.as_ref() == Some(sid);
+    if let Some(user) = context.state.users().find(matches) {
+        return Some(of_user(context, user));
     }
-    if let Some(group) = facts.state.groups().find(|group| group.sid.as_ref() == Some(sid)) {
-        return Some(of_group(facts, group));
+    if let Some(group) = context.state.groups().find(|group| group.sid.as_ref() == Some(sid)) {
+        return Some(of_group(context, group));
     }
     if let Some((rid, domain)) = sid.sub_authorities.split_last()
         && (sid.authority, domain) == (own.sid.authority, &*own.sid.sub_authorities)
@@ -62,50 +62,50 @@ pub fn by_sid(facts: &Facts<'_>, sid: &Sid) -> Option<Principal> {
         if *rid == USERS_GROUP {
             return Some(users_group(own));
         }
-        if let Some(group) = facts.state.groups().find(|group| group.rid == *rid) {
-            return Some(of_group(facts, group));
+        if let Some(group) = context.state.groups().find(|group| group.rid == *rid) {
+            return Some(of_group(context, group));
         }
-        let has_it = |user: &&UserRecord| user.rid == *rid && user.settings.sid.is_none();
-        return facts.state.users().find(has_it).map(|user| of_user(facts, user));
+        let matches = |user: &&UserRecord| user.rid == *rid && user.settings.sid.is_none();
+        return context.state.users().find(matches).map(|user| of_user(context, user));
     }
-    if let Some(name) = facts.state.domain_user(sid) {
+    if let Some(name) = context.state.domain_user(sid) {
         return Some(of_domain_user(sid, name));
     }
     let found = known().find(|principal| principal.sid == *sid);
-    found.or_else(|| in_domain(facts, &DomainQuestion::Sid(sid.clone())))
+    found.or_else(|| from_domain_cache(context, &DomainQuery::Sid(sid.clone())))
 }
 
 /// The question for a domain controller about a SID that is unknown here. None if it is answered, or no SID of a domain.
-pub fn question_of_sid(facts: &Facts<'_>, sid: &Sid) -> Option<DomainQuestion> {
+pub fn query_for_sid(context: &RpcContext<'_>, sid: &Sid) -> Option<DomainQuery> {
     let is_of_domain = sid.authority == 5 && matches!(sid.sub_authorities[..], [21, _, _, _, _]);
-    let is_own = sid.parent() == Some(own_domain(facts).sid);
-    if !is_of_domain || is_own || by_sid(facts, sid).is_some() {
+    let is_own = sid.parent() == Some(own_domain(context).sid);
+    if !is_of_domain || is_own || by_sid(context, sid).is_some() {
         return None;
     }
-    unanswered(facts, DomainQuestion::Sid(sid.clone()))
+    if_uncached(context, DomainQuery::Sid(sid.clone()))
 }
 
 /// The question for a domain controller about a name that is unknown here. None if it is answered, or has no domain.
-pub fn question_of_name(facts: &Facts<'_>, name: &str) -> Option<DomainQuestion> {
+pub fn query_for_name(context: &RpcContext<'_>, name: &str) -> Option<DomainQuery> {
     let (domain, name) = parts(name);
     let domain = domain.filter(|domain| !domain.is_empty() && !name.is_empty())?;
-    let own = &facts.identity.names;
+    let own = &context.identity.names;
     let is_own = [&own.netbios, &own.dns].into_iter().any(|own| own.eq_ignore_ascii_case(domain));
-    if is_own || by_name(facts, &format!(r"{domain}\{name}")).is_some() {
+    if is_own || by_name(context, &format!(r"{domain}\{name}")).is_some() {
         return None;
     }
-    unanswered(facts, DomainQuestion::name(domain, name))
+    if_uncached(context, DomainQuery::name(domain, name))
 }
 
-fn unanswered(facts: &Facts<'_>, question: DomainQuestion) -> Option<DomainQuestion> {
-    facts.domain_names?.known(&question).is_none().then_some(question)
+fn if_uncached(context: &RpcContext<'_>, query: DomainQuery) -> Option<DomainQuery> {
+    context.domain_names?.cached(&query).is_none().then_some(query)
 }
 
 /// Finds what a domain controller has answered.
-fn in_domain(facts: &Facts<'_>, question: &DomainQuestion) -> Option<Principal> {
-    let DomainPrincipal { sid, kind, domain, name } = facts.domain_names?.known(question)??;
+fn from_domain_cache(context: &RpcContext<'_>, query: &DomainQuery) -> Option<SecurityPrincipal> {
+    let DomainPrincipal { sid, kind, domain, name } = context.domain_names?.cached(query)??;
     let domain = Domain { name: domain, sid: sid.parent()? };
-    Some(Principal { sid, used_for: kind, name, domain })
+    Some(SecurityPrincipal { sid, used_for: kind, name, domain })
 }
 
 /// Splits a name from its domain, which is before it (`FILES\jane`), after it (`jane@files`) or missing.
@@ -118,76 +118,78 @@ fn parts(name: &str) -> (Option<&str>, &str) {
 }
 
 /// Finds the user or group with this name, with or without its domain. Users come first.
-pub fn by_name(facts: &Facts<'_>, name: &str) -> Option<Principal> {
+pub fn by_name(context: &RpcContext<'_>, name: &str) -> Option<SecurityPrincipal> {
     let (domain, name) = parts(name);
-    let own = own_domain(facts);
-    let is_meant = |known: &str| domain.is_none_or(|domain| known.eq_ignore_ascii_case(domain));
-    if is_meant(&own.name) || is_meant(&facts.identity.names.dns) {
-        if let Some(user) = facts.state.user_by_name(name) {
-            return Some(of_user(facts, user));
+    let own = own_domain(context);
+    let matches_domain =
+        |known: &str| domain.is_none_or(|domain| known.eq_ignore_ascii_case(domain));
+    if matches_domain(&own.name) || matches_domain(&context.identity.names.dns) {
+        if let Some(user) = context.state.user_by_name(name) {
+            return Some(of_user(context, user));
         }
-        if let Some(group) = facts.state.group_by_name(name) {
-            return Some(of_group(facts, group));
+        if let Some(group) = context.state.group_by_name(name) {
+            return Some(of_group(context, group));
         }
         let group = users_group(own);
         if group.name.eq_ignore_ascii_case(name) {
             return Some(group);
         }
     }
-    let of_domain = domain.and_then(|domain| domain_user(facts, domain, name));
-    let is_known =
-        |known: &Principal| known.name.eq_ignore_ascii_case(name) && is_meant(&known.domain.name);
+    let of_domain = domain.and_then(|domain| domain_user(context, domain, name));
+    let is_known = |known: &SecurityPrincipal| {
+        known.name.eq_ignore_ascii_case(name) && matches_domain(&known.domain.name)
+    };
     let found = of_domain.or_else(|| known().find(is_known));
-    found.or_else(|| in_domain(facts, &DomainQuestion::name(domain?, name)))
+    found.or_else(|| from_domain_cache(context, &DomainQuery::name(domain?, name)))
 }
 
 /// Finds a domain user who has logged on.
-fn domain_user(facts: &Facts<'_>, domain: &str, name: &str) -> Option<Principal> {
-    let wanted = FoldedName::new(&format!(r"{domain}\{name}"));
-    let (sid, name) = facts.state.domain_users().find(|(_, known)| {
+fn domain_user(context: &RpcContext<'_>, domain: &str, name: &str) -> Option<SecurityPrincipal> {
+    let requested = FoldedName::new(&format!(r"{domain}\{name}"));
+    let (sid, name) = context.state.domain_users().find(|(_, known)| {
         // Most names differ in length already.
-        known.len() == wanted.as_str().len() && FoldedName::new(known) == wanted
+        known.len() == requested.as_str().len() && FoldedName::new(known) == requested
     })?;
     Some(of_domain_user(sid, name))
 }
 
-fn of_domain_user(sid: &Sid, full_name: &str) -> Principal {
+fn of_domain_user(sid: &Sid, full_name: &str) -> SecurityPrincipal {
     let (domain, name) = full_name.split_once('\\').unwrap_or(("", full_name));
     let mut domain = Domain { name: domain.to_owned(), sid: sid.clone() };
     domain.sid.sub_authorities.pop();
-    Principal { sid: sid.clone(), used_for: SidUse::USER, name: name.to_owned(), domain }
+    SecurityPrincipal { sid: sid.clone(), used_for: SidUse::USER, name: name.to_owned(), domain }
 }
 
 /// The user's SID may be of another domain. The name of that domain is unknown, so that of the cluster is used.
-fn of_user(facts: &Facts<'_>, user: &UserRecord) -> Principal {
-    let sid = sid_of(facts.identity.cluster_id, user);
-    let mut domain = own_domain(facts);
+fn of_user(context: &RpcContext<'_>, user: &UserRecord) -> SecurityPrincipal {
+    let sid = sid_of_user(context.identity.cluster_id, user);
+    let mut domain = own_domain(context);
     domain.sid = Sid { sub_authorities: sid.sub_authorities.clone(), ..sid.clone() };
     domain.sid.sub_authorities.pop();
-    Principal { sid, used_for: SidUse::USER, name: user.settings.name.clone(), domain }
+    SecurityPrincipal { sid, used_for: SidUse::USER, name: user.settings.name.clone(), domain }
 }
 
 /// The group's SID may be of another domain, like that of a user.
-fn of_group(facts: &Facts<'_>, group: &GroupRecord) -> Principal {
-    let sid = sid_of_group(facts.identity.cluster_id, group);
-    let own = own_domain(facts);
+fn of_group(context: &RpcContext<'_>, group: &GroupRecord) -> SecurityPrincipal {
+    let sid = sid_of_group(context.identity.cluster_id, group);
+    let own = own_domain(context);
     let domain = Domain { sid: sid.parent().unwrap_or(own.sid), name: own.name };
-    Principal { sid, used_for: SidUse::ALIAS, name: group.name.clone(), domain }
+    SecurityPrincipal { sid, used_for: SidUse::ALIAS, name: group.name.clone(), domain }
 }
 
-fn users_group(own: Domain) -> Principal {
+fn users_group(own: Domain) -> SecurityPrincipal {
     principal(own, USERS_GROUP, SidUse::GROUP, "Domain Users")
 }
 
-fn known() -> impl Iterator<Item = Principal> {
-    KNOWN.iter().map(|(domain, authority, parts, last, used_for, name)| {
+fn known() -> impl Iterator<Item = SecurityPrincipal> {
+    WELL_KNOWN_PRINCIPALS.iter().map(|(domain, authority, parts, last, used_for, name)| {
         let domain = Domain { name: (*domain).to_owned(), sid: Sid::new(*authority, parts) };
         principal(domain, *last, *used_for, name)
     })
 }
 
-fn principal(domain: Domain, last: u32, used_for: SidUse, name: &str) -> Principal {
+fn principal(domain: Domain, last: u32, used_for: SidUse, name: &str) -> SecurityPrincipal {
     let mut sid = domain.sid.clone();
     sid.sub_authorities.push(last);
-    Principal { sid, used_for, name: name.to_owned(), domain }
+    SecurityPrincipal { sid, used_for, name: name.to_owned(), domain }
 }

@@ -11,32 +11,36 @@ use holdfast_proto::rpc::srvsvc::{
 };
 use holdfast_proto::types::AccessMask;
 
-use super::channel::Answer;
-use super::{Facts, IPC_SHARE, open_files};
+use super::channel::CallResult;
+use super::{IPC_SHARE, RpcContext, open_files};
 use crate::access;
 
 /// Version that the server reports. Samba reports the same one.
 pub(super) const VERSION: (u32, u32) = (6, 1);
 
 /// Returns the encoded results of one call, or the open that must be closed first.
-pub(super) fn answer(opnum: u16, stub: &[u8], facts: &Facts<'_>) -> Result<Answer, FaultStatus> {
+pub(super) fn handle_call(
+    opnum: u16,
+    stub: &[u8],
+    context: &RpcContext<'_>,
+) -> Result<CallResult, FaultStatus> {
     let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
     if let Request::FileClose(FileCloseRequest { file_id, .. }) = request {
-        return Ok(match open_files::to_close(file_id, facts) {
-            Ok(open) => Answer::AfterClose(open),
-            Err(status) => Answer::Now(file_closed(status)),
+        return Ok(match open_files::find_open_to_close(file_id, context) {
+            Ok(open) => CallResult::AfterClose(open),
+            Err(status) => CallResult::Ready(file_closed(status)),
         });
     }
-    results(request, facts).map(Answer::Now)
+    results(request, context).map(CallResult::Ready)
 }
 
-fn results(request: Request, facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> {
+fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {
     match request {
-        Request::FileEnum(request) => Ok(open_files::enumerate(&request, facts).encode()),
-        Request::RemoteTod => Ok(time_of_day(facts.now)),
-        Request::ShareEnum(request) => Ok(share_enum(&request, facts).encode()),
+        Request::FileEnum(request) => Ok(open_files::enumerate(&request, context).encode()),
+        Request::RemoteTod => Ok(time_of_day(context.now)),
+        Request::ShareEnum(request) => Ok(share_enum(&request, context).encode()),
         Request::ShareGetInfo(request) => {
-            let found = shares(facts)
+            let found = shares(context)
                 .into_iter()
                 .find(|share| share.name.eq_ignore_ascii_case(&request.net_name));
             let share = match found {
@@ -50,7 +54,7 @@ fn results(request: Request, facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> 
         }
         Request::ServerGetInfo(request) => {
             let info = ServerInfo {
-                name: facts.identity.names.netbios.clone(),
+                name: context.identity.names.netbios.clone(),
                 version_major: VERSION.0,
                 version_minor: VERSION.1,
                 server_type: ServerType::WORKSTATION
@@ -65,7 +69,7 @@ fn results(request: Request, facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> 
     }
 }
 
-fn share_enum(request: &ShareEnumRequest, facts: &Facts<'_>) -> ShareEnumResponse {
+fn share_enum(request: &ShareEnumRequest, context: &RpcContext<'_>) -> ShareEnumResponse {
     let level = request.level;
     if !ShareEnumResponse::supports(level) {
         return ShareEnumResponse {
@@ -76,8 +80,8 @@ fn share_enum(request: &ShareEnumRequest, facts: &Facts<'_>) -> ShareEnumRespons
             status: NetStatus::INVALID_LEVEL,
         };
     }
-    let begin = request.resume_handle.unwrap_or(0) as usize;
-    let shares: Vec<_> = shares(facts).into_iter().skip(begin).collect();
+    let start = request.resume_handle.unwrap_or(0) as usize;
+    let shares: Vec<_> = shares(context).into_iter().skip(start).collect();
     ShareEnumResponse {
         level,
         total_entries: u32::try_from(shares.len()).unwrap_or(u32::MAX),
@@ -89,7 +93,7 @@ fn share_enum(request: &ShareEnumRequest, facts: &Facts<'_>) -> ShareEnumRespons
 }
 
 /// The shares that the caller may use in the order of their names, IPC$ last.
-fn shares(facts: &Facts<'_>) -> Vec<ShareInfo> {
+fn shares(context: &RpcContext<'_>) -> Vec<ShareInfo> {
     let ipc = ShareInfo {
         name: IPC_SHARE.to_owned(),
         share_type: ShareType::IPC | ShareType::SPECIAL,
@@ -99,11 +103,11 @@ fn shares(facts: &Facts<'_>) -> Vec<ShareInfo> {
         path: String::new(),
         flags: Share1005Flags::NONE,
     };
-    let available = |share: &ShareSettings| facts.state.is_available(share);
+    let available = |share: &ShareSettings| context.state.is_continuously_available(share);
     let may_use = |share: &&ShareRecord| {
-        access::granted_by_share(&share.access, facts.caller) != AccessMask::NONE
+        access::granted_by_share(&share.access, context.caller) != AccessMask::NONE
     };
-    let shares = facts.state.shares().filter(may_use).map(|share| &share.settings);
+    let shares = context.state.shares().filter(may_use).map(|share| &share.settings);
     shares.map(|share| info(share, available(share))).chain([ipc]).collect()
 }
 

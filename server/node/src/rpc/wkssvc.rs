@@ -3,14 +3,18 @@
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::wkssvc::{Request, WkstaGetInfoResponse, WkstaInfo};
 
-use super::Facts;
+use super::RpcContext;
 use super::srvsvc::VERSION;
 
 /// Returns the encoded results of one call.
-pub(super) fn answer(opnum: u16, stub: &[u8], facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> {
+pub(super) fn handle_call(
+    opnum: u16,
+    stub: &[u8],
+    context: &RpcContext<'_>,
+) -> Result<Vec<u8>, FaultStatus> {
     match Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)? {
         Request::WkstaGetInfo(request) => {
-            let netbios = &facts.identity.names.netbios;
+            let netbios = &context.identity.names.netbios;
             let info = WkstaInfo {
                 computer_name: netbios.clone(),
                 // A server without a domain is a workgroup of its own.

@@ -9,11 +9,11 @@ use holdfast_cluster::sometimes;
 
 /// The request's sequence is older than the open's, or earlier requests are still in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Outdated;
+pub struct OutdatedSequenceError;
 
 /// The channel sequence of an open, and its numbers of outstanding requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ChannelGauges {
+pub struct ChannelSequenceState {
     sequence: u16,
     /// OutstandingRequestCount.
     current: u32,
@@ -21,19 +21,19 @@ pub struct ChannelGauges {
     previous: u32,
 }
 
-/// Receipt of a counted request. It is returned to [`ChannelGauges::leave`] when the response is
+/// Receipt of a counted request. It is returned to [`ChannelSequenceState::leave`] when the response is
 /// sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use = "a counted request has to be taken off again"]
-pub struct Counted {
+pub struct OutstandingRequest {
     sequence: u16,
 }
 
-impl ChannelGauges {
+impl ChannelSequenceState {
     /// Counts for an open that was just created or reconnected: the sequence of its CREATE, and no
     /// requests.
-    pub fn new(sequence: u16) -> ChannelGauges {
-        ChannelGauges { sequence, current: 0, previous: 0 }
+    pub fn new(sequence: u16) -> ChannelSequenceState {
+        ChannelSequenceState { sequence, current: 0, previous: 0 }
     }
 
     /// Open.ChannelSequence.
@@ -41,17 +41,17 @@ impl ChannelGauges {
         self.sequence
     }
 
-    /// Counts a request. `changes` is set for WRITE, SET_INFO and IOCTL, the only ones that are
+    /// Counts a request. `is_modifying` is set for WRITE, SET_INFO and IOCTL, the only ones that are
     /// ever refused. Another request with an outdated sequence runs without being counted.
     pub fn enter(
         &mut self,
         sequence: u16,
         replay: bool,
-        changes: bool,
-    ) -> Result<Option<Counted>, Outdated> {
+        is_modifying: bool,
+    ) -> Result<Option<OutstandingRequest>, OutdatedSequenceError> {
         let ahead = sequence.wrapping_sub(self.sequence);
         if ahead > 0x7FFF {
-            return if changes { Err(Outdated) } else { Ok(None) };
+            return if is_modifying { Err(OutdatedSequenceError) } else { Ok(None) };
         }
         if ahead > 0 {
             self.previous += self.current;
@@ -59,19 +59,19 @@ impl ChannelGauges {
             self.sequence = sequence;
         }
         let is_checked = ahead > 0 || !planted::is(PlantedBug::OneRepeatChecked);
-        if replay && changes && self.previous > 0 && is_checked {
+        if replay && is_modifying && self.previous > 0 && is_checked {
             sometimes!("repeat_comes_before_the_first_has_ended");
-            return Err(Outdated);
+            return Err(OutdatedSequenceError);
         }
         self.current += 1;
-        Ok(Some(Counted { sequence }))
+        Ok(Some(OutstandingRequest { sequence }))
     }
 
     /// Subtracts a counted request.
-    pub fn leave(&mut self, counted: Counted) {
-        let gauge =
-            if counted.sequence == self.sequence { &mut self.current } else { &mut self.previous };
-        *gauge = gauge.saturating_sub(1);
+    pub fn leave(&mut self, request: OutstandingRequest) {
+        let count =
+            if request.sequence == self.sequence { &mut self.current } else { &mut self.previous };
+        *count = count.saturating_sub(1);
     }
 }
 
@@ -81,30 +81,34 @@ mod tests {
 
     #[test]
     fn requests_of_a_lost_channel_count_as_previous() {
-        let mut gauges = ChannelGauges::new(3);
-        let old = gauges.enter(3, false, true).unwrap().unwrap();
-        let new = gauges.enter(4, false, true).unwrap().unwrap();
-        assert_eq!((gauges.current, gauges.previous, gauges.sequence()), (1, 1, 4));
-        assert_eq!(gauges.enter(4, true, true), Err(Outdated), "the first try may still run");
-        gauges.leave(old);
-        assert!(gauges.enter(4, true, true).unwrap().is_some());
-        gauges.leave(new);
-        assert_eq!((gauges.current, gauges.previous), (1, 0));
+        let mut state = ChannelSequenceState::new(3);
+        let old = state.enter(3, false, true).unwrap().unwrap();
+        let new = state.enter(4, false, true).unwrap().unwrap();
+        assert_eq!((state.current, state.previous, state.sequence()), (1, 1, 4));
+        assert_eq!(
+            state.enter(4, true, true),
+            Err(OutdatedSequenceError),
+            "the first try may still run"
+        );
+        state.leave(old);
+        assert!(state.enter(4, true, true).unwrap().is_some());
+        state.leave(new);
+        assert_eq!((state.current, state.previous), (1, 0));
     }
 
     #[test]
     fn outdated_changes_are_refused_and_reads_run_uncounted() {
-        let mut gauges = ChannelGauges::new(5);
-        assert_eq!(gauges.enter(4, false, true), Err(Outdated));
-        assert_eq!(gauges.enter(4, false, false), Ok(None));
-        assert_eq!(gauges, ChannelGauges::new(5));
+        let mut state = ChannelSequenceState::new(5);
+        assert_eq!(state.enter(4, false, true), Err(OutdatedSequenceError));
+        assert_eq!(state.enter(4, false, false), Ok(None));
+        assert_eq!(state, ChannelSequenceState::new(5));
     }
 
     #[test]
     fn the_sequence_wraps() {
-        let mut gauges = ChannelGauges::new(0xFFFF);
-        assert!(gauges.enter(0, false, true).is_ok());
-        assert_eq!(gauges.sequence(), 0);
-        assert_eq!(gauges.enter(0xFFFF, false, true), Err(Outdated));
+        let mut state = ChannelSequenceState::new(0xFFFF);
+        assert!(state.enter(0, false, true).is_ok());
+        assert_eq!(state.sequence(), 0);
+        assert_eq!(state.enter(0xFFFF, false, true), Err(OutdatedSequenceError));
     }
 }

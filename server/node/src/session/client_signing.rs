@@ -16,7 +16,7 @@ pub struct ClientSigning(AtomicU8);
 
 impl ClientSigning {
     /// Records that a request was signed or encrypted, or that the client requires signatures.
-    pub fn note_signed(&self) {
+    pub fn record_signed(&self) {
         self.decide(SIGNS);
     }
 
@@ -32,9 +32,10 @@ impl ClientSigning {
     }
 
     /// Decides the question unless it is decided already. Returns the decision.
-    fn decide(&self, what: u8) -> u8 {
-        let before = self.0.compare_exchange(UNDECIDED, what, Ordering::Relaxed, Ordering::Relaxed);
-        before.map_or_else(|decided| decided, |_| what)
+    fn decide(&self, decision: u8) -> u8 {
+        let before =
+            self.0.compare_exchange(UNDECIDED, decision, Ordering::Relaxed, Ordering::Relaxed);
+        before.map_or_else(|decided| decided, |_| decision)
     }
 }
 
@@ -46,11 +47,11 @@ mod tests {
     fn the_first_request_decides() {
         let signing = ClientSigning::default();
         assert!(!signing.is_unsigned());
-        signing.note_signed();
+        signing.record_signed();
         assert!(!signing.accept_unsigned() && !signing.is_unsigned());
         let signing = ClientSigning::default();
         assert!(signing.accept_unsigned());
-        signing.note_signed();
+        signing.record_signed();
         assert!(signing.accept_unsigned() && signing.is_unsigned());
     }
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, EndHow, OpenRef};
+use holdfast_cluster::command::{Command, OpenRef, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_proto::types::{CompletionFilter, SessionId};
@@ -21,52 +21,53 @@ use crate::request::submit::submit_until_decided;
 /// Ends a session of this node. Returns once the end is in the log, or once this incarnation has
 /// ended itself. The end goes on even if the caller stops waiting. Later callers wait for the first
 /// one.
-pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: EndHow) {
+pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: SessionEndReason) {
     if session.begin_closing() {
-        tokio::spawn(carry_out(Arc::clone(node), Arc::clone(session), how));
+        tokio::spawn(run_session_end(Arc::clone(node), Arc::clone(session), how));
     }
     session.wait_ended().await;
 }
 
 /// Ends a session that may be in the log although its logon has failed.
 pub async fn end_unserved_session(node: Arc<Node>, session: SessionId) {
-    decide(&node, Command::EndSession { session, how: EndHow::ConnectionLost }).await;
+    submit_end(&node, Command::EndSession { session, reason: SessionEndReason::ConnectionLost })
+        .await;
 }
 
-async fn carry_out(node: Arc<Node>, session: Arc<Session>, how: EndHow) {
+async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: SessionEndReason) {
     let node = &node;
     let session = &session;
     for connection in session.connections() {
-        connection.forget_session(session.id);
+        connection.remove_session(session.id);
     }
     let opens = session.file_opens();
-    let lost = teardown::seal(node, &opens).await;
-    drain_arriving(node, session).await;
-    for some in lost.chunks(limits::CLOSES_PER_ENTRY_MAX) {
-        let opens = some.to_vec();
-        let told = decide(node, Command::CloseOpens { session: session.id, opens }).await;
-        finish(node, Vec::new(), told).await;
+    let unsynced = teardown::seal_and_sync(node, &opens).await;
+    drain_unregistered_opens(node, session).await;
+    for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
+        let opens = chunk.to_vec();
+        let outcome = submit_end(node, Command::CloseOpens { session: session.id, opens }).await;
+        release_opens(node, Vec::new(), outcome).await;
     }
-    let told = decide(node, Command::EndSession { session: session.id, how }).await;
-    finish(node, opens, told).await;
+    let outcome = submit_end(node, Command::EndSession { session: session.id, reason }).await;
+    release_opens(node, opens, outcome).await;
     session.clear();
     node.sessions.remove(session.id);
     session.ended.raise();
-    info!(session = %session.id, user = %session.user, ?how, "session ended");
+    info!(session = %session.id, user = %session.user, how = ?reason, "session ended");
 }
 
 /// Seals and drains opens that the log has given to the session but that are not in its table yet.
 /// The end of the session in the log releases them, too. An open that is granted later finds the
 /// session closing, and no operation uses it.
-async fn drain_arriving(node: &Node, session: &Session) {
+async fn drain_unregistered_opens(node: &Node, session: &Session) {
     let state = node.cluster.state();
-    let given = state.session_opens(session.id).filter_map(|open| state.open(open));
-    let given: Vec<OpenRef> = given.map(|open| open.open_ref()).collect();
-    given.iter().for_each(|open| node.gate.seal(*open));
+    let granted = state.session_opens(session.id).filter_map(|open| state.open(open));
+    let granted: Vec<OpenRef> = granted.map(|open| open.open_ref()).collect();
+    granted.iter().for_each(|open| node.gate.seal(*open));
     if planted::is(PlantedBug::NoDrainAtRelease) {
         return;
     }
-    for open in given {
+    for open in granted {
         node.gate.drain_open(open).await;
     }
 }
@@ -81,16 +82,17 @@ pub async fn end_tree(node: &Arc<Node>, session: &Arc<Session>, tree: u32) -> bo
     }
     let opens = session.opens_of_tree(tree);
     if opens.is_empty() {
-        session.forget_opens(tree);
+        session.remove_opens_of_tree(tree);
         return true;
     }
-    teardown::seal(node, &opens).await;
-    for some in opens.chunks(limits::CLOSES_PER_ENTRY_MAX) {
-        let ids = some.iter().map(|open| open.open.open).collect();
-        let told = decide(node, Command::CloseOpens { session: session.id, opens: ids }).await;
-        finish(node, some.to_vec(), told).await;
+    teardown::seal_and_sync(node, &opens).await;
+    for chunk in opens.chunks(limits::CLOSES_PER_ENTRY_MAX) {
+        let ids = chunk.iter().map(|open| open.open_ref.open).collect();
+        let outcome =
+            submit_end(node, Command::CloseOpens { session: session.id, opens: ids }).await;
+        release_opens(node, chunk.to_vec(), outcome).await;
     }
-    session.forget_opens(tree);
+    session.remove_opens_of_tree(tree);
     true
 }
 
@@ -100,25 +102,25 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
     let local = session.and_then(|session| session.file_open(open));
     match &local {
         // Data that may be lost is only logged: no request waits for the result.
-        Some(local) => drop(teardown::seal(node, std::slice::from_ref(local)).await),
+        Some(local) => drop(teardown::seal_and_sync(node, std::slice::from_ref(local)).await),
         None => {
             node.gate.seal(open);
             node.gate.drain_open(open).await;
         }
     }
     if let Some(local) = &local {
-        node.watches.end(std::slice::from_ref(local)).await;
+        node.watches.remove_for_opens(std::slice::from_ref(local)).await;
     }
     // Without the local open it is unknown what was written through it.
-    let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listed());
+    let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listing_stale());
     let changed =
-        local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.take_changed());
-    let told =
-        decide(node, Command::CloseOpen { open, abandoned: false, unchanged, changed }).await;
+        local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.take_changes());
+    let outcome =
+        submit_end(node, Command::CloseOpen { open, abandoned: false, unchanged, changed }).await;
     if let (Some(session), Some(local)) = (session, &local) {
         session.remove_open(local.volatile);
     }
-    let duties = match told {
+    let duties = match outcome {
         Some(Outcome::Closed { duty }) => Vec::from_iter(duty),
         // The end of the session, or a CLOSE, came first.
         Some(_) | None => Vec::new(),
@@ -127,13 +129,13 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
 }
 
 /// An end must not get lost because there is no leader.
-async fn decide(node: &Node, command: Command) -> Option<Outcome> {
+async fn submit_end(node: &Node, command: Command) -> Option<Outcome> {
     submit_until_decided(node, command, "the end of an open").await
 }
 
-async fn finish(node: &Arc<Node>, opens: Vec<Arc<LocalOpen>>, told: Option<Outcome>) {
-    let (detached, duties) = match told {
-        Some(Outcome::Ended { detached, duties }) => (detached, duties),
+async fn release_opens(node: &Arc<Node>, opens: Vec<Arc<LocalOpen>>, outcome: Option<Outcome>) {
+    let (detached, duties) = match outcome {
+        Some(Outcome::OpensEnded { detached, duties }) => (detached, duties),
         // The state does not contain the session any more, so the command has changed nothing.
         Some(_) | None => (Vec::new(), Vec::new()),
     };
@@ -144,7 +146,7 @@ async fn finish(node: &Arc<Node>, opens: Vec<Arc<LocalOpen>>, told: Option<Outco
 mod tests {
     use holdfast_cluster::command::SubmitId;
     use holdfast_cluster::encoding::encode_entry;
-    use holdfast_cluster::state::Entry;
+    use holdfast_cluster::state::CommandEntry;
     use holdfast_proto::types::{Incarnation, NodeId, OpenId, SessionId};
 
     use super::*;
@@ -153,7 +155,7 @@ mod tests {
     fn the_opens_that_one_entry_closes_fit_into_it() {
         let opens = vec![OpenId(u64::MAX); limits::CLOSES_PER_ENTRY_MAX];
         let incarnation = Incarnation(u64::MAX);
-        let entry = Entry {
+        let entry = CommandEntry {
             elapsed_nanos: u64::MAX,
             submit: SubmitId { node: NodeId(u64::MAX), incarnation, sequence: u64::MAX },
             command: Command::CloseOpens { session: SessionId(u64::MAX), opens },

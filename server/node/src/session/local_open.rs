@@ -1,25 +1,25 @@
 //! An open of a file or directory as this node serves it ([MS-SMB2] 3.3.1.10).
 //!
-//! The cluster's state, under [`LocalOpen::open`], contains all that decisions depend on. This
+//! The cluster's state, under [`LocalOpen::open_ref`], contains all that decisions depend on. This
 //! module contains what is needed to serve the open: its descriptor, the granted access, and fields
 //! that requests change.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Durability, OpenRef, Place};
-use holdfast_cluster::signal::Signal;
-use holdfast_cluster::state::State;
+use holdfast_cluster::command::{FileLocation, OpenDurability, OpenRef};
+use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{
     AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, SessionId, ShareId,
 };
-use holdfast_vfs::unix_rights::security_of_share;
-use holdfast_vfs::{Entry, OpenAccess, VolumePath};
+use holdfast_vfs::unix_rights::share_root_descriptor;
+use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::{ChannelGauges, HeldTimes};
-use crate::opens::descriptors::Descriptor;
+use super::{ChannelSequenceState, FrozenTimes};
+use crate::opens::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct LocalOpen {
     /// FileId.Volatile: a number from [`crate::Node::next_volatile`].
     pub volatile: u64,
     /// FileId.Persistent and the generation in which this node holds it.
-    pub open: OpenRef,
+    pub open_ref: OpenRef,
     pub session: SessionId,
     /// TreeId of the tree connect through which the file was opened.
     pub tree: u32,
@@ -37,15 +37,15 @@ pub struct LocalOpen {
     pub root: VolumePath,
     pub file: FileKey,
     /// Used only through [`crate::opens::descriptors`].
-    pub descriptor: Descriptor,
+    pub descriptor: OpenDescriptor,
     /// Only for a transient open: the file's entry at the moment of the open. Queries then need no call to the storage.
-    pub entry: Option<Entry>,
+    pub entry: Option<DirEntry>,
     pub directory: bool,
     /// GrantedAccess.
     pub access: AccessMask,
     /// CreateOptions, including those that the server forces.
     pub create_options: CreateOptions,
-    pub durability: Durability,
+    pub durability: OpenDurability,
     pub create_guid: Option<CreateGuid>,
     /// Key of the lease that the open belongs to.
     pub lease_key: Option<LeaseKey>,
@@ -53,20 +53,20 @@ pub struct LocalOpen {
     /// FILE_WRITE_THROUGH.
     pub stable_writes: bool,
     /// Open.ChannelSequence and the counts of outstanding requests.
-    pub gauges: Mutex<ChannelGauges>,
+    pub channel_sequence: Mutex<ChannelSequenceState>,
     /// Fields that requests change. Never locked across an await.
-    pub state: Mutex<OpenState>,
+    pub state: Mutex<LocalOpenState>,
     /// Lets one QUERY_DIRECTORY run at a time.
-    pub listing: Semaphore,
+    pub listing_lock: Semaphore,
     /// Lets one change run at a time while the open has times to keep.
-    pub timing: Semaphore,
+    pub frozen_times_lock: Semaphore,
     /// Result of the sync after the open was sealed: true if all its writes are stable.
-    pub last_sync: tokio::sync::OnceCell<bool>,
+    pub final_sync: tokio::sync::OnceCell<bool>,
     /// A request has named the open: its client has received the response to the CREATE.
     pub used: AtomicBool,
     /// Raised when the response that gave the open out was queued. Breaks of its lease are sent
     /// after that.
-    pub answered: Signal,
+    pub response_queued: OnceSignal,
 }
 
 impl LocalOpen {
@@ -80,30 +80,30 @@ impl LocalOpen {
         OpenAccess { read, write }
     }
 
-    /// The security descriptor that applies to the file. `found` is the one in the storage.
-    pub fn security(&self, found: Option<Bytes>) -> Option<Bytes> {
-        match self.state.lock().place.path == self.root.as_str() {
-            true => security_of_share(found),
-            false => found,
+    /// The security descriptor that applies to the file. `stored` is the one in the storage.
+    pub fn security(&self, stored: Option<Bytes>) -> Option<Bytes> {
+        match self.state.lock().location.path == self.root.as_str() {
+            true => share_root_descriptor(stored),
+            false => stored,
         }
     }
 
     /// Updates the open's place if a directory above it was renamed while it was open.
-    pub fn follow_directory_renames(&self, state: &State) {
-        let Some(record) = state.open_at(self.open) else { return };
+    pub fn follow_directory_renames(&self, state: &ClusterState) {
+        let Some(record) = state.open_by_ref(self.open_ref) else { return };
         if record.former_path.is_none() {
             return;
         }
-        let place = &mut self.state.lock().place;
+        let location = &mut self.state.lock().location;
         let has_same_name =
-            place.parent == record.place.parent && place.name() == record.place.name();
-        if has_same_name && *place != record.place {
-            *place = record.place.clone();
+            location.parent == record.location.parent && location.name() == record.location.name();
+        if has_same_name && *location != record.location {
+            *location = record.location.clone();
         }
     }
 
     /// Records that a request has named the open.
-    pub fn note_use(&self) {
+    pub fn mark_used(&self) {
         self.used.store(true, Ordering::Relaxed);
     }
 
@@ -115,18 +115,18 @@ impl LocalOpen {
 
 /// Fields of an open that requests change.
 #[derive(Clone, Debug, Default)]
-pub struct OpenState {
+pub struct LocalOpenState {
     /// Place of the file, which a rename changes.
-    pub place: Place,
+    pub location: FileLocation,
     /// FilePositionInformation.
     pub position: u64,
     /// The bits of FileModeInformation that a client can change.
     pub mode: u32,
     /// Times that changes through the open leave alone.
-    pub held_times: HeldTimes,
+    pub frozen_times: FrozenTimes,
     /// Number of extended attributes that the client has read. Open.CurrentEaIndex, which begins
     /// with 1, is one more.
-    pub attributes_told: usize,
+    pub eas_returned: usize,
     /// The directory listing in progress.
     pub search: Option<SearchState>,
 }

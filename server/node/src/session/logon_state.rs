@@ -8,42 +8,46 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 
-use super::Account;
+use super::AccountKind;
 
 /// How long the result of a check is used.
-const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State of the logon of a session's user.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogonState {
-    account: Account,
+    account: AccountKind,
     /// When the ticket expires, by the boot clock.
     expires: Option<Duration>,
     /// The client has reauthenticated anonymously: existing opens continue, but nothing new may
     /// begin.
-    pub(super) nobody: bool,
+    pub(super) is_anonymous: bool,
     expired: bool,
     /// Time of the last check, by the boot clock.
-    checked: Duration,
+    checked_at: Duration,
 }
 
 impl LogonState {
     /// State of a user who has just logged on.
-    pub(super) fn new(account: Account, expires: Option<Duration>, now: Duration) -> LogonState {
-        LogonState { account, expires, nobody: false, expired: false, checked: now }
+    pub(super) fn new(
+        account: AccountKind,
+        expires: Option<Duration>,
+        now: Duration,
+    ) -> LogonState {
+        LogonState { account, expires, is_anonymous: false, expired: false, checked_at: now }
     }
 
     /// The account with which the user logged on.
-    pub(super) fn account(&self) -> Account {
+    pub(super) fn account(&self) -> AccountKind {
         self.account
     }
 
     /// Records a reauthentication of the same user.
     pub(super) fn renew(&mut self, expires: Option<Duration>) {
         self.expires = expires;
-        self.nobody = false;
+        self.is_anonymous = false;
     }
 
     /// True if the user has to authenticate again. Every request asks this; the replicated state is
@@ -52,29 +56,29 @@ impl LogonState {
         &mut self,
         user: &str,
         now: Duration,
-        state: impl FnOnce() -> Arc<State>,
+        state: impl FnOnce() -> Arc<ClusterState>,
     ) -> bool {
-        if now.saturating_sub(self.checked) >= RECHECK {
-            self.expired = self.is_refused(user, &state());
-            self.checked = now;
+        if now.saturating_sub(self.checked_at) >= RECHECK_INTERVAL {
+            self.expired = self.is_account_revoked(user, &state());
+            self.checked_at = now;
         }
         self.expired || self.expires.is_some_and(|end| now >= end)
     }
 
     /// True if the cluster no longer accepts the account, so that no logon can succeed.
-    pub(super) fn is_refused(&self, user: &str, state: &State) -> bool {
+    pub(super) fn is_account_revoked(&self, user: &str, state: &ClusterState) -> bool {
         !self.account.is_valid(user, state)
     }
 }
 
-impl Account {
+impl AccountKind {
     /// True while the cluster accepts the account.
-    fn is_valid(self, user: &str, state: &State) -> bool {
+    fn is_valid(self, user: &str, state: &ClusterState) -> bool {
         match self {
-            Account::Cluster { rid } => state
+            AccountKind::Cluster { rid } => state
                 .user_by_name(user)
                 .is_some_and(|record| record.rid == rid && !record.settings.disabled),
-            Account::Domain => state.domain().is_some(),
+            AccountKind::Domain => state.domain().is_some(),
         }
     }
 }

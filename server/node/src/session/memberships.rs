@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_proto::types::Sid;
 
-use super::NoRoom;
+use super::SessionFullError;
 
 /// The most different sets of groups that one session has in its life.
 const VERSIONS_MAX: usize = 64;
 
 /// The groups that one authentication has named.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Memberships {
+pub(super) struct GroupMemberships {
     pub(super) groups: Vec<Sid>,
     /// Groups to which only entries apply that deny rights.
     pub(super) deny_only: Vec<Sid>,
@@ -24,24 +24,24 @@ pub(super) struct Memberships {
 /// them without a lock.
 #[derive(Debug)]
 pub(super) struct MembershipHistory {
-    first: Version,
+    first: MembershipVersion,
     /// Position of the current version in the list.
     current: AtomicUsize,
 }
 
 #[derive(Debug)]
-struct Version {
-    memberships: Memberships,
-    next: OnceLock<Box<Version>>,
+struct MembershipVersion {
+    memberships: GroupMemberships,
+    next: OnceLock<Box<MembershipVersion>>,
 }
 
 impl MembershipHistory {
-    pub(super) fn new(memberships: Memberships) -> MembershipHistory {
-        let first = Version { memberships, next: OnceLock::new() };
+    pub(super) fn new(memberships: GroupMemberships) -> MembershipHistory {
+        let first = MembershipVersion { memberships, next: OnceLock::new() };
         MembershipHistory { first, current: AtomicUsize::new(0) }
     }
 
-    pub(super) fn current(&self) -> &Memberships {
+    pub(super) fn current(&self) -> &GroupMemberships {
         let version = self.versions().nth(self.current.load(Ordering::Acquire));
         &version.expect("a version is appended before it becomes current").memberships
     }
@@ -52,9 +52,9 @@ impl MembershipHistory {
     }
 
     /// Makes these memberships current. Callers must not run at the same time.
-    pub(super) fn replace(&self, memberships: Memberships) -> Result<(), NoRoom> {
-        let known = self.versions().position(|version| version.memberships == memberships);
-        let position = match known {
+    pub(super) fn replace(&self, memberships: GroupMemberships) -> Result<(), SessionFullError> {
+        let existing = self.versions().position(|version| version.memberships == memberships);
+        let position = match existing {
             Some(position) => position,
             None => self.append(memberships)?,
         };
@@ -62,15 +62,16 @@ impl MembershipHistory {
         Ok(())
     }
 
-    fn append(&self, memberships: Memberships) -> Result<usize, NoRoom> {
+    fn append(&self, memberships: GroupMemberships) -> Result<usize, SessionFullError> {
         let position = self.versions().count();
-        let last = self.versions().last().filter(|_| position < VERSIONS_MAX).ok_or(NoRoom)?;
-        let version = Box::new(Version { memberships, next: OnceLock::new() });
-        last.next.set(version).map_err(|_| NoRoom)?;
+        let last =
+            self.versions().last().filter(|_| position < VERSIONS_MAX).ok_or(SessionFullError)?;
+        let version = Box::new(MembershipVersion { memberships, next: OnceLock::new() });
+        last.next.set(version).map_err(|_| SessionFullError)?;
         Ok(position)
     }
 
-    fn versions(&self) -> impl Iterator<Item = &Version> {
+    fn versions(&self) -> impl Iterator<Item = &MembershipVersion> {
         successors(Some(&self.first), |version| version.next.get().map(Box::as_ref))
     }
 }
@@ -79,9 +80,9 @@ impl MembershipHistory {
 mod tests {
     use super::*;
 
-    fn of_group(number: usize) -> Memberships {
+    fn of_group(number: usize) -> GroupMemberships {
         let groups = vec![Sid::unix_group(number as u32)];
-        Memberships { groups, deny_only: Vec::new(), primary_group: None }
+        GroupMemberships { groups, deny_only: Vec::new(), primary_group: None }
     }
 
     #[test]
@@ -91,6 +92,6 @@ mod tests {
             assert_eq!(history.replace(of_group(number)), Ok(()));
             assert_eq!(history.current(), &of_group(number));
         }
-        assert_eq!(history.replace(of_group(VERSIONS_MAX)), Err(NoRoom));
+        assert_eq!(history.replace(of_group(VERSIONS_MAX)), Err(SessionFullError));
     }
 }

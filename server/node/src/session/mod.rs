@@ -7,11 +7,11 @@
 mod channel_sequence;
 mod client_signing;
 mod end;
-mod held_times;
+mod frozen_times;
 mod local_open;
 mod logon_state;
 mod memberships;
-mod new_names;
+mod pending_renames;
 mod table;
 mod tree;
 
@@ -22,25 +22,25 @@ use std::time::Duration;
 
 use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_cluster::signal::Signal;
-use holdfast_cluster::state::State;
+use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
 use parking_lot::Mutex;
 
-pub use channel_sequence::{ChannelGauges, Counted};
+pub use channel_sequence::{ChannelSequenceState, OutstandingRequest};
 pub use client_signing::ClientSigning;
 pub use end::end_open;
 pub use end::{end_session, end_tree, end_unserved_session};
-pub use held_times::HeldTimes;
-pub use local_open::{LocalOpen, OpenState, SearchState};
+pub use frozen_times::FrozenTimes;
+pub use local_open::{LocalOpen, LocalOpenState, SearchState};
 use logon_state::LogonState;
-use memberships::{MembershipHistory, Memberships};
-pub use new_names::{Asked, NewNames};
+use memberships::{GroupMemberships, MembershipHistory};
+pub use pending_renames::{PendingRenameGuard, PendingRenames};
 pub use table::SessionTable;
-pub use tree::{Tree, TreeConnect, audit_of, maximal_access};
+pub use tree::{DiskTree, TreeConnect, audit_mask, maximal_access};
 
 use crate::Node;
-use crate::access::Token;
+use crate::access::AccessToken;
 use crate::connection::Connection;
 use crate::framing::SessionSecurity;
 use crate::limits;
@@ -58,11 +58,11 @@ pub enum SessionOpen {
 /// A table of the session is full, or the session is ending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the session's table is full, or the session is ending")]
-pub struct NoRoom;
+pub struct SessionFullError;
 
 /// Where the user of a session is registered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Account {
+pub enum AccountKind {
     /// A user of the cluster. The relative id differs if the user is removed and added again under
     /// the same name.
     Cluster { rid: u32 },
@@ -75,7 +75,7 @@ pub enum Account {
 pub struct LoggedOnUser {
     /// Name as the cluster's settings spell it, or name of a domain user with the domain.
     pub name: String,
-    pub account: Account,
+    pub account: AccountKind,
     pub sid: Sid,
     pub groups: Vec<Sid>,
     /// Groups to which only entries apply that deny rights.
@@ -89,7 +89,7 @@ pub struct LoggedOnUser {
 impl LoggedOnUser {
     /// The SID, if the user belongs to the domain.
     pub fn domain_sid(&self) -> Option<&Sid> {
-        (self.account == Account::Domain).then_some(&self.sid)
+        (self.account == AccountKind::Domain).then_some(&self.sid)
     }
 }
 
@@ -110,18 +110,18 @@ pub struct Session {
     pub security: Arc<SessionSecurity>,
     /// Whether requests have to come signed.
     pub signing: ClientSigning,
-    standing: Mutex<LogonState>,
-    tables: Mutex<Tables>,
-    next_tree: AtomicU32,
+    logon: Mutex<LogonState>,
+    tables: Mutex<SessionTables>,
+    next_tree_id: AtomicU32,
     /// Names that renames in progress are about to give.
-    pub new_names: NewNames,
+    pub pending_renames: PendingRenames,
     /// The client has sent Apple's create context AAPL, on any channel.
     negotiated_aapl: AtomicBool,
-    ended: Signal,
+    ended: OnceSignal,
 }
 
 #[derive(Debug, Default)]
-struct Tables {
+struct SessionTables {
     /// The session is ending: no entry is added any more.
     closing: bool,
     /// Session.ChannelList: the session's connections, oldest first.
@@ -129,7 +129,7 @@ struct Tables {
     trees: BTreeMap<u32, TreeConnect>,
     opens: BTreeMap<u64, SessionOpen>,
     /// Volatile ids of the opens of files.
-    files: BTreeMap<OpenRef, u64>,
+    volatile_ids: BTreeMap<OpenRef, u64>,
 }
 
 impl Session {
@@ -146,24 +146,28 @@ impl Session {
             id,
             user: name,
             sid,
-            memberships: MembershipHistory::new(Memberships { groups, deny_only, primary_group }),
+            memberships: MembershipHistory::new(GroupMemberships {
+                groups,
+                deny_only,
+                primary_group,
+            }),
             client_guid: connection.client_guid(),
             security,
             signing: ClientSigning::default(),
-            standing: Mutex::new(LogonState::new(account, expires, now)),
-            tables: Mutex::new(Tables {
+            logon: Mutex::new(LogonState::new(account, expires, now)),
+            tables: Mutex::new(SessionTables {
                 channels: vec![Arc::downgrade(connection)],
-                ..Tables::default()
+                ..SessionTables::default()
             }),
-            next_tree: AtomicU32::new(1),
-            new_names: NewNames::default(),
+            next_tree_id: AtomicU32::new(1),
+            pending_renames: PendingRenames::default(),
             negotiated_aapl: AtomicBool::new(false),
-            ended: Signal::new(),
+            ended: OnceSignal::new(),
         }
     }
 
     /// Records that the client has sent the create context AAPL. macOS does so once for a session.
-    pub fn note_aapl(&self) {
+    pub fn record_aapl(&self) {
         self.negotiated_aapl.store(true, Ordering::Relaxed);
     }
 
@@ -174,41 +178,41 @@ impl Session {
 
     /// True if Session.State is Expired: the user has to authenticate again.
     pub fn is_expired(&self, node: &Node) -> bool {
-        self.standing.lock().is_expired(&self.user, node.clock.boot(), || node.cluster.state())
+        self.logon.lock().is_expired(&self.user, node.clock.boot(), || node.cluster.state())
     }
 
     /// True if the user was removed or disabled.
-    pub fn is_refused(&self, state: &State) -> bool {
-        self.standing.lock().is_refused(&self.user, state)
+    pub fn is_account_revoked(&self, state: &ClusterState) -> bool {
+        self.logon.lock().is_account_revoked(&self.user, state)
     }
 
     /// True after an anonymous reauthentication: nothing new may begin.
-    pub fn is_nobody(&self) -> bool {
-        self.standing.lock().nobody
+    pub fn is_anonymous(&self) -> bool {
+        self.logon.lock().is_anonymous
     }
 
     /// Records whether a reauthentication was anonymous.
-    pub fn set_nobody(&self, nobody: bool) {
-        self.standing.lock().nobody = nobody;
+    pub fn set_anonymous(&self, is_anonymous: bool) {
+        self.logon.lock().is_anonymous = is_anonymous;
     }
 
     /// True if the session belongs to this user, and not to another one of the same name. A user of
     /// the domain may have been renamed.
-    pub fn is_of(&self, user: &LoggedOnUser) -> bool {
+    pub fn belongs_to(&self, user: &LoggedOnUser) -> bool {
         let same = match user.account {
-            Account::Cluster { .. } => self.user == user.name,
-            Account::Domain => self.sid == user.sid,
+            AccountKind::Cluster { .. } => self.user == user.name,
+            AccountKind::Domain => self.sid == user.sid,
         };
-        same && self.standing.lock().account() == user.account
+        same && self.logon.lock().account() == user.account
     }
 
     /// Records that the user has authenticated again. New requests are judged by the groups of this authentication.
     /// Opens keep the access that they were granted. Fails if the groups have changed too often.
-    pub fn renew(&self, user: LoggedOnUser) -> Result<(), NoRoom> {
+    pub fn reauthenticate(&self, user: LoggedOnUser) -> Result<(), SessionFullError> {
         let LoggedOnUser { groups, deny_only, primary_group, expires, .. } = user;
-        let mut standing = self.standing.lock();
-        self.memberships.replace(Memberships { groups, deny_only, primary_group })?;
-        standing.renew(expires);
+        let mut logon = self.logon.lock();
+        self.memberships.replace(GroupMemberships { groups, deny_only, primary_group })?;
+        logon.renew(expires);
         Ok(())
     }
 
@@ -225,11 +229,11 @@ impl Session {
     }
 
     /// Binds another connection to the session ([MS-SMB2] 3.3.5.5.3).
-    pub fn add_channel(&self, connection: &Arc<Connection>) -> Result<(), NoRoom> {
+    pub fn add_channel(&self, connection: &Arc<Connection>) -> Result<(), SessionFullError> {
         let mut tables = self.tables.lock();
         tables.channels.retain(|channel| channel.strong_count() > 0);
         if tables.closing || tables.channels.len() >= limits::CHANNELS_PER_SESSION_MAX {
-            return Err(NoRoom);
+            return Err(SessionFullError);
         }
         tables.channels.push(Arc::downgrade(connection));
         Ok(())
@@ -247,9 +251,9 @@ impl Session {
     }
 
     /// The user and groups that the session acts for.
-    pub fn token(&self) -> Token<'_> {
-        let Memberships { groups, deny_only, primary_group } = self.memberships.current();
-        Token { user: &self.sid, groups, deny_only, primary_group: primary_group.as_ref() }
+    pub fn token(&self) -> AccessToken<'_> {
+        let GroupMemberships { groups, deny_only, primary_group } = self.memberships.current();
+        AccessToken { user: &self.sid, groups, deny_only, primary_group: primary_group.as_ref() }
     }
 
     /// True once the session has begun to end: nothing is added to it any more.
@@ -269,8 +273,8 @@ impl Session {
 
     /// Returns a tree connect with the rights that its share grants now. They are evaluated again only after somebody
     /// has changed who may use a share, or a reauthentication has changed the user's groups.
-    pub fn with_current_access(&self, tree: Arc<Tree>, state: &State) -> Arc<Tree> {
-        let access_changed = state.access_changed();
+    pub fn with_current_access(&self, tree: Arc<DiskTree>, state: &ClusterState) -> Arc<DiskTree> {
+        let access_changed = state.access_changed_index();
         if tree.access_changed == access_changed && !self.memberships.has_changed() {
             return tree;
         }
@@ -279,11 +283,11 @@ impl Session {
         if tree.access_changed == access_changed && tree.maximal_access == maximal_access {
             return tree;
         }
-        let audit = audit_of(state, share);
+        let audit = audit_mask(state, share);
         let current =
-            Arc::new(Tree { maximal_access, access_changed, audit, ..Tree::clone(&tree) });
-        if let Some(known) = self.tables.lock().trees.get_mut(&tree.id) {
-            *known = TreeConnect::Disk(Arc::clone(&current));
+            Arc::new(DiskTree { maximal_access, access_changed, audit, ..DiskTree::clone(&tree) });
+        if let Some(entry) = self.tables.lock().trees.get_mut(&tree.id) {
+            *entry = TreeConnect::Disk(Arc::clone(&current));
         }
         current
     }
@@ -292,13 +296,13 @@ impl Session {
     pub fn insert_tree(
         &self,
         make: impl FnOnce(u32) -> TreeConnect,
-    ) -> Result<TreeConnect, NoRoom> {
+    ) -> Result<TreeConnect, SessionFullError> {
         let mut tables = self.tables.lock();
         if tables.closing || tables.trees.len() >= limits::TREES_PER_SESSION_MAX {
-            return Err(NoRoom);
+            return Err(SessionFullError);
         }
         let id = loop {
-            let id = self.next_tree.fetch_add(1, Ordering::Relaxed);
+            let id = self.next_tree_id.fetch_add(1, Ordering::Relaxed);
             // 0 and all ones are reserved.
             if id != 0 && id != u32::MAX && !tables.trees.contains_key(&id) {
                 break id;
@@ -316,8 +320,8 @@ impl Session {
 
     /// True if a tree connect leads to a share on the volume.
     pub fn uses_volume(&self, volume: VolumeId) -> bool {
-        let is_on_it = |tree: &TreeConnect| matches!(tree, TreeConnect::Disk(tree) if tree.settings.volume == volume);
-        self.tables.lock().trees.values().any(is_on_it)
+        let is_on_volume = |tree: &TreeConnect| matches!(tree, TreeConnect::Disk(tree) if tree.settings.volume == volume);
+        self.tables.lock().trees.values().any(is_on_volume)
     }
 
     /// Number of tree connects.
@@ -327,18 +331,23 @@ impl Session {
 
     /// Adds an open under its volatile id. Refused if a table is full, or if the session or the
     /// tree connect is ending. The caller then has to close the open.
-    pub fn insert_open(&self, volatile: u64, tree: u32, open: SessionOpen) -> Result<(), NoRoom> {
+    pub fn insert_open(
+        &self,
+        volatile: u64,
+        tree: u32,
+        open: SessionOpen,
+    ) -> Result<(), SessionFullError> {
         let mut tables = self.tables.lock();
         let pipe = |open: &SessionOpen| matches!(open, SessionOpen::Pipe(_));
-        let room = tables.opens.len() < limits::OPENS_PER_SESSION_MAX
+        let has_capacity = tables.opens.len() < limits::OPENS_PER_SESSION_MAX
             && (!pipe(&open)
                 || tables.opens.values().filter(|open| pipe(open)).count()
                     < limits::PIPES_PER_SESSION_MAX);
-        if tables.closing || !room || !tables.trees.contains_key(&tree) {
-            return Err(NoRoom);
+        if tables.closing || !has_capacity || !tables.trees.contains_key(&tree) {
+            return Err(SessionFullError);
         }
         if let SessionOpen::File(file) = &open {
-            tables.files.insert(file.open, volatile);
+            tables.volatile_ids.insert(file.open_ref, volatile);
         }
         tables.opens.insert(volatile, open);
         Ok(())
@@ -354,7 +363,7 @@ impl Session {
         let mut tables = self.tables.lock();
         let open = tables.opens.remove(&volatile)?;
         if let SessionOpen::File(file) = &open {
-            tables.files.remove(&file.open);
+            tables.volatile_ids.remove(&file.open_ref);
         }
         Some(open)
     }
@@ -367,16 +376,16 @@ impl Session {
     /// The open of a file with this id in the cluster's state.
     pub fn file_open(&self, open: OpenRef) -> Option<Arc<LocalOpen>> {
         let tables = self.tables.lock();
-        match tables.opens.get(tables.files.get(&open)?)? {
+        match tables.opens.get(tables.volatile_ids.get(&open)?)? {
             SessionOpen::File(file) => Some(Arc::clone(file)),
             SessionOpen::Pipe(_) => None,
         }
     }
 
     /// True once the response that gave `open` out was queued on a connection of this session.
-    pub fn has_answered(&self, open: OpenRef) -> bool {
-        let answered = self.file_open(open).map(|local| local.answered.is_raised());
-        answered.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
+    pub fn is_create_response_queued(&self, open: OpenRef) -> bool {
+        let is_queued = self.file_open(open).map(|local| local.response_queued.is_raised());
+        is_queued.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
     }
 
     /// Stops additions to the tables. True for the first caller.
@@ -392,10 +401,10 @@ impl Session {
     }
 
     /// Removes every open of a tree connect that was removed before.
-    fn forget_opens(&self, tree: u32) {
-        let Tables { opens, files, .. } = &mut *self.tables.lock();
+    fn remove_opens_of_tree(&self, tree: u32) {
+        let SessionTables { opens, volatile_ids, .. } = &mut *self.tables.lock();
         opens.retain(|_, open| open.tree() != tree);
-        files.retain(|_, volatile| opens.contains_key(volatile));
+        volatile_ids.retain(|_, volatile| opens.contains_key(volatile));
     }
 
     /// Removes every open and every tree connect.
@@ -403,7 +412,7 @@ impl Session {
         let mut tables = self.tables.lock();
         tables.trees.clear();
         tables.opens.clear();
-        tables.files.clear();
+        tables.volatile_ids.clear();
     }
 }
 

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::{ShareEntry, ShareSettings};
-use holdfast_cluster::state::{ShareRecord, State};
+use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, ShareId};
 use holdfast_vfs::{DirRef, Vfs};
 
-use crate::access::{self, Token};
+use crate::access::{self, AccessToken};
 
 /// A tree connect to a share of files. The share's settings are those of the moment at which
 /// the client connected.
 #[derive(Clone, Debug)]
-pub struct Tree {
+pub struct DiskTree {
     /// TreeId.
     pub id: u32,
     /// The share in the cluster's state. A share that is removed and added again under the same
@@ -21,7 +21,7 @@ pub struct Tree {
     pub settings: ShareSettings,
     /// MaximalAccess: all rights that the user can be granted here.
     pub maximal_access: AccessMask,
-    /// [`State::access_changed`] of the state from which `maximal_access` follows.
+    /// [`ClusterState::access_changed_index`] of the state from which `maximal_access` follows.
     pub access_changed: u64,
     /// Kinds of events on the share that are written to the audit log, as a bit mask.
     pub audit: u32,
@@ -35,14 +35,14 @@ pub struct Tree {
 pub fn maximal_access(
     settings: &ShareSettings,
     entries: &[ShareEntry],
-    token: Token<'_>,
+    token: AccessToken<'_>,
 ) -> AccessMask {
     let granted = access::granted_by_share(entries, token);
     if settings.read_only { granted & access::SHARE_READ } else { granted }
 }
 
 /// Kinds of events that are written to the audit log for a share: those of the share and of the whole cluster.
-pub fn audit_of(state: &State, share: &ShareRecord) -> u32 {
+pub fn audit_mask(state: &ClusterState, share: &ShareRecord) -> u32 {
     state.cluster().map_or(0, |cluster| cluster.audit) | share.audit
 }
 
@@ -50,7 +50,7 @@ pub fn audit_of(state: &State, share: &ShareRecord) -> u32 {
 #[derive(Clone, Debug)]
 pub enum TreeConnect {
     /// A share of files.
-    Disk(Arc<Tree>),
+    Disk(Arc<DiskTree>),
     /// IPC$, with its TreeId.
     Ipc(u32),
 }

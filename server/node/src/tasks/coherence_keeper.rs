@@ -1,5 +1,5 @@
 //! Tests each volume against another host when this node joins, and withholds it from clients while the cluster does not
-//! let this node serve it ([`State::may_serve_volume`]).
+//! let this node serve it ([`ClusterState::may_serve_volume`]).
 
 #[cfg(test)]
 mod tests;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::{join, join_all};
 use holdfast_cluster::command::{CoherenceResult, Command};
-use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_cluster::state::{NodeRecord, NodeStatus, State};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::version;
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::Node;
-use crate::doctor::coherence::{self, Fitness, Scope};
+use crate::doctor::coherence::{self, ExaminationScope, VolumeFitness};
 
 /// How often the replicated state is compared with what this node serves.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 50 });
@@ -55,7 +55,7 @@ fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> 
 
 /// The result of one test with one partner.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum TestResult {
+enum CoherenceTestResult {
     Passed,
     /// The remedy, and what was wrong.
     Failed(String),
@@ -66,27 +66,32 @@ enum TestResult {
 /// The test between this node and one on another host.
 #[async_trait]
 trait CoherenceTest: Send + Sync {
-    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> TestResult;
+    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> CoherenceTestResult;
 }
 
 struct PairExamination;
 
 #[async_trait]
 impl CoherenceTest for PairExamination {
-    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> TestResult {
-        let examination = match coherence::examine(node, volume, Scope::Partner(partner)).await {
-            Ok(examination) => examination,
-            Err(why) => return TestResult::Incomplete(why),
-        };
+    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> CoherenceTestResult {
+        let examination =
+            match coherence::examine(node, volume, ExaminationScope::Partner(partner)).await {
+                Ok(examination) => examination,
+                Err(why) => return CoherenceTestResult::Incomplete(why),
+            };
         match coherence::fitness(&examination) {
-            Fitness::Fit => TestResult::Passed,
-            Fitness::Unfit(why) => {
+            VolumeFitness::Fit => CoherenceTestResult::Passed,
+            VolumeFitness::Unfit(why) => {
                 // The remedy comes first, because the status shortens long reasons.
-                TestResult::Failed(format!("{}. Cause: {why}", coherence::remedy(&examination)))
+                CoherenceTestResult::Failed(format!(
+                    "{}. Cause: {why}",
+                    coherence::remedy(&examination)
+                ))
             }
-            Fitness::Unknown => {
-                let why = coherence::obstacle(&examination).unwrap_or("a node did not take part");
-                TestResult::Incomplete(why.to_owned())
+            VolumeFitness::Unknown => {
+                let why =
+                    coherence::first_step_error(&examination).unwrap_or("a node did not take part");
+                CoherenceTestResult::Incomplete(why.to_owned())
             }
         }
     }
@@ -98,16 +103,16 @@ struct VolumeKeeper {
     volume: VolumeId,
     test: Arc<dyn CoherenceTest>,
     /// The newest result of this incarnation that counts. An incomplete test does not replace a complete one.
-    last_result: Mutex<Option<TestResult>>,
+    last_result: Mutex<Option<CoherenceTestResult>>,
 }
 
 impl VolumeKeeper {
     fn own_id(&self) -> NodeId {
-        self.node.cluster.life().node
+        self.node.cluster.incarnation().node
     }
 
     /// True if the log records that this node has passed, in this incarnation or an earlier one.
-    fn is_recorded_as_passed(&self, state: &State) -> bool {
+    fn is_recorded_as_passed(&self, state: &ClusterState) -> bool {
         state.coherence_record(self.volume, self.own_id()).is_some_and(|record| record.passed)
     }
 
@@ -123,46 +128,46 @@ impl VolumeKeeper {
         let last_result = self.last_result.lock().clone();
         // A success is unrecorded while a new cluster waits for its last founder.
         let may_serve = state.may_serve_volume(self.volume, self.own_id())
-            || last_result == Some(TestResult::Passed);
-        let refusal = (!may_serve).then(|| describe_refusal(last_result.as_ref()));
-        self.node.storage.withhold(self.volume, refusal);
+            || last_result == Some(CoherenceTestResult::Passed);
+        let withheld_reason = (!may_serve).then(|| describe_withholding(last_result.as_ref()));
+        self.node.storage_health.set_withheld(self.volume, withheld_reason);
         let warning = match last_result {
-            Some(TestResult::Failed(why)) if may_serve => Some(why),
+            Some(CoherenceTestResult::Failed(why)) if may_serve => Some(why),
             _ => None,
         };
-        self.node.coherence.set_failure(self.volume, warning);
+        self.node.coherence_status.set_failure(self.volume, warning);
     }
 
     async fn keep_testing(&self) {
-        let mut schedule = Schedule::new(self, &self.node.cluster.state());
+        let mut schedule = TestSchedule::new(self, &self.node.cluster.state());
         // The partner of a success that the log could not record yet.
         let mut unrecorded_partner = None;
         loop {
             let state = self.node.cluster.state();
             let can_record = state.version() >= version::COHERENCE;
-            schedule.follow(self, &state);
+            schedule.update_from_state(self, &state);
             if can_record && state.coherence_record(self.volume, self.own_id()).is_none() {
                 self.report_volume().await;
             } else if let Some(partner) = unrecorded_partner.filter(|_| can_record) {
                 if !self.record_late(partner).await {
-                    schedule.due = Some(Instant::now());
+                    schedule.due_at = Some(Instant::now());
                 }
                 unrecorded_partner = None;
-            } else if schedule.due.is_some_and(|due| due <= Instant::now())
-                && let Some((partner, result)) = self.test_twice_if_surprising(&mut schedule).await
+            } else if schedule.due_at.is_some_and(|due_at| due_at <= Instant::now())
+                && let Some((partner, result)) = self.test_and_confirm_reversal(&mut schedule).await
             {
                 let result = self.record(partner, result, can_record).await;
-                let is_unrecorded = result == TestResult::Passed && !can_record;
+                let is_unrecorded = result == CoherenceTestResult::Passed && !can_record;
                 unrecorded_partner = is_unrecorded.then_some(partner);
-                schedule.due = next_test(&result);
-                self.accept(partner, result);
+                schedule.due_at = next_test(&result);
+                self.store_result(partner, result);
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The live nodes on other hosts that serve the volume and know the test.
-    fn partners(&self, state: &State) -> Vec<NodeId> {
+    fn partners(&self, state: &ClusterState) -> Vec<NodeId> {
         let Some(own) = state.node(self.own_id()) else { return Vec::new() };
         let can_record = state.version() >= version::COHERENCE;
         if !can_record && state.is_exempt_from_coherence(self.volume) {
@@ -181,28 +186,33 @@ impl VolumeKeeper {
     /// Runs the test; none if there is no partner. A result that reverses the previous one counts only if a second test
     /// confirms it, with another partner if there is one: a cache can be missed by chance, and a mistake can be the
     /// partner's.
-    async fn test_twice_if_surprising(
+    async fn test_and_confirm_reversal(
         &self,
-        schedule: &mut Schedule,
-    ) -> Option<(NodeId, TestResult)> {
+        schedule: &mut TestSchedule,
+    ) -> Option<(NodeId, CoherenceTestResult)> {
         let (partner, result) = self.test_once(schedule).await?;
-        let has_failed = matches!(*self.last_result.lock(), Some(TestResult::Failed(_)));
-        let is_surprising = match result {
-            TestResult::Passed => has_failed,
-            TestResult::Failed(_) => self.is_recorded_as_passed(&self.node.cluster.state()),
-            TestResult::Incomplete(_) => false,
+        let has_failed = matches!(*self.last_result.lock(), Some(CoherenceTestResult::Failed(_)));
+        let is_reversal = match result {
+            CoherenceTestResult::Passed => has_failed,
+            CoherenceTestResult::Failed(_) => {
+                self.is_recorded_as_passed(&self.node.cluster.state())
+            }
+            CoherenceTestResult::Incomplete(_) => false,
         };
-        if !is_surprising {
+        if !is_reversal {
             return Some((partner, result));
         }
         info!(volume = self.volume.0, %partner, ?result, "repeating the coherence test");
         self.test_once(schedule).await
     }
 
-    async fn test_once(&self, schedule: &mut Schedule) -> Option<(NodeId, TestResult)> {
+    async fn test_once(
+        &self,
+        schedule: &mut TestSchedule,
+    ) -> Option<(NodeId, CoherenceTestResult)> {
         let partners = self.partners(&self.node.cluster.state());
-        let partner = *partners.get(schedule.tests_begun.checked_rem(partners.len())?)?;
-        schedule.tests_begun += 1;
+        let partner = *partners.get(schedule.tests_started.checked_rem(partners.len())?)?;
+        schedule.tests_started += 1;
         Some((partner, self.test.run(&self.node, self.volume, partner).await))
     }
 
@@ -210,7 +220,7 @@ impl VolumeKeeper {
         let command = Command::RecordCoherence { volume: self.volume, result };
         match self.node.cluster.submit(command).await {
             Ok(Outcome::Done) => Ok(()),
-            Ok(Outcome::Refused(Refusal::NotFound)) => {
+            Ok(Outcome::Refused(CommandRefusal::NotFound)) => {
                 Err("the other node has stopped serving the volume".to_owned())
             }
             Ok(outcome) => Err(format!("the cluster did not record it: {outcome:?}")),
@@ -226,15 +236,23 @@ impl VolumeKeeper {
     }
 
     /// Writes a result to the log if that is possible and changes something. One that the log refuses does not count.
-    async fn record(&self, partner: NodeId, result: TestResult, can_record: bool) -> TestResult {
-        let passed = result == TestResult::Passed;
+    async fn record(
+        &self,
+        partner: NodeId,
+        result: CoherenceTestResult,
+        can_record: bool,
+    ) -> CoherenceTestResult {
+        let passed = result == CoherenceTestResult::Passed;
         let was_passed = self.is_recorded_as_passed(&self.node.cluster.state());
-        if !can_record || matches!(result, TestResult::Incomplete(_)) || passed == was_passed {
+        if !can_record
+            || matches!(result, CoherenceTestResult::Incomplete(_))
+            || passed == was_passed
+        {
             return result;
         }
         match self.submit(Some(CoherenceResult { partner, passed })).await {
             Ok(()) => result,
-            Err(why) => TestResult::Incomplete(why),
+            Err(why) => CoherenceTestResult::Incomplete(why),
         }
     }
 
@@ -242,8 +260,8 @@ impl VolumeKeeper {
     async fn record_late(&self, partner: NodeId) -> bool {
         // The partner reports its volume at the same moment as this node.
         sleep(RETRY_INTERVAL).await;
-        let is_recorded =
-            self.record(partner, TestResult::Passed, true).await == TestResult::Passed;
+        let is_recorded = self.record(partner, CoherenceTestResult::Passed, true).await
+            == CoherenceTestResult::Passed;
         if !is_recorded {
             *self.last_result.lock() = None;
         }
@@ -251,20 +269,23 @@ impl VolumeKeeper {
     }
 
     /// Keeps a result for [`VolumeKeeper::enforce`], and logs it if it is new.
-    fn accept(&self, partner: NodeId, result: TestResult) {
+    fn store_result(&self, partner: NodeId, result: CoherenceTestResult) {
         let volume = self.volume.0;
         let mut last_result = self.last_result.lock();
         if last_result.as_ref() == Some(&result) {
             return;
         }
         match &result {
-            TestResult::Passed => info!(volume, %partner, "the coherence test has passed"),
-            TestResult::Failed(why) => {
+            CoherenceTestResult::Passed => info!(volume, %partner, "the coherence test has passed"),
+            CoherenceTestResult::Failed(why) => {
                 error!(volume, %partner, "the coherence test has failed: {why}")
             }
-            TestResult::Incomplete(why) => {
+            CoherenceTestResult::Incomplete(why) => {
                 info!(volume, %partner, why, "the coherence test was not completed");
-                if matches!(*last_result, Some(TestResult::Passed | TestResult::Failed(_))) {
+                if matches!(
+                    *last_result,
+                    Some(CoherenceTestResult::Passed | CoherenceTestResult::Failed(_))
+                ) {
                     return;
                 }
             }
@@ -274,61 +295,61 @@ impl VolumeKeeper {
 }
 
 /// When the next test of a volume runs, and with whom.
-struct Schedule {
+struct TestSchedule {
     /// None: only if something changes.
-    due: Option<Instant>,
+    due_at: Option<Instant>,
     /// Selects the partners in turn.
-    tests_begun: usize,
+    tests_started: usize,
     /// What the log recorded at the last look.
     was_passed: bool,
     was_unfit: bool,
 }
 
-impl Schedule {
-    fn new(keeper: &VolumeKeeper, state: &State) -> Schedule {
-        Schedule {
-            due: Some(Instant::now()),
-            tests_begun: 0,
+impl TestSchedule {
+    fn new(keeper: &VolumeKeeper, state: &ClusterState) -> TestSchedule {
+        TestSchedule {
+            due_at: Some(Instant::now()),
+            tests_started: 0,
             was_passed: keeper.is_recorded_as_passed(state),
             was_unfit: state.unfit_volume(keeper.volume).is_some(),
         }
     }
 
     /// Takes over the results of other nodes' tests.
-    fn follow(&mut self, keeper: &VolumeKeeper, state: &State) {
+    fn update_from_state(&mut self, keeper: &VolumeKeeper, state: &ClusterState) {
         let is_passed = keeper.is_recorded_as_passed(state);
         if is_passed && !self.was_passed {
             // This node may have been the partner.
-            *keeper.last_result.lock() = Some(TestResult::Passed);
-            self.due = None;
+            *keeper.last_result.lock() = Some(CoherenceTestResult::Passed);
+            self.due_at = None;
         }
         let is_unfit = state.unfit_volume(keeper.volume).is_some();
         if is_unfit != self.was_unfit {
             // "holdfast doctor" has come to another verdict.
-            self.due = Some(Instant::now());
+            self.due_at = Some(Instant::now());
         }
         self.was_passed = is_passed;
         self.was_unfit = is_unfit;
     }
 }
 
-fn next_test(after: &TestResult) -> Option<Instant> {
+fn next_test(after: &CoherenceTestResult) -> Option<Instant> {
     match after {
-        TestResult::Passed => None,
-        TestResult::Failed(_) => Some(Instant::now() + RETEST_INTERVAL),
-        TestResult::Incomplete(_) => Some(Instant::now() + RETRY_INTERVAL),
+        CoherenceTestResult::Passed => None,
+        CoherenceTestResult::Failed(_) => Some(Instant::now() + RETEST_INTERVAL),
+        CoherenceTestResult::Incomplete(_) => Some(Instant::now() + RETRY_INTERVAL),
     }
 }
 
-fn describe_refusal(last_result: Option<&TestResult>) -> String {
+fn describe_withholding(last_result: Option<&CoherenceTestResult>) -> String {
     match last_result {
-        Some(TestResult::Failed(why)) => {
+        Some(CoherenceTestResult::Failed(why)) => {
             format!("another host serves it, and the coherence test has failed: {why}")
         }
-        Some(TestResult::Incomplete(why)) => {
+        Some(CoherenceTestResult::Incomplete(why)) => {
             format!("the coherence test with another host is being repeated: {why}")
         }
-        Some(TestResult::Passed) | None => {
+        Some(CoherenceTestResult::Passed) | None => {
             "the coherence test with another host has not finished yet".to_owned()
         }
     }

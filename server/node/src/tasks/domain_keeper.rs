@@ -5,51 +5,55 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::Keytab;
-use holdfast_host::folder::{NodeFolder, with_path, write_whole};
+use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
 use tracing::{error, info, warn};
 
 use crate::Node;
 use crate::auth::{SystemKerberos, keytab};
 
 /// How often the replicated state is compared. Until then, a node that has not seen a new key refuses its tickets.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Follows the cluster's membership in a domain.
 pub struct DomainKeeper {
     node: Arc<Node>,
     kerberos: Arc<SystemKerberos>,
-    folder: NodeFolder,
+    data_directory: DataDirectory,
     /// The keytab in the folder; none: there is no file. The outer value is `None` until that is known.
     written: Option<Option<Keytab>>,
     /// The trouble that was logged last.
-    told: Option<String>,
+    last_logged_error: Option<String>,
 }
 
 impl DomainKeeper {
     /// A keeper that has done nothing yet.
-    pub fn new(node: Arc<Node>, kerberos: Arc<SystemKerberos>, folder: NodeFolder) -> DomainKeeper {
-        DomainKeeper { node, kerberos, folder, written: None, told: None }
+    pub fn new(
+        node: Arc<Node>,
+        kerberos: Arc<SystemKerberos>,
+        data_directory: DataDirectory,
+    ) -> DomainKeeper {
+        DomainKeeper { node, kerberos, data_directory, written: None, last_logged_error: None }
     }
 
     /// Follows until the task is aborted.
     pub async fn run(mut self) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.follow();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.sync_keytab();
         }
     }
 
     /// Writes or removes the file if the valid keys differ from it. Both are rare, and the file is small.
-    pub fn follow(&mut self) {
+    pub fn sync_keytab(&mut self) {
         match self.update(self.node.clock.wall()) {
-            Ok(()) => self.told = None,
+            Ok(()) => self.last_logged_error = None,
             Err(error) => {
                 let why = error.to_string();
-                self.kerberos.close(&why);
+                self.kerberos.disable(&why);
                 self.written = None;
-                if self.told.as_ref() != Some(&why) {
+                if self.last_logged_error.as_ref() != Some(&why) {
                     error!(%error, "cannot store the keytab: this node offers no Kerberos");
-                    self.told = Some(why);
+                    self.last_logged_error = Some(why);
                 }
             }
         }
@@ -58,19 +62,19 @@ impl DomainKeeper {
     /// `now` is the time since 1970.
     fn update(&mut self, now: Duration) -> io::Result<()> {
         let state = self.node.cluster.state();
-        let wanted = state.domain().map(|domain| keytab::valid_file(&domain.keytab.0, now));
-        let wanted = wanted.transpose().map_err(io::Error::other)?.map(Keytab);
-        if self.written.as_ref() != Some(&wanted) {
-            self.write(wanted.as_ref())?;
-            self.written = Some(wanted);
+        let desired = state.domain().map(|domain| keytab::valid_file(&domain.keytab.0, now));
+        let desired = desired.transpose().map_err(io::Error::other)?.map(Keytab);
+        if self.written.as_ref() != Some(&desired) {
+            self.write(desired.as_ref())?;
+            self.written = Some(desired);
         }
         Ok(())
     }
 
     fn write(&self, keytab: Option<&Keytab>) -> io::Result<()> {
-        let path = self.folder.keytab();
+        let path = self.data_directory.keytab();
         let Some(keytab) = keytab else {
-            self.kerberos.close("this node has no keytab");
+            self.kerberos.disable("this node has no keytab");
             return match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     Err(with_path(&path, &error))
@@ -78,7 +82,7 @@ impl DomainKeeper {
                 _ => Ok(()),
             };
         };
-        write_whole(&path, &keytab.0, 0o600).map_err(|error| with_path(&path, &error))?;
+        write_atomically(&path, &keytab.0, 0o600).map_err(|error| with_path(&path, &error))?;
         match self.kerberos.set_keytab(&path) {
             Ok(()) => info!(keytab = %path.display(), "clients can log on with Kerberos"),
             // The file is right, so that trying again would not help.
@@ -95,7 +99,7 @@ mod tests {
     use holdfast_cluster::command::{Command, DomainSettings};
 
     use super::*;
-    use crate::auth::keytab::OldKeys;
+    use crate::auth::keytab::OldKeyPolicy;
     use crate::testing;
     use crate::testing::keytabs::{DAY, key, keytab};
 
@@ -104,16 +108,19 @@ mod tests {
         let (node, cluster) = testing::node(BTreeMap::new());
         let old = keytab(&[key(1, 1)]);
         let new = keytab(&[key(2, 2)]);
-        let stored = keytab::hand_over(&old, &new, OldKeys::KeepForAWeek, 50 * DAY).unwrap();
+        let stored = keytab::hand_over(&old, &new, OldKeyPolicy::KeepForAWeek, 50 * DAY).unwrap();
         let settings = DomainSettings { keytab: Keytab(stored), ..DomainSettings::default() };
         cluster.apply(Command::SetDomain { settings: Some(settings) });
         let scratch = tempfile::tempdir().unwrap();
-        let folder = NodeFolder::at(scratch.path().to_owned());
-        let mut keeper = DomainKeeper::new(node, Arc::default(), folder.clone());
+        let data_directory = DataDirectory::at(scratch.path().to_owned());
+        let mut keeper = DomainKeeper::new(node, Arc::default(), data_directory.clone());
 
         keeper.update(56 * DAY).unwrap();
-        assert_eq!(std::fs::read(folder.keytab()).unwrap(), keytab(&[key(2, 2), key(1, 1)]));
+        assert_eq!(
+            std::fs::read(data_directory.keytab()).unwrap(),
+            keytab(&[key(2, 2), key(1, 1)])
+        );
         keeper.update(57 * DAY).unwrap();
-        assert_eq!(std::fs::read(folder.keytab()).unwrap(), new);
+        assert_eq!(std::fs::read(data_directory.keytab()).unwrap(), new);
     }
 }

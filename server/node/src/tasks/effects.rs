@@ -11,14 +11,14 @@ use tracing::info;
 use crate::{Node, duties};
 
 /// Starts to carry out one effect, if it is for this node.
-pub fn take(node: &Arc<Node>, id: EffectId, effect: Effect) {
-    let life = node.cluster.life();
+pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
+    let incarnation = node.cluster.incarnation();
     match effect {
-        Effect::SendBreak { to, notification } if to == life => {
+        Effect::SendBreak { to, notification } if to == incarnation => {
             let node = Arc::clone(node);
-            tokio::spawn(async move { node.breaks.deliver(&node, notification).await });
+            tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
         }
-        Effect::RunDuty { to, duty } if to == life.node => {
+        Effect::RunDuty { to, duty } if to == incarnation.node => {
             info!(
                 index = id.index, duty = ?duty.id,
                 "taking over a storage operation of another node"
@@ -29,7 +29,7 @@ pub fn take(node: &Arc<Node>, id: EffectId, effect: Effect) {
                 let _ = duties::run(&node, &duty).await;
             });
         }
-        Effect::ResolveIntent { to, intent } if to == life.node => {
+        Effect::ResolveIntent { to, intent } if to == incarnation.node => {
             let node = Arc::clone(node);
             tokio::spawn(async move { duties::resolve_intent(&node, intent).await });
         }
@@ -41,10 +41,12 @@ pub fn take(node: &Arc<Node>, id: EffectId, effect: Effect) {
 
 /// Carries out all effects that the state says are due to this node, whichever it has missed.
 /// Called after a start.
-pub fn take_due(node: &Arc<Node>) {
+pub fn start_due(node: &Arc<Node>) {
     let state = node.cluster.state();
-    let index = node.cluster.applied();
-    for (ordinal, effect) in state.due_to(node.cluster.life()).into_iter().enumerate() {
-        take(node, EffectId { index, ordinal: ordinal as u32 }, effect);
+    let index = node.cluster.applied_index();
+    for (ordinal, effect) in
+        state.pending_effects(node.cluster.incarnation()).into_iter().enumerate()
+    {
+        start(node, EffectId { index, ordinal: ordinal as u32 }, effect);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::FutureExt;
-use holdfast_cluster::command::{Command, EndHow, NodeLife, OpenRef};
+use holdfast_cluster::command::{Command, NodeIncarnation, OpenRef, SessionEndReason};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::SessionId;
@@ -16,18 +16,18 @@ use tracing::info;
 
 use crate::active_work::WorkItem;
 use crate::caching::break_wait;
-use crate::doctor::Benches;
-use crate::doctor::answering;
+use crate::doctor::ExaminationSides;
+use crate::doctor::peer_requests;
 use crate::ports::{PeerHandler, PeerReply, PeerRequest};
 use crate::request::submit;
 use crate::session::{end_open, end_session};
 use crate::{Node, duties, service, storage_health};
 
 /// How long a withdrawal may take before the answer is "not now".
-const WITHDRAW_WAIT: Duration = Duration::from_secs(1);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the answer waits for clients to be able to connect again.
-const LISTEN_WAIT: Duration = Duration::from_millis(500);
+const LISTEN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often this node checks why an answer takes so long. Shorter than the timeout of the node
 /// that asks.
 const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct PeerResponder {
     node: Mutex<Weak<Node>>,
     /// Examinations by `holdfast doctor` in which this node takes part.
-    benches: Benches,
+    examination_sides: ExaminationSides,
 }
 
 impl PeerResponder {
@@ -50,7 +50,7 @@ impl PeerResponder {
 
 #[async_trait]
 impl PeerHandler for PeerResponder {
-    async fn handle(&self, _from: NodeLife, request: PeerRequest) -> PeerReply {
+    async fn handle(&self, _from: NodeIncarnation, request: PeerRequest) -> PeerReply {
         let node = self.node.lock().upgrade();
         let Some(node) = node else { return PeerReply::NotNow };
         match request {
@@ -62,49 +62,61 @@ impl PeerHandler for PeerResponder {
                 unless_waiting_for_storage(&node, None, drained).await
             }
             PeerRequest::Release { open, session } => {
-                unless_waiting_for_storage(&node, Some(session), release(&node, open, session))
-                    .await
+                unless_waiting_for_storage(
+                    &node,
+                    Some(session),
+                    handle_release(&node, open, session),
+                )
+                .await
             }
             PeerRequest::CloseOpen { open, session } => {
-                unless_waiting_for_storage(&node, Some(session), close(&node, open, session)).await
+                unless_waiting_for_storage(
+                    &node,
+                    Some(session),
+                    handle_close_open(&node, open, session),
+                )
+                .await
             }
             PeerRequest::EndSession { session } => {
-                unless_waiting_for_storage(&node, Some(session), end(&node, session)).await
+                unless_waiting_for_storage(&node, Some(session), handle_end_session(&node, session))
+                    .await
             }
-            PeerRequest::BreakTold { client_guid, key, epoch, index } => {
+            PeerRequest::AwaitBreakSent { client_guid, key, epoch, index } => {
                 if !planted::is(PlantedBug::BreakToldBeforeApplied) {
                     node.cluster.wait_applied(index).await;
                 }
-                let told = node.breaks.wait_told(&node, client_guid, key, epoch);
+                let sent = node.break_sender.wait_until_sent(&node, client_guid, key, epoch);
                 // A client whose socket takes nothing must not make this node look dead.
-                match timeout(break_wait::SEND_TIMEOUT, told).await {
+                match timeout(break_wait::SEND_TIMEOUT, sent).await {
                     Ok(()) => PeerReply::Done,
                     Err(_) => PeerReply::NotNow,
                 }
             }
-            PeerRequest::Withdraw => match service::withdraw(&node, WITHDRAW_WAIT).await {
+            PeerRequest::Withdraw => match service::withdraw(&node, WITHDRAW_TIMEOUT).await {
                 true => PeerReply::Done,
                 false => PeerReply::NotNow,
             },
-            PeerRequest::ServeAgain => {
+            PeerRequest::ResumeServing => {
                 info!("this node serves clients again");
                 node.service.resume();
                 // If the node cannot listen, its status says so.
-                let _ = timeout(LISTEN_WAIT, service::listening(&node)).await;
+                let _ = timeout(LISTEN_TIMEOUT, service::wait_until_listening(&node)).await;
                 PeerReply::Done
             }
             PeerRequest::Retire => match service::retire(&node).await {
                 true => PeerReply::Done,
                 false => PeerReply::NotNow,
             },
-            PeerRequest::GiveBack { dir } => match node.cluster.give_back(dir).await {
-                Ok(()) => PeerReply::Done,
-                Err(_) if storage_health::is_worth_waiting_for(&node) => PeerReply::NotNow,
-                // The return waits for storage steps. Silence has this node fenced.
-                Err(_) => std::future::pending().await,
-            },
-            PeerRequest::Examine(question) => {
-                answering::answer(&node, &self.benches, &question).await
+            PeerRequest::RecallDelegation { dir } => {
+                match node.cluster.return_delegation(dir).await {
+                    Ok(()) => PeerReply::Done,
+                    Err(_) if storage_health::should_peers_keep_waiting(&node) => PeerReply::NotNow,
+                    // The return waits for storage steps. Silence has this node fenced.
+                    Err(_) => std::future::pending().await,
+                }
+            }
+            PeerRequest::Examine(encoded) => {
+                peer_requests::answer(&node, &self.examination_sides, &encoded).await
             }
         }
     }
@@ -115,17 +127,17 @@ impl PeerHandler for PeerResponder {
 async fn unless_waiting_for_storage(
     node: &Node,
     session: Option<SessionId>,
-    answer: impl Future<Output = PeerReply>,
+    reply_future: impl Future<Output = PeerReply>,
 ) -> PeerReply {
-    let mut answer = pin!(answer);
+    let mut reply_future = pin!(reply_future);
     let waits_for_storage = || {
-        storage_health::has_waited_for(node, storage_health::SLOW)
-            || session.is_some_and(|session| node.syncs.hold_up(session, node.clock.boot()))
+        storage_health::has_operation_older_than(node, storage_health::SLOW_THRESHOLD)
+            || session.is_some_and(|session| node.syncs.is_syncing(session, node.clock.boot()))
     };
     loop {
-        match timeout(STORAGE_POLL_INTERVAL, &mut answer).await {
+        match timeout(STORAGE_POLL_INTERVAL, &mut reply_future).await {
             Ok(reply) => return reply,
-            Err(_) if waits_for_storage() && storage_health::is_worth_waiting_for(node) => {
+            Err(_) if waits_for_storage() && storage_health::should_peers_keep_waiting(node) => {
                 return PeerReply::NotNow;
             }
             Err(_) => {}
@@ -134,18 +146,19 @@ async fn unless_waiting_for_storage(
 }
 
 /// Ends a session whose client has logged on again.
-async fn end(node: &Arc<Node>, session: SessionId) -> PeerReply {
+async fn handle_end_session(node: &Arc<Node>, session: SessionId) -> PeerReply {
     if let Some(session) = node.sessions.get(session) {
-        end_session(node, &session, EndHow::ConnectionLost).await;
+        end_session(node, &session, SessionEndReason::ConnectionLost).await;
         return PeerReply::Done;
     }
-    let life = node.cluster.life();
-    if node.cluster.state().session(session).is_none_or(|record| record.life != life) {
+    let incarnation = node.cluster.incarnation();
+    if node.cluster.state().session(session).is_none_or(|record| record.incarnation != incarnation)
+    {
         return PeerReply::Done;
     }
     // The session is in the log but in no table: its logon was never answered.
-    let how = EndHow::ConnectionLost;
-    match node.cluster.submit(Command::EndSession { session, how }).await {
+    let reason = SessionEndReason::ConnectionLost;
+    match node.cluster.submit(Command::EndSession { session, reason }).await {
         Ok(_) => PeerReply::Done,
         Err(_) => PeerReply::NotNow,
     }
@@ -153,26 +166,26 @@ async fn end(node: &Arc<Node>, session: SessionId) -> PeerReply {
 
 /// Closes an open for good, because its application continues at another client or an administrator
 /// requests it.
-async fn close(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply {
+async fn handle_close_open(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply {
     // A repeated request waits for what the first one began.
-    let ending = node.active_work.claim(WorkItem::End(open)).await;
-    let bound = (node.cluster.life(), session);
+    let end_guard = node.active_work.claim(WorkItem::End(open)).await;
+    let bound = (node.cluster.incarnation(), session);
     match node.cluster.state().open(open.open) {
-        Some(found) if found.generation < open.generation => return PeerReply::NotNow,
-        Some(found) if found.open_ref() == open && found.bound_to() == Some(bound) => {}
+        Some(record) if record.generation < open.generation => return PeerReply::NotNow,
+        Some(record) if record.open_ref() == open && record.bound_to() == Some(bound) => {}
         Some(_) | None => return PeerReply::Done,
     }
     if node.active_work.contains(WorkItem::Open(open)) {
         // The open is being added to the session's table, or removed from it.
         return PeerReply::NotNow;
     }
-    let held = node.active_work.claim(WorkItem::Open(open)).await;
+    let open_guard = node.active_work.claim(WorkItem::Open(open)).await;
     let closing = tokio::spawn({
         let node = Arc::clone(node);
         async move {
             end_open(&node, node.sessions.get(session).as_deref(), open).await;
             info!(open = %open.open, "closed an open at the request of another node");
-            drop((held, ending));
+            drop((open_guard, end_guard));
         }
     });
     match closing.await {
@@ -183,15 +196,15 @@ async fn close(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply
 
 /// Releases an open if its client's connection is gone, or if the client never got the response to
 /// its CREATE.
-async fn release(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply {
-    if let Some(local) = node.sessions.get(session) {
-        if local.connection().is_none() {
+async fn handle_release(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply {
+    if let Some(local_session) = node.sessions.get(session) {
+        if local_session.connection().is_none() {
             // The session is ending, and its end releases the open.
-            end_session(node, &local, EndHow::ConnectionLost).await;
+            end_session(node, &local_session, SessionEndReason::ConnectionLost).await;
             return PeerReply::Done;
         }
-        if local.file_open(open).is_some() {
-            return match submit::tell_if_used(node, open).await {
+        if local_session.file_open(open).is_some() {
+            return match submit::record_use_if_used(node, open).await {
                 Ok(()) => PeerReply::ConnectionAlive,
                 Err(_) => PeerReply::NotNow,
             };
@@ -201,17 +214,17 @@ async fn release(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerRep
         // The open is being added to the session's table, or removed from it.
         return PeerReply::NotNow;
     }
-    let bound = (node.cluster.life(), session);
+    let bound = (node.cluster.incarnation(), session);
     match node.cluster.state().open(open.open) {
-        Some(found) if found.generation < open.generation => return PeerReply::NotNow,
-        Some(found) if found.open_ref() == open && found.bound_to() == Some(bound) => {}
+        Some(record) if record.generation < open.generation => return PeerReply::NotNow,
+        Some(record) if record.open_ref() == open && record.bound_to() == Some(bound) => {}
         // The request is out of date.
         Some(_) | None => return PeerReply::Done,
     }
     sometimes!("open_without_a_session_is_released");
     // No session has the open, but the state binds it to one. This node stopped waiting for the
     // log's reply, or it could not serve the open.
-    match duties::release(node, open).await {
+    match duties::release_unserved_open(node, open).await {
         Ok(()) => PeerReply::Done,
         Err(_) => PeerReply::NotNow,
     }
@@ -229,16 +242,16 @@ mod tests {
     async fn a_running_sync_is_reported_to_peers_for_a_limited_time() {
         let (node, _) = testing::node(BTreeMap::new());
         let session = SessionId(7);
-        let _syncing = node.syncs.begin(session, node.clock.boot());
-        let asked = |session| {
+        let _sync_guard = node.syncs.begin(session, node.clock.boot());
+        let reply_for = |session| {
             timeout(
                 STORAGE_POLL_INTERVAL * 3,
                 unless_waiting_for_storage(&node, Some(session), pending()),
             )
         };
-        assert_eq!(asked(session).await, Ok(PeerReply::NotNow));
-        assert!(asked(SessionId(8)).await.is_err());
-        testing::move_clocks(Duration::from_secs(120));
-        assert!(asked(session).await.is_err());
+        assert_eq!(reply_for(session).await, Ok(PeerReply::NotNow));
+        assert!(reply_for(SessionId(8)).await.is_err());
+        testing::advance_clocks(Duration::from_secs(120));
+        assert!(reply_for(session).await.is_err());
     }
 }

@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{EndHow, OpenRef};
+use holdfast_cluster::command::{OpenRef, SessionEndReason};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{Intent, Open, State};
+use holdfast_cluster::state::{ClusterState, Intent, Open};
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
@@ -30,100 +30,108 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of successive scans that have to find an item before it is finished.
 const SCANS_BEFORE_ACTION: u32 = 2;
 /// Number of scans for an open that its client can request again. The client has given up by then.
-const SCANS_BEFORE_CLIENTS_OPEN: u32 = 15;
+const SCANS_BEFORE_REPLAYABLE_OPEN: u32 = 15;
 /// Number of scans for an intent of a session in which no CREATE has given up. Its request is most likely only late.
 const SCANS_BEFORE_AWAITED_INTENT: u32 = 15;
 
 /// Scans regularly, as long as the node lives.
-pub async fn watch(node: Arc<Node>) {
-    let mut leftovers = Reconciler::default();
+pub async fn run(node: Arc<Node>) {
+    let mut reconciler = WorkReconciler::default();
     loop {
         tokio::time::sleep(SCAN_INTERVAL).await;
-        leftovers.scan(&node);
+        reconciler.scan(&node);
     }
 }
 
 /// What the last scan found, and how many successive scans have found it.
 #[derive(Default)]
-pub struct Reconciler {
-    found: BTreeMap<WorkItem, u32>,
+pub struct WorkReconciler {
+    scan_counts: BTreeMap<WorkItem, u32>,
 }
 
-impl Reconciler {
+impl WorkReconciler {
     /// Runs one scan. Finishes what enough scans have found.
     pub fn scan(&mut self, node: &Arc<Node>) {
-        node.gate.forget_seals();
-        end_refused_sessions(node);
-        let before = std::mem::take(&mut self.found);
-        for (matter, enough) in unattended(node) {
-            let looks = before.get(&matter).map_or(1, |looks| looks + 1);
-            if looks >= enough {
-                info!(?matter, "finishing an operation that no other task finishes");
-                tokio::spawn(finish(Arc::clone(node), matter));
+        node.gate.prune_seals();
+        end_revoked_sessions(node);
+        let before = std::mem::take(&mut self.scan_counts);
+        for (item, scans_required) in unattended_items(node) {
+            let scans = before.get(&item).map_or(1, |scans| scans + 1);
+            if scans >= scans_required {
+                info!(matter = ?item, "finishing an operation that no other task finishes");
+                tokio::spawn(finish(Arc::clone(node), item));
             }
-            self.found.insert(matter, looks);
+            self.scan_counts.insert(item, scans);
         }
     }
 }
 
 /// Ends the sessions of users who were disabled or removed, and closes what they have open. Their requests are refused
 /// already, but others would wait for files that they keep open.
-fn end_refused_sessions(node: &Arc<Node>) {
+fn end_revoked_sessions(node: &Arc<Node>) {
     let state = node.cluster.state();
     for session in node.sessions.all() {
-        if !session.is_closing() && session.is_refused(&state) {
+        if !session.is_closing() && session.is_account_revoked(&state) {
             info!(session = %session.id, user = %session.user, "ending a session: the user may not log on any more");
             let node = Arc::clone(node);
-            tokio::spawn(async move { end_session(&node, &session, EndHow::Closed).await });
+            tokio::spawn(
+                async move { end_session(&node, &session, SessionEndReason::Closed).await },
+            );
         }
     }
 }
 
 /// Items that no task works on, and how many scans have to find each.
-fn unattended(node: &Node) -> Vec<(WorkItem, u32)> {
+fn unattended_items(node: &Node) -> Vec<(WorkItem, u32)> {
     let state = node.cluster.state();
-    let life = node.cluster.life();
-    let intents = state.intents().filter(|(_, intent)| intent.owner == life);
-    let duties = state.duties().filter(|record| record.owner == life);
-    let sessions = node.active_work.unanswered(|id| node.sessions.get(id).is_some());
+    let incarnation = node.cluster.incarnation();
+    let intents = state.intents().filter(|(_, intent)| intent.owner == incarnation);
+    let duties = state.duties().filter(|record| record.owner == incarnation);
+    let sessions =
+        node.active_work.sessions_with_unknown_opens(|id| node.sessions.get(id).is_some());
     let scans_for = |intent: &Intent| {
         let session = node.sessions.get(intent.terms.session);
         let is_served = session.is_some_and(|session| !session.is_closing());
         let is_awaited = is_served && !intent.orphaned && !sessions.contains(&intent.terms.session);
         if is_awaited { SCANS_BEFORE_AWAITED_INTENT } else { SCANS_BEFORE_ACTION }
     };
-    let mut found: Vec<_> =
+    let mut items: Vec<_> =
         intents.map(|(id, intent)| (WorkItem::Intent(id), scans_for(intent))).collect();
-    found.extend(duties.map(|record| (WorkItem::Duty(record.duty.id), SCANS_BEFORE_ACTION)));
-    let unserved = state
-        .sessions()
-        .filter(|(id, session)| session.life == life && node.sessions.get(*id).is_none());
-    found.extend(unserved.map(|(id, _)| (WorkItem::Session(id), SCANS_BEFORE_ACTION)));
+    items.extend(duties.map(|record| (WorkItem::Duty(record.duty.id), SCANS_BEFORE_ACTION)));
+    let unserved = state.sessions().filter(|(id, session)| {
+        session.incarnation == incarnation && node.sessions.get(*id).is_none()
+    });
+    items.extend(unserved.map(|(id, _)| (WorkItem::Session(id), SCANS_BEFORE_ACTION)));
     for session in sessions {
-        found.extend(unknown_opens(node, &state, session));
+        items.extend(unknown_opens(node, &state, session));
     }
-    found.retain(|(matter, _)| !node.active_work.contains(*matter));
-    found
+    items.retain(|(item, _)| !node.active_work.contains(*item));
+    items
 }
 
 /// Opens that the log has given to a session but that its table does not contain. A session that is
 /// ending settles its opens itself.
-fn unknown_opens(node: &Node, state: &State, id: SessionId) -> Vec<(WorkItem, u32)> {
+fn unknown_opens(node: &Node, state: &ClusterState, id: SessionId) -> Vec<(WorkItem, u32)> {
     let Some(session) = node.sessions.get(id).filter(|session| !session.is_closing()) else {
         return Vec::new();
     };
-    let known: BTreeSet<OpenRef> = session.file_opens().iter().map(|local| local.open).collect();
+    let known: BTreeSet<OpenRef> =
+        session.file_opens().iter().map(|local| local.open_ref).collect();
     let opens = state.session_opens(id).filter_map(|open| state.open(open));
     let unknown = opens.filter(|open| !known.contains(&open.open_ref()));
-    let looks = |open: &Open| {
-        if open.is_findable() { SCANS_BEFORE_CLIENTS_OPEN } else { SCANS_BEFORE_ACTION }
+    let scans_required = |open: &Open| {
+        if open.is_recoverable_without_response() {
+            SCANS_BEFORE_REPLAYABLE_OPEN
+        } else {
+            SCANS_BEFORE_ACTION
+        }
     };
-    unknown.map(|open| (WorkItem::Open(open.open_ref()), looks(open))).collect()
+    unknown.map(|open| (WorkItem::Open(open.open_ref()), scans_required(open))).collect()
 }
 
-async fn finish(node: Arc<Node>, matter: WorkItem) {
+async fn finish(node: Arc<Node>, item: WorkItem) {
     sometimes!("decided_for_a_request_that_gave_up");
-    match matter {
+    match item {
         WorkItem::Intent(intent) => duties::resolve_intent(&node, intent).await,
         WorkItem::Session(id) => end_unserved_session(node, id).await,
         WorkItem::Duty(id) => {
@@ -134,7 +142,7 @@ async fn finish(node: Arc<Node>, matter: WorkItem) {
             }
         }
         WorkItem::Open(open) | WorkItem::End(open) => {
-            let _held = node.active_work.claim(matter).await;
+            let _work_guard = node.active_work.claim(item).await;
             close_or_detach(&node, open).await;
         }
     }
@@ -144,17 +152,18 @@ async fn finish(node: Arc<Node>, matter: WorkItem) {
 /// Closes any other.
 async fn close_or_detach(node: &Arc<Node>, open: OpenRef) {
     let state = node.cluster.state();
-    let Some(found) = state.open_at(open) else { return };
-    let Some((_, session)) = found.bound_to() else { return };
+    let Some(record) = state.open_by_ref(open) else { return };
+    let Some((_, session)) = record.bound_to() else { return };
     if node.sessions.get(session).is_some_and(|session| session.file_open(open).is_some()) {
         // The client has asked for the open since the scan.
         return;
     }
-    let waits = found.timeout_millis().is_some() && found.is_findable();
+    let can_be_reclaimed =
+        record.timeout_millis().is_some() && record.is_recoverable_without_response();
     drop(state);
-    if !waits {
-        duties::close_unanswered(node, open).await;
-    } else if let Err(error) = duties::release(node, open).await {
+    if !can_be_reclaimed {
+        duties::close_undelivered_open(node, open).await;
+    } else if let Err(error) = duties::release_unserved_open(node, open).await {
         warn!(
             %error, open = %open.open,
             "cannot release an open whose client gave up: trying again later"

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use holdfast_cluster::command::{Command, NodeLife, VolumeTrouble};
+use holdfast_cluster::command::{Command, NodeIncarnation, VolumeTrouble};
 use holdfast_cluster::shared_ticks;
-use holdfast_cluster::state::{NodeRecord, NodeStatus, State};
+use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::{ProbeDepth, Vfs, VfsError};
@@ -28,9 +28,10 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs as long as the process.
 pub async fn run(node: Arc<Node>) {
-    let probes = join_all(node.volumes.iter().map(|(id, volume)| watch(&node, *id, &**volume)));
+    let probes =
+        join_all(node.volumes.iter().map(|(id, volume)| probe_periodically(&node, *id, &**volume)));
     let reviews = async {
-        let mut comparison = Comparison::default();
+        let mut comparison = HealthComparison::default();
         loop {
             shared_ticks::sleep(REVIEW_INTERVAL).await;
             comparison.review(&node);
@@ -46,15 +47,16 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Probes a volume until its mount is dead, or this life has ended.
-async fn watch(node: &Node, id: VolumeId, volume: &dyn Vfs) {
+async fn probe_periodically(node: &Node, id: VolumeId, volume: &dyn Vfs) {
     let mut depth = ProbeDepth::Write;
-    while node.gate.wait_to_speak().await.is_ok() && !node.storage.is_lost(id) {
-        let answered = probe(node, volume, depth).await;
+    while node.gate.wait_until_may_send().await.is_ok() && !node.storage_health.is_missing(id) {
+        let succeeded = probe(node, volume, depth).await;
         tokio::time::sleep(PROBE_PAUSE_MIN).await;
-        let is_requested = timeout(PROBE_INTERVAL, node.storage.probe_requested()).await.is_ok();
-        let is_in_doubt = !answered
+        let is_requested =
+            timeout(PROBE_INTERVAL, node.storage_health.probe_requested()).await.is_ok();
+        let is_in_doubt = !succeeded
             || is_requested
-            || storage_health::has_waited_for(node, storage_health::SLOW)
+            || storage_health::has_operation_older_than(node, storage_health::SLOW_THRESHOLD)
             || node.cluster.state().nodes().any(|(_, it)| !it.has_ended() && it.has_outage_of(id));
         depth = if is_in_doubt { ProbeDepth::Write } else { ProbeDepth::Read };
     }
@@ -63,16 +65,16 @@ async fn watch(node: &Node, id: VolumeId, volume: &dyn Vfs) {
 /// Probes a volume once, and records the result. True if the storage has answered.
 pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
     let id = volume.volume();
-    node.storage.record_probe_started(id, node.clock.boot());
+    node.storage_health.record_probe_started(id, node.clock.boot());
     let result = volume.probe(node.issuer(), depth).await;
     match &result {
-        Ok(()) => node.storage.record_probe_answered(id, node.clock.boot()),
+        Ok(()) => node.storage_health.record_probe_succeeded(id, node.clock.boot()),
         Err(VfsError::Unavailable) => {}
-        Err(VfsError::Fenced) => node.storage_refuses(),
+        Err(VfsError::Fenced) => node.mark_fenced_by_storage(),
         Err(error) => {
             sometimes!("mount_is_found_dead");
             error!(volume = id.0, %error, "the mount of a volume is dead: mount it again");
-            node.storage.record_lost(id, error.to_string());
+            node.storage_health.record_missing(id, error.to_string());
         }
     }
     result.is_ok()
@@ -80,14 +82,14 @@ pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
 
 /// Submits this node's troubles if the log has others. A report whose outcome is unknown is corrected by a later one.
 pub async fn report(node: &Node) {
-    let troubles = node.storage.troubles(node.clock.boot());
-    let life = node.cluster.life();
+    let troubles = node.storage_health.troubles(node.clock.boot());
+    let incarnation = node.cluster.incarnation();
     let state = node.cluster.state();
-    let is_news = state.version() >= version::VOLUME_HEALTH
-        && state.counts(life)
-        && state.node(life.node).is_some_and(|record| record.volume_troubles != troubles);
+    let needs_report = state.version() >= version::VOLUME_HEALTH
+        && state.is_active(incarnation)
+        && state.node(incarnation.node).is_some_and(|record| record.volume_troubles != troubles);
     drop(state);
-    if is_news {
+    if needs_report {
         let outcome = node.cluster.submit(Command::ReportVolumes { troubles }).await;
         debug!(?outcome, "reported the health of this node's volumes");
     }
@@ -95,57 +97,67 @@ pub async fn report(node: &Node) {
 
 /// Since when this node and each other one have differed in the health of their storage, without interruption.
 #[derive(Default)]
-pub struct Comparison {
+pub struct HealthComparison {
     /// Nodes that reach the storage that this one does not.
-    healthier_since: BTreeMap<NodeLife, Duration>,
+    healthier_since: BTreeMap<NodeIncarnation, Duration>,
     /// Nodes that do not reach storage that this one does.
-    sicker_since: BTreeMap<NodeLife, Duration>,
+    less_healthy_since: BTreeMap<NodeIncarnation, Duration>,
     logged: Vec<VolumeTrouble>,
 }
 
-impl Comparison {
+impl HealthComparison {
     /// Compares once, and draws the consequences.
     pub fn review(&mut self, node: &Node) {
         let now = node.clock.boot();
-        let timers = node.storage.timers();
-        let troubles = node.storage.troubles(now);
+        let timers = node.storage_health.timers();
+        let troubles = node.storage_health.troubles(now);
         self.log_changes(&troubles);
         disconnect_clients_of_unserved_volumes(node, &troubles);
 
-        let has_lease = node.cluster.node_lease().holds(now);
+        let has_lease = node.cluster.node_lease().is_valid_at(now);
         let has_outage = troubles.iter().any(VolumeTrouble::is_outage);
-        if !has_lease && has_outage && node.storage.turns_clients_away() {
+        if !has_lease && has_outage && node.storage_health.rejects_clients() {
             // The node may be about to be fenced, and must not take its clients back meanwhile.
             return;
         }
         let state = node.cluster.state();
-        let me = node.cluster.life().node;
+        let own_id = node.cluster.incarnation().node;
         // Without its lease this node's replica may be out of date.
-        let own = state.node(me).filter(|_| has_lease);
+        let own = state.node(own_id).filter(|_| has_lease);
         // Other nodes probe by writing only while the log shows this node's outage.
         let own = own.filter(|own| own.volume_troubles == troubles);
-        let others_that = |is_meant: &dyn Fn(&NodeRecord, &NodeRecord) -> bool| {
-            let live = state.nodes().filter(|(id, it)| *id != me && it.status == NodeStatus::Live);
-            let meant = live.filter(|(_, other)| own.is_some_and(|own| is_meant(own, other)));
-            meant.map(|(id, other)| other.life(id)).collect::<Vec<NodeLife>>()
+        let peers_matching = |predicate: &dyn Fn(&NodeRecord, &NodeRecord) -> bool| {
+            let live =
+                state.nodes().filter(|(id, it)| *id != own_id && it.status == NodeStatus::Live);
+            let matching = live.filter(|(_, other)| own.is_some_and(|own| predicate(own, other)));
+            matching.map(|(id, other)| other.node_incarnation(id)).collect::<Vec<NodeIncarnation>>()
         };
-        track(&mut self.healthier_since, others_that(&|own, other| can_replace(other, own)), now);
-        track(&mut self.sicker_since, others_that(&|own, other| can_replace(own, other)), now);
+        update_start_times(
+            &mut self.healthier_since,
+            peers_matching(&|own, other| can_replace(other, own)),
+            now,
+        );
+        update_start_times(
+            &mut self.less_healthy_since,
+            peers_matching(&|own, other| can_replace(own, other)),
+            now,
+        );
 
         let replaceable =
             self.healthier_since.values().any(|since| *since + timers.failover <= now);
-        if node.storage.set_replaceable(replaceable) && replaceable {
+        if node.storage_health.set_replaceable(replaceable) && replaceable {
             sometimes!("node_without_storage_gives_its_clients_up");
             warn!("another node reaches the storage: this one gives its clients up");
         }
-        for (life, since) in &mut self.sicker_since {
+        for (incarnation, since) in &mut self.less_healthy_since {
             let is_due = *since + timers.failover + timers.peer_silence <= now;
             // On a cluster file system, a host that hangs keeps locks for which calls of other hosts wait.
             if is_due
-                && (owes_steps(&state, *life) || storage_health::has_waited_for(node, timers.stall))
+                && (has_blocked_storage_steps(&state, *incarnation)
+                    || storage_health::has_operation_older_than(node, timers.stall))
             {
-                warn!(peer = %life.node, "a node without storage holds this one up: reporting it");
-                node.cluster.report_stuck(*life);
+                warn!(peer = %incarnation.node, "a node without storage holds this one up: reporting it");
+                node.cluster.report_stuck(*incarnation);
                 *since += timers.peer_silence;
             }
         }
@@ -155,8 +167,9 @@ impl Comparison {
         for trouble in troubles.iter().filter(|trouble| !self.logged.contains(trouble)) {
             warn!("{}", storage_health::describe(trouble));
         }
-        let is_over = |old: &&VolumeTrouble| troubles.iter().all(|new| new.volume != old.volume);
-        for old in self.logged.iter().filter(is_over) {
+        let has_recovered =
+            |old: &&VolumeTrouble| troubles.iter().all(|new| new.volume != old.volume);
+        for old in self.logged.iter().filter(has_recovered) {
             info!(volume = old.volume.0, "the volume is served again");
         }
         self.logged = troubles.to_vec();
@@ -176,24 +189,34 @@ fn can_replace(other: &NodeRecord, troubled: &NodeRecord) -> bool {
         && other.volume_troubles.iter().all(is_withheld_on_both)
 }
 
-/// Keeps the start times of `lives`, and only of them.
-fn track(since: &mut BTreeMap<NodeLife, Duration>, lives: Vec<NodeLife>, now: Duration) {
-    *since = lives.into_iter().map(|life| (life, *since.get(&life).unwrap_or(&now))).collect();
+/// Keeps the start times of `peers`, and only of them.
+fn update_start_times(
+    since: &mut BTreeMap<NodeIncarnation, Duration>,
+    peers: Vec<NodeIncarnation>,
+    now: Duration,
+) {
+    *since = peers
+        .into_iter()
+        .map(|incarnation| (incarnation, *since.get(&incarnation).unwrap_or(&now)))
+        .collect();
 }
 
 /// True if a life has to finish a create, rename or deletion on storage that it does not reach. The names stay reserved
 /// until then.
-fn owes_steps(state: &State, life: NodeLife) -> bool {
-    let intents = state.intents().filter(|(_, it)| it.owner == life).map(|(_, it)| it.volume());
-    let duties = state.duties().filter(|it| it.owner == life).map(|it| it.file().volume);
+fn has_blocked_storage_steps(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
+    let intents =
+        state.intents().filter(|(_, it)| it.owner == incarnation).map(|(_, it)| it.volume());
+    let duties = state.duties().filter(|it| it.owner == incarnation).map(|it| it.file().volume);
     let mut volumes = intents.chain(duties);
-    state.node(life.node).is_some_and(|record| volumes.any(|volume| record.has_outage_of(volume)))
+    state
+        .node(incarnation.node)
+        .is_some_and(|record| volumes.any(|volume| record.has_outage_of(volume)))
 }
 
 /// Closes the connections of sessions that use a dead or withheld volume, so that their clients reclaim their opens on
 /// another node.
 fn disconnect_clients_of_unserved_volumes(node: &Node, troubles: &[VolumeTrouble]) {
-    for trouble in troubles.iter().filter(|trouble| !node.storage.serves(trouble.volume)) {
+    for trouble in troubles.iter().filter(|trouble| !node.storage_health.serves(trouble.volume)) {
         let sessions = node.sessions.all();
         for session in sessions.iter().filter(|session| session.uses_volume(trouble.volume)) {
             for connection in session.connections() {

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{
-    Command, DutyId, FenceProof, NodeIdentity, NodeLife, SubmitId, Timers,
+    ClusterTimers, Command, DutyId, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
 };
 use holdfast_cluster::effect::{Effect, EffectId};
-use holdfast_cluster::members::{ChangeStep, Member, MemberChange};
-use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_cluster::peer::{PeerReply, PeerRequest, PeerSilent};
-use holdfast_cluster::signal::Signal;
-use holdfast_cluster::state::{Applied, Entry, State, TransientOpen};
+use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::peer::{NoPeerReply, PeerReply, PeerRequest};
+use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::state::{ApplyResult, ClusterState, CommandEntry, TransientOpen};
 use holdfast_cluster::version;
 use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId};
 use parking_lot::Mutex;
@@ -22,37 +22,37 @@ use tokio::sync::Notify;
 use crate::ports::{ChangeFeed, Cluster, NodeLease, PeerHandler, SubmitError};
 
 /// The cluster as its only node sees it.
-pub struct LocalCluster {
-    life: NodeLife,
+pub struct SingleNodeCluster {
+    own: NodeIncarnation,
     session_prefix: u32,
-    log: Mutex<Log>,
+    log: Mutex<TestLog>,
     applied: Notify,
     changes: ChangeFeed,
     lease: Arc<NodeLease>,
     leaderless: AtomicBool,
-    late: AtomicBool,
+    replies_late: AtomicBool,
     ended: AtomicBool,
-    forgetful: AtomicBool,
+    forgets_next_outcome: AtomicBool,
     /// The next submit returns its outcome only after this signal is raised.
-    delay: Mutex<Option<Arc<Signal>>>,
-    reported: Mutex<Vec<NodeLife>>,
+    delay: Mutex<Option<Arc<OnceSignal>>>,
+    reported_stuck: Mutex<Vec<NodeIncarnation>>,
     /// Answers requests that this node sends to itself.
     peers: OnceLock<Arc<dyn PeerHandler>>,
 }
 
-struct Log {
-    state: Arc<State>,
+struct TestLog {
+    state: Arc<ClusterState>,
     index: u64,
     sequence: u64,
     effects: Vec<(EffectId, Effect)>,
     /// Commands that were submitted and not yet applied.
-    under_way: Vec<Command>,
+    unapplied: Vec<Command>,
 }
 
-impl Log {
-    fn apply(&mut self, submit: SubmitId, command: Command, elapsed_nanos: u64) -> Applied {
+impl TestLog {
+    fn apply(&mut self, submit: SubmitId, command: Command, elapsed_nanos: u64) -> ApplyResult {
         self.index += 1;
-        let entry = Entry { elapsed_nanos, submit, command };
+        let entry = CommandEntry { elapsed_nanos, submit, command };
         let applied = Arc::make_mut(&mut self.state).apply(self.index, &entry);
         let index = self.index;
         let numbered = (0..).zip(applied.effects.iter().cloned());
@@ -61,24 +61,24 @@ impl Log {
     }
 }
 
-impl LocalCluster {
+impl SingleNodeCluster {
     /// Creates a cluster that its node has joined.
-    pub fn new() -> LocalCluster {
-        LocalCluster::at_version(version::NEWEST)
+    pub fn new() -> SingleNodeCluster {
+        SingleNodeCluster::at_version(version::NEWEST)
     }
 
-    /// Like [`LocalCluster::new`], during an update: no newer version than this one has begun.
-    pub fn at_version(begun: u32) -> LocalCluster {
+    /// Like [`SingleNodeCluster::new`], during an update: no newer version than this one has begun.
+    pub fn at_version(active_version: u32) -> SingleNodeCluster {
         let node = NodeId(1);
-        let state = Arc::new(State::default());
+        let state = Arc::new(ClusterState::default());
         let mut log =
-            Log { state, index: 0, sequence: 0, effects: Vec::new(), under_way: Vec::new() };
+            TestLog { state, index: 0, sequence: 0, effects: Vec::new(), unapplied: Vec::new() };
         let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
-        let command = Command::FoundCluster {
+        let command = Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
-            timers: Timers::default(),
+            timers: ClusterTimers::default(),
         };
         log.apply(submit, command, 0);
         let identity = NodeIdentity {
@@ -91,30 +91,31 @@ impl LocalCluster {
         };
         let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
         let submit = SubmitId { sequence: 2, ..submit };
-        let Outcome::Joined { incarnation, session_prefix } = log.apply(submit, command, 0).outcome
+        let Outcome::Joined { incarnation: number, session_prefix } =
+            log.apply(submit, command, 0).outcome
         else {
             panic!("the first node joins");
         };
         let lease = Arc::new(NodeLease::default());
         lease.extend_to(Duration::from_secs(u64::from(u32::MAX)));
         lease.set_connected(true);
-        let life = NodeLife { node, incarnation };
-        let cluster = LocalCluster {
-            life,
+        let own = NodeIncarnation { node, number };
+        let cluster = SingleNodeCluster {
+            own,
             session_prefix,
             log: Mutex::new(log),
             applied: Notify::new(),
             changes: ChangeFeed::default(),
             lease,
             leaderless: AtomicBool::new(false),
-            late: AtomicBool::new(false),
+            replies_late: AtomicBool::new(false),
             ended: AtomicBool::new(false),
-            forgetful: AtomicBool::new(false),
+            forgets_next_outcome: AtomicBool::new(false),
             delay: Mutex::default(),
-            reported: Mutex::default(),
+            reported_stuck: Mutex::default(),
             peers: OnceLock::new(),
         };
-        cluster.apply(Command::BeginVersion { version: begun });
+        cluster.apply(Command::ActivateVersion { version: active_version });
         cluster
     }
 
@@ -137,7 +138,7 @@ impl LocalCluster {
         log.apply(submit, command, 0).outcome
     }
 
-    /// Like [`LocalCluster::join`], on the host with this boot id.
+    /// Like [`SingleNodeCluster::join`], on the host with this boot id.
     pub fn join_on(&self, node: NodeId, boot_id: &str) {
         let mut log = self.log.lock();
         log.sequence += 1;
@@ -163,18 +164,18 @@ impl LocalCluster {
     }
 
     /// Treats the next submit as one whose outcome the cluster has forgotten.
-    pub fn forget_next(&self) {
-        self.forgetful.store(true, Ordering::Relaxed);
+    pub fn forget_next_outcome(&self) {
+        self.forgets_next_outcome.store(true, Ordering::Relaxed);
     }
 
     /// Applies the next submit at once, but delays its task until the returned signal is raised.
-    pub fn delay_next_outcome(&self) -> Arc<Signal> {
+    pub fn delay_next_outcome(&self) -> Arc<OnceSignal> {
         Arc::clone(self.delay.lock().insert(Arc::default()))
     }
 
     /// The nodes that were reported as stuck, in order.
-    pub fn reported(&self) -> Vec<NodeLife> {
-        self.reported.lock().clone()
+    pub fn reported_stuck(&self) -> Vec<NodeIncarnation> {
+        self.reported_stuck.lock().clone()
     }
 
     /// Removes the leader, or restores it. Without a leader nothing is decided, and the outcome of
@@ -183,10 +184,10 @@ impl LocalCluster {
         self.leaderless.store(leaderless, Ordering::Relaxed);
     }
 
-    /// Sets whether commands are accepted, but not answered in time. [`LocalCluster::apply_late`]
+    /// Sets whether commands are accepted, but not answered in time. [`SingleNodeCluster::apply_late`]
     /// applies them.
-    pub fn set_late(&self, late: bool) {
-        self.late.store(late, Ordering::Relaxed);
+    pub fn set_late(&self, replies_late: bool) {
+        self.replies_late.store(replies_late, Ordering::Relaxed);
     }
 
     /// Ends the node's incarnation.
@@ -196,8 +197,8 @@ impl LocalCluster {
 
     /// Applies the commands that were accepted and not answered.
     pub fn apply_late(&self) {
-        let under_way = std::mem::take(&mut self.log.lock().under_way);
-        for command in under_way {
+        let unapplied = std::mem::take(&mut self.log.lock().unapplied);
+        for command in unapplied {
             self.apply(command);
         }
     }
@@ -207,12 +208,12 @@ impl LocalCluster {
         assert!(self.peers.set(peers).is_ok(), "a node answers in one way");
     }
 
-    fn need_leader(&self) -> Result<(), SubmitError> {
+    fn require_leader(&self) -> Result<(), SubmitError> {
         if self.leaderless.load(Ordering::Relaxed) { Err(SubmitError::Unknown) } else { Ok(()) }
     }
 
     /// Lets time pass on the leader's clock, and carries out what is due.
-    pub fn pass(&self, time: Duration) {
+    pub fn advance_time(&self, time: Duration) {
         let step = Duration::from_millis(500);
         for _ in 0..time.as_millis().div_ceil(step.as_millis()) {
             self.apply_after(step, Command::Tick);
@@ -234,11 +235,11 @@ impl LocalCluster {
     fn apply_after(&self, elapsed: Duration, command: Command) -> Outcome {
         let mut log = self.log.lock();
         log.sequence += 1;
-        let NodeLife { node, incarnation } = self.life;
-        let submit = SubmitId { node, incarnation, sequence: log.sequence };
+        let NodeIncarnation { node, number } = self.own;
+        let submit = SubmitId { node, incarnation: number, sequence: log.sequence };
         let applied = log.apply(submit, command, elapsed.as_nanos() as u64);
         // Reported under the lock, so that the order is that of the log.
-        self.changes.tell(&applied.changes);
+        self.changes.notify(&applied.changes);
         drop(log);
         self.applied.notify_waiters();
         applied.outcome
@@ -246,20 +247,20 @@ impl LocalCluster {
 }
 
 #[async_trait]
-impl Cluster for LocalCluster {
-    fn life(&self) -> NodeLife {
-        self.life
+impl Cluster for SingleNodeCluster {
+    fn incarnation(&self) -> NodeIncarnation {
+        self.own
     }
 
     fn session_prefix(&self) -> u32 {
         self.session_prefix
     }
 
-    fn state(&self) -> Arc<State> {
+    fn state(&self) -> Arc<ClusterState> {
         self.log.lock().state.clone()
     }
 
-    fn applied(&self) -> u64 {
+    fn applied_index(&self) -> u64 {
         self.log.lock().index
     }
 
@@ -267,13 +268,13 @@ impl Cluster for LocalCluster {
         if self.ended.load(Ordering::Relaxed) {
             return Err(SubmitError::Ended);
         }
-        self.need_leader()?;
-        if self.late.load(Ordering::Relaxed) {
-            self.log.lock().under_way.push(command);
+        self.require_leader()?;
+        if self.replies_late.load(Ordering::Relaxed) {
+            self.log.lock().unapplied.push(command);
             return Err(SubmitError::Unknown);
         }
-        if self.forgetful.swap(false, Ordering::Relaxed) {
-            return Ok(Outcome::Refused(Refusal::InsufficientResources));
+        if self.forgets_next_outcome.swap(false, Ordering::Relaxed) {
+            return Ok(Outcome::Refused(CommandRefusal::InsufficientResources));
         }
         let outcome = self.apply(command);
         let delay = self.delay.lock().take();
@@ -283,7 +284,7 @@ impl Cluster for LocalCluster {
         Ok(outcome)
     }
 
-    async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
+    async fn wait_settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
         loop {
             let applied = self.applied.notified();
             match self.state().outcome_of(wait) {
@@ -294,58 +295,63 @@ impl Cluster for LocalCluster {
         }
     }
 
-    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
-        self.need_leader()?;
-        let open = TransientOpen::of(command);
-        Ok(open.is_some_and(|open| self.state().allows_transient(self.life, open)))
+    async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
+        self.require_leader()?;
+        let open = TransientOpen::from_command(command);
+        Ok(open.is_some_and(|open| self.state().allows_transient(self.own, open)))
     }
 
     /// This cluster delegates no directory.
-    fn may_end_later(&self, _duty: DutyId) -> bool {
+    fn may_respond_before_end_duty(&self, _duty: DutyId) -> bool {
         false
     }
 
     /// This cluster decides everything in its log.
-    async fn give_back(&self, _dir: FileKey) -> Result<(), SubmitError> {
+    async fn return_delegation(&self, _dir: FileKey) -> Result<(), SubmitError> {
         Ok(())
     }
 
     async fn read_index(&self) -> Result<(), SubmitError> {
-        self.need_leader()
+        self.require_leader()
     }
 
     async fn wait_applied(&self, index: u64) {
-        while self.applied() < index {
+        while self.applied_index() < index {
             self.applied.notified().await;
         }
     }
 
-    async fn ask(
+    async fn request_peer(
         &self,
         peer: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerSilent> {
-        match self.peers.get().filter(|_| peer == self.life.node) {
-            Some(peers) => tokio::time::timeout(timeout, peers.handle(self.life, request))
+    ) -> Result<PeerReply, NoPeerReply> {
+        match self.peers.get().filter(|_| peer == self.own.node) {
+            Some(peers) => tokio::time::timeout(timeout, peers.handle(self.own, request))
                 .await
-                .map_err(|_| PeerSilent(peer)),
-            None => Err(PeerSilent(peer)),
+                .map_err(|_| NoPeerReply(peer)),
+            None => Err(NoPeerReply(peer)),
         }
     }
 
-    fn report_stuck(&self, life: NodeLife) {
-        self.reported.lock().push(life);
+    fn report_stuck(&self, peer: NodeIncarnation) {
+        self.reported_stuck.lock().push(peer);
     }
 
-    async fn hand_over(&self) {}
+    async fn transfer_leadership(&self) {}
 
-    fn members(&self) -> Vec<Member> {
-        vec![Member { node: self.life.node, address: String::new(), votes: true, arbiter: false }]
+    fn members(&self) -> Vec<MemberInfo> {
+        vec![MemberInfo {
+            node: self.own.node,
+            address: String::new(),
+            is_voter: true,
+            is_arbiter: false,
+        }]
     }
 
     /// This cluster has no leader that could change its members.
-    async fn change_members(&self, _change: MemberChange) -> Option<ChangeStep> {
+    async fn change_members(&self, _change: MemberChange) -> Option<MemberChangeStatus> {
         None
     }
 

@@ -15,13 +15,13 @@ pub struct LogCapture {
 
 impl LogCapture {
     /// Captures lines of this level and above, from now on.
-    pub fn begin(level: LevelFilter) -> LogCapture {
+    pub fn start(level: LevelFilter) -> LogCapture {
         let written = Arc::new(Mutex::new(Vec::new()));
         let sink = written.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_max_level(level)
             .with_ansi(false)
-            .with_writer(move || Sink(sink.clone()))
+            .with_writer(move || CaptureWriter(sink.clone()))
             .finish();
         LogCapture { written, _guard: subscriber::set_default(subscriber) }
     }
@@ -39,9 +39,9 @@ impl LogCapture {
     }
 }
 
-struct Sink(Arc<Mutex<Vec<u8>>>);
+struct CaptureWriter(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Sink {
+impl io::Write for CaptureWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())

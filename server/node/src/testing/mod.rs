@@ -16,32 +16,32 @@ use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::VolumeId;
 
-pub use local_cluster::LocalCluster;
+pub use local_cluster::SingleNodeCluster;
 pub use log_capture::LogCapture;
-pub use panics::PanicWatch;
+pub use panics::PanicCounter;
 
 use crate::Node;
-use crate::ports::{Clock, Random, Vfs};
+use crate::ports::{Clock, RandomSource, Vfs};
 use crate::tasks::effects;
 use crate::tasks::peer_responder::PeerResponder;
 
-/// A clock that only moves by [`move_clocks`].
+/// A clock that only moves by [`advance_clocks`].
 #[derive(Debug, Default)]
-pub struct StillClock;
+pub struct ManualClock;
 
 thread_local! {
-    static MOVED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static CLOCK_OFFSET: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Moves the boot clocks of the test's nodes forward. `tokio::test` runs their tasks on its own
 /// thread.
-pub fn move_clocks(by: Duration) {
-    MOVED.set(MOVED.get() + by);
+pub fn advance_clocks(duration: Duration) {
+    CLOCK_OFFSET.set(CLOCK_OFFSET.get() + duration);
 }
 
-impl Clock for StillClock {
+impl Clock for ManualClock {
     fn boot(&self) -> Duration {
-        Duration::from_secs(1_000) + MOVED.get()
+        Duration::from_secs(1_000) + CLOCK_OFFSET.get()
     }
 
     fn wall(&self) -> Duration {
@@ -51,9 +51,9 @@ impl Clock for StillClock {
 
 /// Numbers that look random and are the same in every run.
 #[derive(Debug, Default)]
-pub struct CountedRandom(AtomicU64);
+pub struct DeterministicRandom(AtomicU64);
 
-impl Random for CountedRandom {
+impl RandomSource for DeterministicRandom {
     fn fill(&self, out: &mut [u8]) {
         for chunk in out.chunks_mut(8) {
             let count = self.0.fetch_add(1, Ordering::Relaxed) + 1;
@@ -69,7 +69,7 @@ pub const USER: &str = "alice";
 pub const PASSWORD: &str = "secret";
 
 /// Creates a node in a cluster of its own, with the user [`USER`] and the share `data` on volume 1.
-pub fn node(volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>) -> (Arc<Node>, Arc<LocalCluster>) {
+pub fn node(volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>) -> (Arc<Node>, Arc<SingleNodeCluster>) {
     node_with(usize::MAX, volumes)
 }
 
@@ -77,8 +77,8 @@ pub fn node(volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>) -> (Arc<Node>, Arc<LocalC
 pub fn node_with(
     descriptors: usize,
     volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
-) -> (Arc<Node>, Arc<LocalCluster>) {
-    let cluster = Arc::new(LocalCluster::new());
+) -> (Arc<Node>, Arc<SingleNodeCluster>) {
+    let cluster = Arc::new(SingleNodeCluster::new());
     let settings = UserSettings {
         name: USER.to_owned(),
         nt_hash: *NtHash::of_password(PASSWORD).expose(),
@@ -100,8 +100,8 @@ pub fn node_with(
         };
         cluster.apply(Command::PutShare { settings, replace: false });
     }
-    let clock = Arc::new(StillClock);
-    let random = Arc::new(CountedRandom::default());
+    let clock = Arc::new(ManualClock);
+    let random = Arc::new(DeterministicRandom::default());
     let node = Arc::new(Node::new(cluster.clone(), volumes, clock, random, descriptors));
     let peers = Arc::new(PeerResponder::default());
     peers.serve(&node);
@@ -111,11 +111,11 @@ pub fn node_with(
 }
 
 /// Carries out the effects of log entries, as a real node does.
-async fn carry_out_effects(node: Weak<Node>, cluster: Arc<LocalCluster>) {
+async fn carry_out_effects(node: Weak<Node>, cluster: Arc<SingleNodeCluster>) {
     loop {
         for (id, effect) in cluster.next_effects().await {
             let Some(node) = node.upgrade() else { return };
-            effects::take(&node, id, effect);
+            effects::start(&node, id, effect);
         }
     }
 }

@@ -12,13 +12,13 @@ static HOOK: Once = Once::new();
 
 /// Counts the panics of this thread: those of a test, and of all its tasks, which `tokio::test`
 /// runs on the test's own thread.
-pub struct PanicWatch {
+pub struct PanicCounter {
     before: u32,
 }
 
-impl PanicWatch {
+impl PanicCounter {
     /// Starts to count.
-    pub fn begin() -> PanicWatch {
+    pub fn start() -> PanicCounter {
         HOOK.call_once(|| {
             let previous = panic::take_hook();
             panic::set_hook(Box::new(move |info| {
@@ -26,11 +26,11 @@ impl PanicWatch {
                 previous(info);
             }));
         });
-        PanicWatch { before: PANICS.get() }
+        PanicCounter { before: PANICS.get() }
     }
 
     /// Number of panics since then.
-    pub fn seen(&self) -> u32 {
+    pub fn count(&self) -> u32 {
         PANICS.get() - self.before
     }
 }

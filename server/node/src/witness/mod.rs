@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::rpc::NetStatus;
 use holdfast_proto::rpc::witness::Notification;
 use holdfast_proto::types::{Guid, NodeId, Sid};
@@ -20,72 +20,74 @@ use tracing::info;
 use crate::Node;
 use crate::limits;
 use crate::ports::Clock;
-pub use interfaces::{Interface, NodeReport, Reach};
-pub use registration::Registrant;
-use registration::Registration;
+pub use interfaces::{NodeAvailability, WitnessInterface, WitnessReport};
+pub use registration::WitnessClient;
+use registration::WitnessRegistration;
 
 /// The witness service of a node, without its connections.
 #[derive(Debug, Default)]
-pub struct Witness {
+pub struct WitnessRegistry {
     /// Listeners that are open. The service is on while there is one.
-    listening: AtomicUsize,
+    listener_count: AtomicUsize,
     /// The process is ending.
     leaving: AtomicBool,
     last_group: AtomicU32,
-    table: Mutex<Table>,
+    table: Mutex<WitnessTable>,
     /// Wakes the calls that wait for notifications.
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    reports: BTreeMap<NodeId, NodeReport>,
+struct WitnessTable {
+    reports: BTreeMap<NodeId, WitnessReport>,
     /// Number of connections in each association group.
     groups: BTreeMap<u32, usize>,
-    registrations: BTreeMap<Guid, Registration>,
+    registrations: BTreeMap<Guid, WitnessRegistration>,
 }
 
-impl Witness {
+impl WitnessRegistry {
     /// True while clients can register with this node.
-    pub fn is_on(&self) -> bool {
-        self.listening.load(Ordering::Acquire) > 0
+    pub fn is_listening(&self) -> bool {
+        self.listener_count.load(Ordering::Acquire) > 0
     }
 
     /// Counts a listener until the returned value is dropped.
-    pub fn listens(&self) -> Listening<'_> {
-        self.listening.fetch_add(1, Ordering::AcqRel);
-        Listening(&self.listening)
+    pub fn register_listener(&self) -> WitnessListenerGuard<'_> {
+        self.listener_count.fetch_add(1, Ordering::AcqRel);
+        WitnessListenerGuard(&self.listener_count)
     }
 
     /// Has this node report from now on that it stops serving clients.
-    pub fn leave(&self) {
+    pub fn announce_leaving(&self) {
         self.leaving.store(true, Ordering::Release);
     }
 
     /// True if this node is drained, lacks its storage, or is about to end.
-    pub fn leaves(&self, node: &Node) -> bool {
-        node.turns_clients_away() || self.leaving.load(Ordering::Acquire)
+    pub fn is_leaving(&self, node: &Node) -> bool {
+        node.rejects_clients() || self.leaving.load(Ordering::Acquire)
     }
 
     /// What this node reports about itself.
-    pub fn own_report(&self, node: &Node) -> NodeReport {
-        let leaves = self.leaves(node);
+    pub fn own_report(&self, node: &Node) -> WitnessReport {
+        let is_leaving = self.is_leaving(node);
         let state = node.cluster.state();
-        NodeReport {
-            incarnation: node.cluster.life().incarnation,
-            witnesses: self.is_on() && !leaves,
-            leaves,
-            addresses: node.addresses.fixed(|address| state.addresses().get(address).is_some()),
+        WitnessReport {
+            incarnation: node.cluster.incarnation().number,
+            accepts_registrations: self.is_listening() && !is_leaving,
+            is_leaving,
+            addresses: node
+                .addresses
+                .fixed_addresses(|address| state.addresses().get(address).is_some()),
         }
     }
 
     /// Stores what a node has reported about itself.
-    pub fn hear(&self, node: NodeId, report: NodeReport) {
+    pub fn record_report(&self, node: NodeId, report: WitnessReport) {
         self.table.lock().reports.insert(node, report);
     }
 
     /// Every address of the cluster.
-    pub fn interfaces(&self, state: &State) -> Vec<Interface> {
+    pub fn interfaces(&self, state: &ClusterState) -> Vec<WitnessInterface> {
         interfaces::of_cluster(state, &self.table.lock().reports)
     }
 
@@ -107,40 +109,46 @@ impl Witness {
         *connections -= 1;
         if *connections == 0 {
             table.groups.remove(&group);
-            table.registrations.retain(|_, known| known.by.group != group);
+            table.registrations.retain(|_, registration| registration.registrant.group != group);
         }
     }
 
     /// Registers a client. Fails if there are too many registrations.
     pub fn register(
         &self,
-        state: &State,
+        state: &ClusterState,
         key: Guid,
-        by: Registrant,
+        registrant: WitnessClient,
         now: Duration,
     ) -> Result<(), NetStatus> {
         let interfaces = self.interfaces(state);
         let mut table = self.table.lock();
-        let of_client = table.registrations.values().filter(|known| known.by.client == by.client);
+        let of_client = table
+            .registrations
+            .values()
+            .filter(|registration| registration.registrant.client == registrant.client);
         if table.registrations.len() >= limits::WITNESS_REGISTRATIONS_MAX
             || of_client.count() >= limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX
         {
             return Err(NetStatus::NO_SYSTEM_RESOURCES);
         }
-        if !interfaces.iter().any(|at| at.address == by.address) {
+        if !interfaces.iter().any(|interface| interface.address == registrant.address) {
             info!(
-                client = %by.client, address = %by.address,
+                client = %registrant.client, address = %registrant.address,
                 "a client gets no notifications: it has registered for an address that no node has"
             );
         }
-        table.registrations.insert(key, Registration::new(by, &interfaces, now));
+        table.registrations.insert(key, WitnessRegistration::new(registrant, &interfaces, now));
         Ok(())
     }
 
     /// Ends a registration of a user. False if the user has no such registration.
     pub fn unregister(&self, key: Guid, user: &Sid) -> bool {
         let mut table = self.table.lock();
-        let is_own = table.registrations.get(&key).is_some_and(|known| known.by.user == *user);
+        let is_own = table
+            .registrations
+            .get(&key)
+            .is_some_and(|registration| registration.registrant.user == *user);
         if is_own {
             table.registrations.remove(&key);
             self.changed.notify_waiters();
@@ -156,14 +164,14 @@ impl Witness {
         clock: &dyn Clock,
     ) -> Result<Notification, NetStatus> {
         let call = WaitingCall::begin(self, key, user, clock)?;
-        let waiting = async {
+        let next = async {
             loop {
                 // Created before the table is read, so that a change in between wakes this call.
                 let changed = self.changed.notified();
                 match self.table.lock().registrations.get_mut(&key) {
                     None => return Err(NetStatus::NOT_FOUND),
-                    Some(known) => {
-                        if let Some(notification) = known.take(clock.boot()) {
+                    Some(registration) => {
+                        if let Some(notification) = registration.take_notification(clock.boot()) {
                             return Ok(notification);
                         }
                     }
@@ -172,28 +180,26 @@ impl Witness {
             }
         };
         match call.keep_alive {
-            None => waiting.await,
-            Some(time) => {
-                tokio::time::timeout(time, waiting).await.unwrap_or(Err(NetStatus::TIMEOUT))
-            }
+            None => next.await,
+            Some(time) => tokio::time::timeout(time, next).await.unwrap_or(Err(NetStatus::TIMEOUT)),
         }
     }
 
     /// Compares the cluster with what clients know, and ends registrations that are over. Wakes the
     /// calls of clients for which there is something new.
-    pub fn follow(&self, state: &State, now: Duration) {
+    pub fn update_registrations(&self, state: &ClusterState, now: Duration) {
         let mut table = self.table.lock();
         if table.registrations.is_empty() {
             return;
         }
         let interfaces = interfaces::of_cluster(state, &table.reports);
         let before = table.registrations.len();
-        table.registrations.retain(|_, known| !known.is_over(now));
+        table.registrations.retain(|_, registration| !registration.is_expired(now));
         let mut changed = table.registrations.len() < before;
-        let mut sent = BTreeMap::new();
-        for known in table.registrations.values_mut() {
-            let destination = |from| destination(state, &interfaces, from, &mut sent);
-            changed |= known.compare(&interfaces, destination);
+        let mut moved_to = BTreeMap::new();
+        for registration in table.registrations.values_mut() {
+            let destination = |from| destination(state, &interfaces, from, &mut moved_to);
+            changed |= registration.compare(&interfaces, destination);
         }
         if changed {
             self.changed.notify_waiters();
@@ -201,51 +207,67 @@ impl Witness {
     }
 
     /// Sends a client of one node to another node. Returns the number of its registrations here.
-    pub fn move_client(&self, state: &State, client: IpAddr, from: NodeId, to: NodeId) -> usize {
+    pub fn move_client(
+        &self,
+        state: &ClusterState,
+        client: IpAddr,
+        from: NodeId,
+        to: NodeId,
+    ) -> usize {
         let interfaces = self.interfaces(state);
-        let addresses = interfaces::to_use(&interfaces, to);
+        let addresses = interfaces::move_targets(&interfaces, to);
         let mut table = self.table.lock();
-        let known = table.registrations.values_mut();
-        let own = known.filter(|known| known.by.client == client && known.node == Some(from));
-        let moved = own.map(|known| known.move_to(addresses.clone())).filter(|moved| *moved);
+        let registration = table.registrations.values_mut();
+        let own = registration.filter(|registration| {
+            registration.registrant.client == client && registration.node == Some(from)
+        });
+        let moved =
+            own.map(|registration| registration.move_to(addresses.clone())).filter(|moved| *moved);
         let moved = moved.count();
         self.changed.notify_waiters();
         moved
     }
 
     /// The clients that have registered, each with the node that it uses.
-    pub fn registrants(&self) -> Vec<(Registrant, Option<NodeId>)> {
+    pub fn registrants(&self) -> Vec<(WitnessClient, Option<NodeId>)> {
         let table = self.table.lock();
-        table.registrations.values().map(|known| (known.by.clone(), known.node)).collect()
+        table
+            .registrations
+            .values()
+            .map(|registration| (registration.registrant.clone(), registration.node))
+            .collect()
     }
 }
 
 /// Chooses the node for a client of a node that stops serving: the one with the fewest sessions.
-/// `sent` counts the clients that were sent to each node.
+/// `moved_to` counts the clients that were sent to each node.
 fn destination(
-    state: &State,
-    interfaces: &[Interface],
+    state: &ClusterState,
+    interfaces: &[WitnessInterface],
     from: NodeId,
-    sent: &mut BTreeMap<NodeId, usize>,
+    moved_to: &mut BTreeMap<NodeId, usize>,
 ) -> Vec<IpAddr> {
-    let serving = interfaces.iter().filter(|at| at.reach == Reach::Serves).filter_map(|at| at.node);
+    let serving = interfaces
+        .iter()
+        .filter(|interface| interface.availability == NodeAvailability::Serving)
+        .filter_map(|interface| interface.node);
     let sessions = |node: NodeId| {
-        let life = state.node(node).map(|record| record.life(node));
-        life.map_or(0, |life| state.node_sessions(life).count())
+        let incarnation = state.node(node).map(|record| record.node_incarnation(node));
+        incarnation.map_or(0, |incarnation| state.node_sessions(incarnation).count())
     };
-    let load = |node: &NodeId| sessions(*node) + sent.get(node).copied().unwrap_or_default();
+    let load = |node: &NodeId| sessions(*node) + moved_to.get(node).copied().unwrap_or_default();
     let Some(node) = serving.filter(|node| *node != from).min_by_key(load) else {
         return Vec::new();
     };
-    *sent.entry(node).or_default() += 1;
-    interfaces::to_use(interfaces, node)
+    *moved_to.entry(node).or_default() += 1;
+    interfaces::move_targets(interfaces, node)
 }
 
 /// A listener of the service that is open.
 #[derive(Debug)]
-pub struct Listening<'a>(&'a AtomicUsize);
+pub struct WitnessListenerGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Listening<'_> {
+impl Drop for WitnessListenerGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -253,7 +275,7 @@ impl Drop for Listening<'_> {
 
 /// A call that waits for notifications. Its registration is in use until this is dropped.
 struct WaitingCall<'a> {
-    witness: &'a Witness,
+    registry: &'a WitnessRegistry,
     key: Guid,
     keep_alive: Option<Duration>,
     clock: &'a dyn Clock,
@@ -261,24 +283,27 @@ struct WaitingCall<'a> {
 
 impl<'a> WaitingCall<'a> {
     fn begin(
-        witness: &'a Witness,
+        registry: &'a WitnessRegistry,
         key: Guid,
         user: &Sid,
         clock: &'a dyn Clock,
     ) -> Result<WaitingCall<'a>, NetStatus> {
-        let mut table = witness.table.lock();
-        let known = table.registrations.get_mut(&key).filter(|known| known.by.user == *user);
-        let known = known.ok_or(NetStatus::NOT_FOUND)?;
-        known.calls += 1;
-        Ok(WaitingCall { witness, key, keep_alive: known.by.keep_alive, clock })
+        let mut table = registry.table.lock();
+        let registration = table
+            .registrations
+            .get_mut(&key)
+            .filter(|registration| registration.registrant.user == *user);
+        let registration = registration.ok_or(NetStatus::NOT_FOUND)?;
+        registration.waiting_calls += 1;
+        Ok(WaitingCall { registry, key, keep_alive: registration.registrant.keep_alive, clock })
     }
 }
 
 impl Drop for WaitingCall<'_> {
     fn drop(&mut self) {
-        if let Some(known) = self.witness.table.lock().registrations.get_mut(&self.key) {
-            known.calls -= 1;
-            known.used = self.clock.boot();
+        if let Some(registration) = self.registry.table.lock().registrations.get_mut(&self.key) {
+            registration.waiting_calls -= 1;
+            registration.last_used_at = self.clock.boot();
         }
     }
 }

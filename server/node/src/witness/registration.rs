@@ -6,11 +6,11 @@ use std::time::Duration;
 use holdfast_proto::rpc::witness::Notification;
 use holdfast_proto::types::{NodeId, Sid};
 
-use super::interfaces::{Interface, Reach};
+use super::interfaces::{NodeAvailability, WitnessInterface};
 
 /// How long a registration lasts after the client was sent elsewhere. The client then registers
 /// anew. Windows does so only after its old registration has ended.
-const AFTER_MOVE: Duration = Duration::from_secs(5);
+const LIFETIME_AFTER_MOVE: Duration = Duration::from_secs(5);
 /// How long a registration lasts without a call that waits for notifications ([MS-SWN] 3.1.5.1).
 const UNUSED_MAX: Duration = Duration::from_secs(30);
 /// The most changes of one address that are stored for a client.
@@ -18,7 +18,7 @@ const CHANGES_MAX: usize = 8;
 
 /// What a client registers for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Registrant {
+pub struct WitnessClient {
     /// The association group of the client's connections. Its end ends the registration.
     pub group: u32,
     /// Address from which the client has registered.
@@ -37,8 +37,8 @@ pub struct Registrant {
 
 /// A registration with its pending notifications.
 #[derive(Debug)]
-pub(super) struct Registration {
-    pub(super) by: Registrant,
+pub(super) struct WitnessRegistration {
+    pub(super) registrant: WitnessClient,
     /// The node that the client uses.
     pub(super) node: Option<NodeId>,
     /// The address is or was one of the cluster. Nothing is known of others, such as one in front of NAT.
@@ -46,100 +46,107 @@ pub(super) struct Registration {
     /// Whether the address was last reported as available. True at first.
     available: bool,
     /// The fixed addresses of the node that the client knows.
-    known: Vec<IpAddr>,
-    changes: Vec<bool>,
+    known_addresses: Vec<IpAddr>,
+    availability_changes: Vec<bool>,
     moves_to: Option<Vec<IpAddr>>,
-    new_addresses: Vec<(IpAddr, bool)>,
+    address_changes: Vec<(IpAddr, bool)>,
     /// Calls that wait for notifications.
-    pub(super) calls: usize,
+    pub(super) waiting_calls: usize,
     /// When the last such call ended, on the boot clock.
-    pub(super) used: Duration,
-    ends: Option<Duration>,
+    pub(super) last_used_at: Duration,
+    expires_at: Option<Duration>,
 }
 
-impl Registration {
-    pub(super) fn new(by: Registrant, interfaces: &[Interface], now: Duration) -> Registration {
-        let at = interfaces.iter().find(|at| at.address == by.address);
-        let node = at.and_then(|at| at.node);
-        let known = fixed_of(interfaces, node);
-        Registration {
-            by,
+impl WitnessRegistration {
+    pub(super) fn new(
+        registrant: WitnessClient,
+        interfaces: &[WitnessInterface],
+        now: Duration,
+    ) -> WitnessRegistration {
+        let interface = interfaces.iter().find(|interface| interface.address == registrant.address);
+        let node = interface.and_then(|interface| interface.node);
+        let known_addresses = fixed_addresses_of(interfaces, node);
+        WitnessRegistration {
+            registrant,
             node,
-            is_cluster_address: at.is_some(),
+            is_cluster_address: interface.is_some(),
             // A client that registers for a node that was just lost is told so at once.
             available: true,
-            known,
-            changes: Vec::new(),
+            known_addresses,
+            availability_changes: Vec::new(),
             moves_to: None,
-            new_addresses: Vec::new(),
-            calls: 0,
-            used: now,
-            ends: None,
+            address_changes: Vec::new(),
+            waiting_calls: 0,
+            last_used_at: now,
+            expires_at: None,
         }
     }
 
     /// True if the registration is over, because the client has moved or does not use it.
-    pub(super) fn is_over(&self, now: Duration) -> bool {
-        self.ends.is_some_and(|end| now >= end)
-            || (self.calls == 0 && now >= self.used + UNUSED_MAX)
+    pub(super) fn is_expired(&self, now: Duration) -> bool {
+        self.expires_at.is_some_and(|end| now >= end)
+            || (self.waiting_calls == 0 && now >= self.last_used_at + UNUSED_MAX)
     }
 
     /// Compares the cluster with what the client knows. `destination` chooses where a client of a
     /// node goes that stops serving. True if there is something new for the client.
     pub(super) fn compare(
         &mut self,
-        interfaces: &[Interface],
+        interfaces: &[WitnessInterface],
         destination: impl FnOnce(NodeId) -> Vec<IpAddr>,
     ) -> bool {
         if self.moves_to.is_some() {
             return false;
         }
-        let at = interfaces.iter().find(|at| at.address == self.by.address);
+        let interface =
+            interfaces.iter().find(|interface| interface.address == self.registrant.address);
         if !self.is_cluster_address {
             // Reporting an unknown address as lost would make the client drop a working connection.
-            let Some(at) = at else { return false };
+            let Some(interface) = interface else { return false };
             self.is_cluster_address = true;
-            self.node = at.node;
-            self.known = fixed_of(interfaces, at.node);
+            self.node = interface.node;
+            self.known_addresses = fixed_addresses_of(interfaces, interface.node);
         }
-        let (node, reach) = at.map_or((None, Reach::Lost), |at| (at.node, at.reach));
-        if self.available && reach == Reach::Leaves && node == self.node {
+        let (node, availability) = interface.map_or((None, NodeAvailability::Lost), |interface| {
+            (interface.node, interface.availability)
+        });
+        if self.available && availability == NodeAvailability::Leaving && node == self.node {
             let addresses = node.map(destination).unwrap_or_default();
             return self.move_to(addresses);
         }
-        let available = reach == Reach::Serves;
+        let available = availability == NodeAvailability::Serving;
         // An address that has moved to another node has left its connections behind.
         if self.available && (!available || node != self.node) {
-            self.changed(false);
+            self.record_availability(false);
             return true;
         }
         if !self.available && available {
-            (self.node, self.known) = (node, fixed_of(interfaces, node));
-            self.changed(true);
+            (self.node, self.known_addresses) = (node, fixed_addresses_of(interfaces, node));
+            self.record_availability(true);
             return true;
         }
-        available && self.by.wants_addresses && self.compare_addresses(interfaces)
+        available && self.registrant.wants_addresses && self.compare_addresses(interfaces)
     }
 
-    fn changed(&mut self, available: bool) {
+    fn record_availability(&mut self, available: bool) {
         self.available = available;
-        self.changes.push(available);
-        if self.changes.len() > CHANGES_MAX {
-            self.changes.drain(..2);
+        self.availability_changes.push(available);
+        if self.availability_changes.len() > CHANGES_MAX {
+            self.availability_changes.drain(..2);
         }
     }
 
-    fn compare_addresses(&mut self, interfaces: &[Interface]) -> bool {
-        let now = fixed_of(interfaces, self.node);
-        if now == self.known {
+    fn compare_addresses(&mut self, interfaces: &[WitnessInterface]) -> bool {
+        let current = fixed_addresses_of(interfaces, self.node);
+        if current == self.known_addresses {
             return false;
         }
-        let gone = self.known.iter().filter(|address| !now.contains(address));
-        let new = now.iter().filter(|address| !self.known.contains(address));
-        let changes =
+        let gone = self.known_addresses.iter().filter(|address| !current.contains(address));
+        let new = current.iter().filter(|address| !self.known_addresses.contains(address));
+        let availability_changes =
             gone.map(|address| (*address, false)).chain(new.map(|address| (*address, true)));
-        self.new_addresses = changes.collect();
-        self.known = now;
+        self.address_changes = availability_changes.collect();
+        self.known_addresses = current;
         true
     }
 
@@ -153,26 +160,29 @@ impl Registration {
     }
 
     /// Takes the next notification for the client.
-    pub(super) fn take(&mut self, now: Duration) -> Option<Notification> {
-        if !self.changes.is_empty() {
-            let changes = std::mem::take(&mut self.changes);
-            if changes.contains(&false) {
-                self.ends = Some(now + AFTER_MOVE);
+    pub(super) fn take_notification(&mut self, now: Duration) -> Option<Notification> {
+        if !self.availability_changes.is_empty() {
+            let availability_changes = std::mem::take(&mut self.availability_changes);
+            if availability_changes.contains(&false) {
+                self.expires_at = Some(now + LIFETIME_AFTER_MOVE);
             }
-            let name = self.by.address.to_string();
-            let changes = changes.into_iter().map(|available| (name.clone(), available));
-            return Some(Notification::ResourceChange(changes.collect()));
+            let name = self.registrant.address.to_string();
+            let availability_changes =
+                availability_changes.into_iter().map(|available| (name.clone(), available));
+            return Some(Notification::ResourceChange(availability_changes.collect()));
         }
         if let Some(addresses) = self.moves_to.as_mut().filter(|addresses| !addresses.is_empty()) {
-            self.ends = Some(now + AFTER_MOVE);
+            self.expires_at = Some(now + LIFETIME_AFTER_MOVE);
             return Some(Notification::ClientMove(std::mem::take(addresses)));
         }
-        let addresses = std::mem::take(&mut self.new_addresses);
+        let addresses = std::mem::take(&mut self.address_changes);
         (!addresses.is_empty()).then_some(Notification::IpChange(addresses))
     }
 }
 
-fn fixed_of(interfaces: &[Interface], node: Option<NodeId>) -> Vec<IpAddr> {
-    let fits = |at: &&Interface| !at.floating && node.is_some() && at.node == node;
-    interfaces.iter().filter(fits).map(|at| at.address).collect()
+fn fixed_addresses_of(interfaces: &[WitnessInterface], node: Option<NodeId>) -> Vec<IpAddr> {
+    let fits = |interface: &&WitnessInterface| {
+        !interface.floating && node.is_some() && interface.node == node
+    };
+    interfaces.iter().filter(fits).map(|interface| interface.address).collect()
 }

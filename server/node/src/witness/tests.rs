@@ -8,7 +8,7 @@ use holdfast_proto::types::Incarnation;
 
 use super::*;
 use crate::ports::Cluster;
-use crate::testing::{self, LocalCluster, StillClock};
+use crate::testing::{self, ManualClock, SingleNodeCluster};
 
 const KEY: Guid = Guid([7; 16]);
 const OTHER: NodeId = NodeId(2);
@@ -22,8 +22,8 @@ fn address(node: NodeId) -> IpAddr {
     ip(&format!("192.0.2.{}", node.0))
 }
 
-fn by(address: IpAddr) -> Registrant {
-    Registrant {
+fn client_of(address: IpAddr) -> WitnessClient {
+    WitnessClient {
         group: 1,
         client: ip("198.51.100.1"),
         client_name: "client".to_owned(),
@@ -35,29 +35,34 @@ fn by(address: IpAddr) -> Registrant {
 }
 
 /// A node in a cluster of three.
-fn cluster() -> (Arc<Node>, Arc<LocalCluster>) {
+fn cluster() -> (Arc<Node>, Arc<SingleNodeCluster>) {
     let (node, cluster) = testing::node(BTreeMap::new());
     for other in [2, 3] {
         cluster.join(NodeId(other));
     }
     for (id, record) in cluster.state().nodes() {
-        node.witness.hear(id, report(record.incarnation, &[address(id)]));
+        node.witness.record_report(id, report(record.incarnation, &[address(id)]));
     }
     (node, cluster)
 }
 
-fn report(incarnation: Incarnation, addresses: &[IpAddr]) -> NodeReport {
-    NodeReport { incarnation, witnesses: true, leaves: false, addresses: addresses.to_vec() }
+fn report(incarnation: Incarnation, addresses: &[IpAddr]) -> WitnessReport {
+    WitnessReport {
+        incarnation,
+        accepts_registrations: true,
+        is_leaving: false,
+        addresses: addresses.to_vec(),
+    }
 }
 
-fn register(node: &Node, by: Registrant) -> Result<(), NetStatus> {
-    node.witness.register(&node.cluster.state(), KEY, by, node.clock.boot())
+fn register(node: &Node, registrant: WitnessClient) -> Result<(), NetStatus> {
+    node.witness.register(&node.cluster.state(), KEY, registrant, node.clock.boot())
 }
 
 /// What the client is told, after the node has looked at the cluster.
-async fn told(node: &Node) -> Result<Notification, NetStatus> {
-    node.witness.follow(&node.cluster.state(), node.clock.boot());
-    node.witness.notification(KEY, &Sid::everyone(), &StillClock).await
+async fn next_notification(node: &Node) -> Result<Notification, NetStatus> {
+    node.witness.update_registrations(&node.cluster.state(), node.clock.boot());
+    node.witness.notification(KEY, &Sid::everyone(), &ManualClock).await
 }
 
 fn changed(address: IpAddr, available: bool) -> Result<Notification, NetStatus> {
@@ -67,39 +72,48 @@ fn changed(address: IpAddr, available: bool) -> Result<Notification, NetStatus> 
 #[tokio::test]
 async fn clients_are_told_that_their_node_is_lost_and_then_register_anew() {
     let (node, cluster) = cluster();
-    register(&node, by(address(OTHER))).unwrap();
-    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
-    let life = cluster.state().node(OTHER).unwrap().life(OTHER);
+    register(&node, client_of(address(OTHER))).unwrap();
+    assert_eq!(next_notification(&node).await, Err(NetStatus::TIMEOUT));
+    let peer = cluster.state().node(OTHER).unwrap().node_incarnation(OTHER);
     let waiting = {
         let node = node.clone();
         tokio::spawn(async move {
             let user = Sid::everyone();
-            node.witness.notification(KEY, &user, &StillClock).await
+            node.witness.notification(KEY, &user, &ManualClock).await
         })
     };
     tokio::task::yield_now().await;
-    cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
-    node.witness.follow(&cluster.state(), node.clock.boot());
+    cluster.apply(Command::SuspectNode { incarnation: peer, fencer: NodeId(1) });
+    node.witness.update_registrations(&cluster.state(), node.clock.boot());
     assert_eq!(waiting.await.unwrap(), changed(address(OTHER), false));
-    testing::move_clocks(Duration::from_secs(6));
-    assert_eq!(told(&node).await, Err(NetStatus::NOT_FOUND));
+    testing::advance_clocks(Duration::from_secs(6));
+    assert_eq!(next_notification(&node).await, Err(NetStatus::NOT_FOUND));
 }
 
 #[tokio::test]
 async fn clients_of_a_drained_node_are_spread_over_the_others() {
     let (node, cluster) = cluster();
-    register(&node, by(address(OTHER))).unwrap();
+    register(&node, client_of(address(OTHER))).unwrap();
     let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
-    let leaves = NodeReport { leaves: true, ..report(incarnation, &[address(OTHER)]) };
-    node.witness.hear(OTHER, leaves);
-    assert_eq!(told(&node).await, Ok(Notification::ClientMove(vec![address(NodeId(1))])));
-    let reach = |id| {
+    let leaving = WitnessReport { is_leaving: true, ..report(incarnation, &[address(OTHER)]) };
+    node.witness.record_report(OTHER, leaving);
+    assert_eq!(
+        next_notification(&node).await,
+        Ok(Notification::ClientMove(vec![address(NodeId(1))]))
+    );
+    let availability = |id| {
         let all = node.witness.interfaces(&cluster.state());
-        all.into_iter().find(|at| at.node == Some(id)).map(|at| (at.reach, at.witnesses))
+        all.into_iter()
+            .find(|at| at.node == Some(id))
+            .map(|at| (at.availability, at.accepts_registrations))
     };
-    assert_eq!(reach(OTHER), Some((Reach::Leaves, false)));
+    assert_eq!(availability(OTHER), Some((NodeAvailability::Leaving, false)));
     cluster.join(OTHER);
-    assert_eq!(reach(OTHER), Some((Reach::Serves, false)), "a new life has not reported yet");
+    assert_eq!(
+        availability(OTHER),
+        Some((NodeAvailability::Serving, false)),
+        "a new life has not reported yet"
+    );
     let mut sent = BTreeMap::new();
     let all = node.witness.interfaces(&cluster.state());
     let mut next = || destination(&cluster.state(), &all, NodeId(1), &mut sent);
@@ -109,24 +123,27 @@ async fn clients_of_a_drained_node_are_spread_over_the_others() {
 #[tokio::test]
 async fn administrators_send_single_clients_elsewhere() {
     let (node, cluster) = cluster();
-    register(&node, by(address(OTHER))).unwrap();
+    register(&node, client_of(address(OTHER))).unwrap();
     let client = ip("198.51.100.1");
     let state = cluster.state();
     let send = |client, from| node.witness.move_client(&state, client, from, NodeId(3));
     assert_eq!(send(client, NodeId(1)), 0, "the client uses another node");
     assert_eq!(send(ip("198.51.100.2"), OTHER), 0, "it is another client");
     assert_eq!(send(client, OTHER), 1);
-    assert_eq!(told(&node).await, Ok(Notification::ClientMove(vec![address(NodeId(3))])));
+    assert_eq!(
+        next_notification(&node).await,
+        Ok(Notification::ClientMove(vec![address(NodeId(3))]))
+    );
 }
 
 #[tokio::test]
 async fn clients_learn_of_new_addresses_of_their_node_if_they_ask_for_it() {
     let (node, cluster) = cluster();
-    register(&node, Registrant { wants_addresses: true, ..by(address(OTHER)) }).unwrap();
+    register(&node, WitnessClient { wants_addresses: true, ..client_of(address(OTHER)) }).unwrap();
     let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
     let new = ip("192.0.2.200");
-    node.witness.hear(OTHER, report(incarnation, &[address(OTHER), new]));
-    assert_eq!(told(&node).await, Ok(Notification::IpChange(vec![(new, true)])));
+    node.witness.record_report(OTHER, report(incarnation, &[address(OTHER), new]));
+    assert_eq!(next_notification(&node).await, Ok(Notification::IpChange(vec![(new, true)])));
 }
 
 #[tokio::test]
@@ -137,8 +154,8 @@ async fn registrations_are_limited_and_end_with_their_connections() {
     for number in 0..=limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX {
         let state = node.cluster.state();
         let now = node.clock.boot();
-        let by = Registrant { group, ..by(address(OTHER)) };
-        let registered = node.witness.register(&state, Guid([number as u8; 16]), by, now);
+        let registrant = WitnessClient { group, ..client_of(address(OTHER)) };
+        let registered = node.witness.register(&state, Guid([number as u8; 16]), registrant, now);
         let fits = number < limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX;
         assert_eq!(registered, if fits { Ok(()) } else { Err(NetStatus::NO_SYSTEM_RESOURCES) });
     }
@@ -148,9 +165,9 @@ async fn registrations_are_limited_and_end_with_their_connections() {
     assert!(!node.witness.registrants().is_empty());
     node.witness.leave_group(group);
     assert!(node.witness.registrants().is_empty());
-    register(&node, by(address(OTHER))).unwrap();
-    testing::move_clocks(Duration::from_secs(31));
-    node.witness.follow(&node.cluster.state(), node.clock.boot());
+    register(&node, client_of(address(OTHER))).unwrap();
+    testing::advance_clocks(Duration::from_secs(31));
+    node.witness.update_registrations(&node.cluster.state(), node.clock.boot());
     assert!(node.witness.registrants().is_empty(), "no call has waited for notifications");
 }
 
@@ -158,11 +175,11 @@ async fn registrations_are_limited_and_end_with_their_connections() {
 async fn an_unknown_address_is_reported_only_after_a_node_has_had_it() {
     let (node, cluster) = cluster();
     let unknown = ip("203.0.113.1");
-    register(&node, by(unknown)).unwrap();
-    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
-    let life = cluster.state().node(OTHER).unwrap().life(OTHER);
-    node.witness.hear(OTHER, report(life.incarnation, &[address(OTHER), unknown]));
-    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
-    cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
-    assert_eq!(told(&node).await, changed(unknown, false));
+    register(&node, client_of(unknown)).unwrap();
+    assert_eq!(next_notification(&node).await, Err(NetStatus::TIMEOUT));
+    let peer = cluster.state().node(OTHER).unwrap().node_incarnation(OTHER);
+    node.witness.record_report(OTHER, report(peer.number, &[address(OTHER), unknown]));
+    assert_eq!(next_notification(&node).await, Err(NetStatus::TIMEOUT));
+    cluster.apply(Command::SuspectNode { incarnation: peer, fencer: NodeId(1) });
+    assert_eq!(next_notification(&node).await, changed(unknown, false));
 }

@@ -9,37 +9,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
-use holdfast_host::addresses::AddressPort;
+use holdfast_host::addresses::FloatingAddressPort;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::tickle;
 
 /// How long one attempt to connect to the next holder may take.
-const ANSWER_WAIT: Duration = Duration::from_millis(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(10);
 /// Pause after an attempt that was refused.
-const PAUSE: Duration = Duration::from_millis(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// How long a next holder is waited for. Its clients are told in any case.
-const HOLDER_WAIT: Duration = Duration::from_secs(2);
+const NEXT_HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before clients are told once more, because segments get lost. Clients answer them at most twice a second.
-const TELL_AGAIN: Duration = Duration::from_millis(600);
+const TICKLE_REPEAT_DELAY: Duration = Duration::from_millis(600);
 
 /// Makes clients of one address notice that it has moved, as soon as its next holder serves it.
-pub async fn tell(port: Arc<dyn AddressPort>, clients: Vec<ClientPath>) {
+pub async fn tickle_once_served(port: Arc<dyn FloatingAddressPort>, clients: Vec<ClientPath>) {
     let Some(first) = clients.first() else { return };
     let address = SocketAddr::new(first.address, first.port);
-    let begun = Instant::now();
-    while !is_served(address).await && begun.elapsed() < HOLDER_WAIT {
-        sleep(PAUSE).await;
+    let started_at = Instant::now();
+    while !is_served(address).await && started_at.elapsed() < NEXT_HOLDER_TIMEOUT {
+        sleep(RETRY_PAUSE).await;
     }
     tickle(&*port, &clients).await;
     // A node that stops does not wait for that.
     tokio::spawn(async move {
-        sleep(TELL_AGAIN).await;
+        sleep(TICKLE_REPEAT_DELAY).await;
         tickle(&*port, &clients).await;
     });
 }
 
 async fn is_served(address: SocketAddr) -> bool {
-    matches!(timeout(ANSWER_WAIT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use holdfast_node::Node;
 use holdfast_node::connection::Connection;
-use holdfast_node::framing::{Inbound, InboundProtection, Misuse, SessionSecurity};
-use holdfast_node::request::{Failure, OpenUse, Pending, RequestInfo};
+use holdfast_node::framing::{ClientMisuse, InboundProtection, InboundRequest, SessionSecurity};
+use holdfast_node::request::{CompoundOpenUse, PendingRequest, RequestFailure, RequestInfo};
 use holdfast_node::session::{Session, TreeConnect};
 use holdfast_proto::NtStatus;
 #[cfg(feature = "smbtorture")]
@@ -17,51 +17,56 @@ use holdfast_proto::msg::{IoctlRequest, Message};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, SessionId};
 
-use super::Call;
-use super::table::{self, Needs, Row};
+use super::AdmittedRequest;
+use super::table::{self, OpcodeEntry, Prerequisite};
 
 /// The ids that apply to a request: its own, or those of the request before it in a compound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ids {
+pub struct RequestIds {
     pub session: SessionId,
     pub tree: u32,
 }
 
-impl Ids {
+impl RequestIds {
     /// Reads the ids from the header. An asynchronous header has no TreeId.
-    pub fn of(request: &Inbound) -> Ids {
+    pub fn from_header(request: &InboundRequest) -> RequestIds {
         let tree = match request.header.form {
             HeaderForm::Sync { tree_id, .. } => tree_id,
             HeaderForm::Async { .. } => 0,
         };
-        Ids { session: request.header.session_id, tree }
+        RequestIds { session: request.header.session_id, tree }
     }
 }
 
 /// The session of a request, and how the request was protected. Determined before any other check,
 /// because the response needs the same protection.
 #[derive(Debug)]
-pub struct Sender {
+pub struct RequestSender {
     /// The session, if this connection serves it.
     pub session: Option<Arc<Session>>,
     /// The keys that protect the response.
     pub security: Option<Arc<SessionSecurity>>,
-    pub signature: Signature,
+    pub signature: SignatureCheck,
 }
 
 /// Result of checking a request's signature.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Signature {
+pub enum SignatureCheck {
     /// The request is not signed, there is no key to check it with, or it was encrypted.
-    Unknown,
-    Right,
-    Wrong,
+    NotChecked,
+    Valid,
+    Invalid,
 }
 
-impl Sender {
+impl RequestSender {
     /// Finds the session and checks the signature (3.3.5.2.4). A request that binds this connection
     /// names a session of another one, and is signed with that one's key.
-    pub fn of(node: &Node, connection: &Connection, request: &Inbound, ids: Ids) -> Sender {
+    pub fn identify(
+        node: &Node,
+        connection: &Connection,
+        request: &InboundRequest,
+        ids: RequestIds,
+    ) -> RequestSender {
         let (session, security) = match connection.channel(ids.session) {
             Some(channel) => (Some(channel.session), Some(channel.security)),
             None if request.header.command == Opcode::SESSION_SETUP => {
@@ -74,18 +79,18 @@ impl Sender {
         let signature = match &security {
             Some(security) if request.is_signed() && !encrypted => {
                 if request.verify(security) {
-                    Signature::Right
+                    SignatureCheck::Valid
                 } else {
-                    Signature::Wrong
+                    SignatureCheck::Invalid
                 }
             }
-            _ => Signature::Unknown,
+            _ => SignatureCheck::NotChecked,
         };
-        Sender { session, security, signature }
+        RequestSender { session, security, signature }
     }
 
     fn is_signed(&self) -> bool {
-        self.signature == Signature::Right
+        self.signature == SignatureCheck::Valid
     }
 }
 
@@ -93,11 +98,11 @@ impl Sender {
 pub fn admit(
     node: &Arc<Node>,
     connection: &Arc<Connection>,
-    request: &Inbound,
-    ids: Ids,
-    sender: &Sender,
-    pending: &Arc<Pending>,
-) -> Result<(&'static Row, Call), Failure> {
+    request: &InboundRequest,
+    ids: RequestIds,
+    sender: &RequestSender,
+    pending: &Arc<PendingRequest>,
+) -> Result<(&'static OpcodeEntry, AdmittedRequest), RequestFailure> {
     let opcode = request.header.command;
     if !Opcode::ALL.contains(&opcode) {
         // 3.3.5.2.6: an unknown command closes the connection. A related request is only refused,
@@ -105,41 +110,49 @@ pub fn admit(
         if request.is_related() {
             return Err(NtStatus::INVALID_PARAMETER.into());
         }
-        return Err(Failure::Disconnect("the client sent an unknown command"));
+        return Err(RequestFailure::Disconnect("the client sent an unknown command"));
     }
-    let row = table::row(opcode).ok_or(NtStatus::NOT_SUPPORTED)?;
-    let needs = needs_of(row, request);
-    let refuse = |refusal: Refusal| {
-        if let Some(why) = refusal.why {
-            connection.note_misuse(opcode, why);
+    let entry = table::row(opcode).ok_or(NtStatus::NOT_SUPPORTED)?;
+    let prerequisite = prerequisite_of(entry, request);
+    let refuse = |refusal: AdmissionRefusal| {
+        if let Some(misuse) = refusal.misuse {
+            connection.log_misuse(opcode, misuse);
         }
         refusal.failure
     };
-    if sender.signature == Signature::Wrong {
+    if sender.signature == SignatureCheck::Invalid {
         // 3.3.5.2.4: the request may be forged. Its sender learns nothing from this status, and the
         // real client keeps its connection.
-        return Err(refuse(Refusal::new(NtStatus::ACCESS_DENIED, Misuse::Forged)));
+        return Err(refuse(AdmissionRefusal::new(
+            NtStatus::ACCESS_DENIED,
+            ClientMisuse::BadSignature,
+        )));
     }
     let encrypted = matches!(request.protection, InboundProtection::Encrypted(_));
     if opcode == Opcode::NEGOTIATE && request.is_signed() && !encrypted {
         // 3.3.5.2.4.
-        return Err(refuse(Refusal::new(NtStatus::INVALID_PARAMETER, Misuse::SignedNegotiate)));
+        return Err(refuse(AdmissionRefusal::new(
+            NtStatus::INVALID_PARAMETER,
+            ClientMisuse::SignedNegotiate,
+        )));
     }
     let negotiated = connection.negotiated();
     let names_session = request.is_signed() || (!encrypted && ids.session != SessionId(0));
-    if needs >= Needs::Session || (needs == Needs::SessionIfNamed && names_session) {
+    if prerequisite >= Prerequisite::Session
+        || (prerequisite == Prerequisite::SessionIfNamed && names_session)
+    {
         if sender.session.is_none() && !connection.core(|core| core.is_authenticated()) {
             // 3.3.5.2.9: there is no anonymous access.
-            return Err(Failure::Disconnect("the client sent a request before any logon"));
+            return Err(RequestFailure::Disconnect("the client sent a request before any logon"));
         }
         let dialect = negotiated.map(|negotiated| negotiated.dialect);
         check_protection(node, sender, opcode, encrypted, dialect).map_err(refuse)?;
     }
-    if let (Some(session), true) = (&sender.session, needs >= Needs::Session) {
-        check_standing(node, session, opcode)?;
+    if let (Some(session), true) = (&sender.session, prerequisite >= Prerequisite::Session) {
+        check_session_state(node, session, opcode)?;
     }
     let mut tree = None;
-    if needs >= Needs::Tree {
+    if prerequisite >= Prerequisite::Tree {
         let session = sender.session.as_ref().ok_or(NtStatus::USER_SESSION_DELETED)?;
         let found = find_tree(node, session, ids.tree, encrypted, sender.is_signed());
         tree = Some(found.map_err(refuse)?);
@@ -152,15 +165,15 @@ pub fn admit(
         channel_sequence: if smb3 { header.channel_sequence() } else { 0 },
         replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
         related: request.is_related(),
-        followed: header.next_command != 0,
+        has_next_in_compound: header.next_command != 0,
         // Set by the chain, which has the other requests.
-        open_use: OpenUse::Other,
+        open_use: CompoundOpenUse::Other,
         encrypted,
         signed: sender.is_signed(),
     };
     let mut header = *header;
     header.session_id = ids.session;
-    let call = Call {
+    let call = AdmittedRequest {
         node: node.clone(),
         connection: connection.clone(),
         info,
@@ -169,32 +182,32 @@ pub fn admit(
         tree,
         header,
         message: request.message.clone(),
-        related_file: None,
+        inherited_file_id: None,
     };
-    Ok((row, call))
+    Ok((entry, call))
 }
 
 /// What the opcode needs. Test builds have one control that needs less.
-fn needs_of(row: &Row, _request: &Inbound) -> Needs {
+fn prerequisite_of(entry: &OpcodeEntry, _request: &InboundRequest) -> Prerequisite {
     #[cfg(feature = "smbtorture")]
     if _request.header.command == Opcode::IOCTL
         && IoctlRequest::decode(&_request.message)
             .is_ok_and(|ioctl| ioctl.ctl_code == CtlCode::SMBTORTURE_FORCE_UNACKED_TIMEOUT)
     {
-        return Needs::Connection;
+        return Prerequisite::Connection;
     }
-    row.needs
+    entry.prerequisite
 }
 
 /// Why a request is refused, and what the log reports about that.
-struct Refusal {
-    failure: Failure,
-    why: Option<Misuse>,
+struct AdmissionRefusal {
+    failure: RequestFailure,
+    misuse: Option<ClientMisuse>,
 }
 
-impl Refusal {
-    fn new(status: NtStatus, why: Misuse) -> Refusal {
-        Refusal { failure: status.into(), why: Some(why) }
+impl AdmissionRefusal {
+    fn new(status: NtStatus, misuse: ClientMisuse) -> AdmissionRefusal {
+        AdmissionRefusal { failure: status.into(), misuse: Some(misuse) }
     }
 }
 
@@ -203,31 +216,37 @@ impl Refusal {
 /// to be encrypted.
 fn check_protection(
     node: &Node,
-    sender: &Sender,
+    sender: &RequestSender,
     opcode: Opcode,
     encrypted: bool,
     dialect: Option<Dialect>,
-) -> Result<(), Refusal> {
+) -> Result<(), AdmissionRefusal> {
     let Some(session) = &sender.session else {
-        return Err(Refusal::new(NtStatus::USER_SESSION_DELETED, Misuse::UnknownSession));
+        return Err(AdmissionRefusal::new(
+            NtStatus::USER_SESSION_DELETED,
+            ClientMisuse::UnknownSession,
+        ));
     };
     if encrypted || sender.is_signed() {
-        session.signing.note_signed();
+        session.signing.record_signed();
     }
     if encrypted {
         return Ok(());
     }
-    let hashed = dialect == Some(Dialect::SMB_3_1_1);
-    if opcode == Opcode::TREE_CONNECT && hashed && !sender.is_signed() {
+    let has_preauth_integrity = dialect == Some(Dialect::SMB_3_1_1);
+    if opcode == Opcode::TREE_CONNECT && has_preauth_integrity && !sender.is_signed() {
         // 3.3.5.7, for 3.1.1. The closed connection is logged, so nothing else has to be.
-        let failure = Failure::Disconnect("TREE_CONNECT is neither signed nor encrypted");
-        return Err(Refusal { failure, why: None });
+        let failure = RequestFailure::Disconnect("TREE_CONNECT is neither signed nor encrypted");
+        return Err(AdmissionRefusal { failure, misuse: None });
     }
     if !sender.is_signed() && !may_be_unsigned(node, session, opcode) {
-        return Err(Refusal::new(NtStatus::ACCESS_DENIED, Misuse::Unsigned));
+        return Err(AdmissionRefusal::new(NtStatus::ACCESS_DENIED, ClientMisuse::Unsigned));
     }
-    if session.security.terms().encrypt_data && !may_be_plain(node, session) {
-        return Err(Refusal::new(NtStatus::ACCESS_DENIED, Misuse::UnencryptedForSession));
+    if session.security.terms().encrypt_data && !may_be_unencrypted(node, session) {
+        return Err(AdmissionRefusal::new(
+            NtStatus::ACCESS_DENIED,
+            ClientMisuse::UnencryptedForSession,
+        ));
     }
     Ok(())
 }
@@ -243,20 +262,20 @@ fn may_be_unsigned(node: &Node, session: &Session, opcode: Opcode) -> bool {
 /// True if a request need not be encrypted although its session or its share demands that
 /// (3.3.5.2.9, 3.3.5.2.11): RejectUnencryptedAccess is off, and the client cannot encrypt. A server
 /// with 3.1.1 demands encryption of every client that can, whatever the client's own dialect is.
-fn may_be_plain(node: &Node, session: &Session) -> bool {
+fn may_be_unencrypted(node: &Node, session: &Session) -> bool {
     !session.security.can_encrypt() && !node.cluster.state().rejects_unencrypted()
 }
 
 /// Checks Session.State ([MS-SMB2] 3.3.5.2.9). After the session has expired, its client may only
 /// release what it has. After an anonymous reauthentication, it may not begin anything new.
-fn check_standing(node: &Node, session: &Session, opcode: Opcode) -> Result<(), NtStatus> {
+fn check_session_state(node: &Node, session: &Session, opcode: Opcode) -> Result<(), NtStatus> {
     if matches!(opcode, Opcode::LOGOFF | Opcode::CLOSE | Opcode::LOCK) {
         return Ok(());
     }
     if session.is_expired(node) {
         return Err(NtStatus::NETWORK_SESSION_EXPIRED);
     }
-    if session.is_nobody() && matches!(opcode, Opcode::TREE_CONNECT | Opcode::CREATE) {
+    if session.is_anonymous() && matches!(opcode, Opcode::TREE_CONNECT | Opcode::CREATE) {
         return Err(NtStatus::ACCESS_DENIED);
     }
     Ok(())
@@ -270,14 +289,18 @@ fn find_tree(
     id: u32,
     encrypted: bool,
     signed: bool,
-) -> Result<TreeConnect, Refusal> {
-    let gone = || Refusal { failure: NtStatus::NETWORK_NAME_DELETED.into(), why: None };
-    let tree = session.tree(id).ok_or_else(gone)?;
+) -> Result<TreeConnect, AdmissionRefusal> {
+    let tree_deleted =
+        || AdmissionRefusal { failure: NtStatus::NETWORK_NAME_DELETED.into(), misuse: None };
+    let tree = session.tree(id).ok_or_else(tree_deleted)?;
     if !signed && !encrypted && !tree.accepts_unsigned() {
-        return Err(Refusal::new(NtStatus::ACCESS_DENIED, Misuse::Unsigned));
+        return Err(AdmissionRefusal::new(NtStatus::ACCESS_DENIED, ClientMisuse::Unsigned));
     }
-    if tree.encrypt() && !encrypted && !may_be_plain(node, session) {
-        return Err(Refusal::new(NtStatus::ACCESS_DENIED, Misuse::UnencryptedForShare));
+    if tree.encrypt() && !encrypted && !may_be_unencrypted(node, session) {
+        return Err(AdmissionRefusal::new(
+            NtStatus::ACCESS_DENIED,
+            ClientMisuse::UnencryptedForShare,
+        ));
     }
     Ok(tree)
 }

@@ -4,13 +4,13 @@
 //! A new handler is a file in `handlers/` and a line in [`table`].
 
 mod admit;
-mod call;
-mod chain;
-mod on_open;
-mod reply_protection;
+mod admitted_request;
+mod compound;
+mod request_with_file_id;
+mod response_protection;
 mod table;
 mod undelivered_opens;
 
-pub use call::{Call, Started};
-pub(crate) use chain::run_chain;
-pub use on_open::OnOpen;
+pub use admitted_request::{AdmittedRequest, StartedHandler};
+pub(crate) use compound::run_compound;
+pub use request_with_file_id::RequestWithFileId;

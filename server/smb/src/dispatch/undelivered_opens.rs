@@ -19,20 +19,21 @@ pub(super) struct UndeliveredOpens(Vec<(oneshot::Receiver<()>, Vec<Arc<LocalOpen
 impl UndeliveredOpens {
     /// Records the opens of responses that are about to be sent in one frame. If an open could get
     /// lost, this returns a sender that the writer of the frame has to signal.
-    pub(super) fn note(
+    pub(super) fn track(
         &mut self,
         node: &Node,
-        given: &[Arc<LocalOpen>],
+        granted: &[Arc<LocalOpen>],
     ) -> Option<oneshot::Sender<()>> {
-        if given.is_empty() {
+        if granted.is_empty() {
             return None;
         }
         let state = node.cluster.state();
-        let is_lost = |local: &&Arc<LocalOpen>| {
-            let found = state.open_at(local.open).filter(|_| !local.answered.is_raised());
-            found.is_some_and(|open| !open.is_findable())
+        let could_be_lost = |local: &&Arc<LocalOpen>| {
+            let found =
+                state.open_by_ref(local.open_ref).filter(|_| !local.response_queued.is_raised());
+            found.is_some_and(|open| !open.is_recoverable_without_response())
         };
-        let opens: Vec<_> = given.iter().filter(is_lost).cloned().collect();
+        let opens: Vec<_> = granted.iter().filter(could_be_lost).cloned().collect();
         if opens.is_empty() {
             return None;
         }
@@ -63,14 +64,14 @@ async fn close(node: &Arc<Node>, local: &Arc<LocalOpen>) {
     // Without another connection the session ends, and the open with it.
     let session = node.sessions.get(local.session);
     let Some(session) = session.filter(|session| session.connection().is_some()) else { return };
-    let _held = node.active_work.claim(WorkItem::Open(local.open)).await;
-    if session.file_open(local.open).is_none() {
+    let _claim = node.active_work.claim(WorkItem::Open(local.open_ref)).await;
+    if session.file_open(local.open_ref).is_none() {
         return;
     }
-    info!(open = %local.open.open, "closing an open: its response did not reach the client");
+    info!(open = %local.open_ref.open, "closing an open: its response did not reach the client");
     // Requests of the same frame may have written through it.
-    teardown::seal(node, slice::from_ref(local)).await;
-    node.watches.end(slice::from_ref(local)).await;
+    teardown::seal_and_sync(node, slice::from_ref(local)).await;
+    node.watches.remove_for_opens(slice::from_ref(local)).await;
     session.remove_open(local.volatile);
-    duties::close_unanswered(node, local.open).await;
+    duties::close_undelivered_open(node, local.open_ref).await;
 }

@@ -2,7 +2,7 @@
 
 use holdfast_host::audit::{AuditEvent, AuditKind};
 use holdfast_node::Node;
-use holdfast_node::request::{Failure, HandlerResult, RequestContext, SessionContext};
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure, SessionContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
@@ -15,24 +15,24 @@ use holdfast_proto::types::{AccessMask, CompletionFilter, CreateAction, CreateOp
 use holdfast_proto::wire::Reader;
 
 /// What a CREATE requests, kept for its event.
-pub(super) struct Asked {
+pub(super) struct AuditedCreate {
     path: String,
     access: AccessMask,
-    deletes: bool,
+    delete_on_close: bool,
 }
 
-impl Asked {
-    pub(super) fn of(request: &CreateRequest) -> Asked {
-        Asked {
+impl AuditedCreate {
+    pub(super) fn from_request(request: &CreateRequest) -> AuditedCreate {
+        AuditedCreate {
             path: request.name.replace('\\', "/"),
             access: request.desired_access,
-            deletes: request.create_options.contains(CreateOptions::DELETE_ON_CLOSE),
+            delete_on_close: request.create_options.contains(CreateOptions::DELETE_ON_CLOSE),
         }
     }
 }
 
 /// Records an event if its share asks for one of these kinds. The first of them is named.
-fn note(
+fn record(
     ctx: &RequestContext,
     kinds: &[AuditKind],
     event: &'static str,
@@ -53,11 +53,11 @@ fn note(
 }
 
 /// Records the result of a CREATE.
-pub(super) fn note_create(ctx: &RequestContext, asked: Asked, answered: &HandlerResult) {
+pub(super) fn record_create(ctx: &RequestContext, create: AuditedCreate, result: &HandlerResult) {
     const REFUSALS: [NtStatus; 2] = [NtStatus::ACCESS_DENIED, NtStatus::PRIVILEGE_NOT_HELD];
-    let Asked { path, access, deletes } = asked;
+    let AuditedCreate { path, access, delete_on_close } = create;
     let access = format!("access {:#010x}", access.0);
-    match answered {
+    match result {
         Ok(reply) => {
             let Response::Create(created) = &reply.response else { return };
             let (kinds, event) = match created.create_action {
@@ -65,37 +65,37 @@ pub(super) fn note_create(ctx: &RequestContext, asked: Asked, answered: &Handler
                 CreateAction::Created => (&[AuditKind::Changes, AuditKind::Opens][..], "create"),
                 _ => (&[AuditKind::Changes, AuditKind::Opens][..], "overwrite"),
             };
-            if deletes {
-                note(ctx, &[AuditKind::Deletions], "delete", path.clone(), String::new());
+            if delete_on_close {
+                record(ctx, &[AuditKind::Deletions], "delete", path.clone(), String::new());
             }
-            note(ctx, kinds, event, path, access);
+            record(ctx, kinds, event, path, access);
         }
-        Err(Failure::Status { status, .. }) if REFUSALS.contains(status) => {
-            note(ctx, &[AuditKind::Refusals], "open", path, access);
+        Err(RequestFailure::Status { status, .. }) if REFUSALS.contains(status) => {
+            record(ctx, &[AuditKind::Refusals], "open", path, access);
         }
         Err(_) => {}
     }
 }
 
 /// Path of an open within its share; none if nothing is recorded there.
-pub(super) fn path_of(ctx: &RequestContext, open: &LocalOpen) -> Option<String> {
+pub(super) fn audited_path(ctx: &RequestContext, open: &LocalOpen) -> Option<String> {
     if ctx.tree.audit == 0 {
         return None;
     }
-    let path = open.state.lock().place.path.as_str().to_owned();
+    let path = open.state.lock().location.path.as_str().to_owned();
     let inner = path.strip_prefix(ctx.tree.root.path.as_str()).unwrap_or(&path);
     Some(inner.trim_start_matches('/').to_owned())
 }
 
 /// Records a SET_INFO that has succeeded.
-pub(super) fn note_set_info(ctx: &RequestContext, path: String, request: &SetInfoRequest) {
+pub(super) fn record_set_info(ctx: &RequestContext, path: String, request: &SetInfoRequest) {
     let changes = &[AuditKind::Changes];
     let event = match (request.info_type, Class(request.file_info_class)) {
         (InfoType::SECURITY, _) => "permissions",
         (InfoType::FILE, class @ (Class::RENAME | Class::LINK)) => {
             let to = parse::<FileRenameInformation>(request).map(|it| it.name.replace('\\', "/"));
             let event = if class == Class::RENAME { "rename" } else { "link" };
-            return note(ctx, changes, event, path, to.unwrap_or_default());
+            return record(ctx, changes, event, path, to.unwrap_or_default());
         }
         (InfoType::FILE, Class::DISPOSITION | Class::DISPOSITION_EX) => {
             let deletes = match Class(request.file_info_class) {
@@ -106,13 +106,13 @@ pub(super) fn note_set_info(ctx: &RequestContext, path: String, request: &SetInf
                     .is_some_and(|it| !it.flags.is_empty()),
             };
             let event = if deletes { "delete" } else { "keep" };
-            return note(ctx, &[AuditKind::Deletions], event, path, String::new());
+            return record(ctx, &[AuditKind::Deletions], event, path, String::new());
         }
         (InfoType::FILE, Class::BASIC | Class::FULL_EA) => "attributes",
         // What changes the size is recorded when the file is closed.
         _ => return,
     };
-    note(ctx, changes, event, path, String::new());
+    record(ctx, changes, event, path, String::new());
 }
 
 fn parse<T: Information>(request: &SetInfoRequest) -> Option<T> {
@@ -120,14 +120,14 @@ fn parse<T: Information>(request: &SetInfoRequest) -> Option<T> {
 }
 
 /// Records that data was written through an open that is closed now.
-pub(super) fn note_written(ctx: &RequestContext, path: String, changed: CompletionFilter) {
+pub(super) fn record_write(ctx: &RequestContext, path: String, changed: CompletionFilter) {
     if changed.intersects(CompletionFilter::SIZE | CompletionFilter::LAST_WRITE) {
-        note(ctx, &[AuditKind::Changes], "write", path, String::new());
+        record(ctx, &[AuditKind::Changes], "write", path, String::new());
     }
 }
 
 /// Records that a user may not use a share.
-pub(super) fn note_refused_share(context: &SessionContext, share: &str, audit: u32) {
+pub(super) fn record_refused_share(context: &SessionContext, share: &str, audit: u32) {
     if audit & AuditKind::Refusals.bit() != 0 {
         let user = &context.session.user;
         let client = &context.connection.peer;
@@ -137,9 +137,9 @@ pub(super) fn note_refused_share(context: &SessionContext, share: &str, audit: u
 }
 
 /// Records a logon, or why it was refused.
-pub(super) fn note_logon(node: &Node, user: &str, client: &str, refusal: Option<String>) {
+pub(super) fn record_logon(node: &Node, user: &str, client: &str, refusal: Option<String>) {
     let name = if refusal.is_none() { "logon" } else { "refused" };
-    node.note_event(AuditKind::Logons, || AuditEvent {
+    node.record_audit_event(AuditKind::Logons, || AuditEvent {
         detail: refusal.unwrap_or_default(),
         ..event(node, AuditKind::Logons, name, user, client)
     });

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::change_notify;
-use holdfast_node::change_notify::{Asked, Told, Waiting, Wanted};
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::change_notify::{NotifyParameters, NotifyResult, PendingNotify, WatchOutcome};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::change_notify::{
@@ -22,44 +22,44 @@ pub async fn handle(
     open: Arc<LocalOpen>,
     request: ChangeNotifyRequest,
 ) -> HandlerResult {
-    check(&open)?;
+    check_open(&open)?;
     if ctx.node.cluster.state().delete_pending(open.file) {
         // [MS-FSA] 2.1.5.11.
         return Err(NtStatus::DELETE_PENDING.into());
     }
-    let wanted = Wanted {
+    let parameters = NotifyParameters {
         filter: request.completion_filter,
-        tree: request.flags.contains(ChangeNotifyFlags::WATCH_TREE),
-        limit: request.output_buffer_length as usize,
+        recursive: request.flags.contains(ChangeNotifyFlags::WATCH_TREE),
+        output_length: request.output_buffer_length as usize,
     };
-    if wanted.tree {
+    if parameters.recursive {
         record_tree_watch(&ctx, &open).await?;
     }
-    let asked = ctx.node.watches.ask(&open, wanted, &ctx.pending);
-    change_notify::hear(&ctx.node, &ctx.tree.volume, &open, wanted.tree);
-    let told = match asked {
-        Asked::Now(told) => told,
-        Asked::Later(waiting) => wait(&ctx, &open, waiting).await?,
-        Asked::Crowded => return Err(NtStatus::INSUFFICIENT_RESOURCES.into()),
+    let poll = ctx.node.watches.request_changes(&open, parameters, &ctx.pending);
+    change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, parameters.recursive);
+    let notification = match poll {
+        WatchOutcome::Ready(notification) => notification,
+        WatchOutcome::Pending(waiting) => wait_for_change(&ctx, &open, waiting).await?,
+        WatchOutcome::TooManyWatches => return Err(NtStatus::INSUFFICIENT_RESOURCES.into()),
     };
-    respond(&open, told)
+    respond(&open, notification)
 }
 
 /// Records in the log that a client watches a directory with everything beneath it. Other nodes then decide nothing
 /// alone there, so that this one learns of all changes.
-async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(), Failure> {
-    let command = Command::WatchTree { open: open.open };
+async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
+    let command = Command::WatchTree { open: open.open_ref };
     let state = ctx.node.cluster.state();
-    let is_new = state.open_at(open.open).is_some_and(|found| !found.watches_tree);
-    let is_known = command.is_known_in(state.version());
+    let is_new = state.open_by_ref(open.open_ref).is_some_and(|found| !found.watches_tree);
+    let is_supported = command.is_supported_in(state.version());
     drop(state);
-    if is_new && is_known {
+    if is_new && is_supported {
         ctx.node.cluster.submit(command).await?;
     }
     Ok(())
 }
 
-fn check(open: &LocalOpen) -> Result<(), NtStatus> {
+fn check_open(open: &LocalOpen) -> Result<(), NtStatus> {
     if !open.directory {
         return Err(NtStatus::INVALID_PARAMETER);
     }
@@ -70,54 +70,56 @@ fn check(open: &LocalOpen) -> Result<(), NtStatus> {
     }
 }
 
-async fn wait(
+async fn wait_for_change(
     ctx: &RequestContext,
     open: &Arc<LocalOpen>,
-    mut waiting: Waiting,
-) -> Result<Told, NtStatus> {
-    if !is_served(ctx, open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
+    mut waiting: PendingNotify,
+) -> Result<NotifyResult, NtStatus> {
+    if !is_still_open(ctx, open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
         // The end of the open may have missed this request.
-        ctx.node.watches.end(std::slice::from_ref(open)).await;
+        ctx.node.watches.remove_for_opens(std::slice::from_ref(open)).await;
     }
     if ctx.node.cluster.state().delete_pending(open.file) {
         // The report of the deletion may have missed this request, too.
-        return ctx.node.watches.withdraw(waiting).ok_or(NtStatus::DELETE_PENDING);
+        return ctx.node.watches.cancel(waiting).ok_or(NtStatus::DELETE_PENDING);
     }
-    let why = if ctx.info.followed {
+    let status = if ctx.info.has_next_in_compound {
         // 3.3.5.2.7 <266>: the requests behind it in the compound would have to wait, too.
         NtStatus::INTERNAL_ERROR
     } else {
-        ctx.will_wait();
+        ctx.announce_wait();
         tokio::select! {
             biased;
-            told = &mut waiting.told => return Ok(told.unwrap_or(Told::Closed)),
+            notification = &mut waiting.result => return Ok(notification.unwrap_or(NotifyResult::Closed)),
             () = ctx.cancelled() => NtStatus::CANCELLED,
             // 3.3.4.2: too many requests of the connection wait.
-            () = ctx.pending.crowded() => NtStatus::INSUFFICIENT_RESOURCES,
+            () = ctx.pending.interim_denied() => NtStatus::INSUFFICIENT_RESOURCES,
         }
     };
     // A result that came at this very moment must not get lost.
-    ctx.node.watches.withdraw(waiting).ok_or(why)
+    ctx.node.watches.cancel(waiting).ok_or(status)
 }
 
 /// False if the open is ending: its watch may have ended before this request was added to it.
-fn is_served(ctx: &RequestContext, open: &LocalOpen) -> bool {
+fn is_still_open(ctx: &RequestContext, open: &LocalOpen) -> bool {
     !ctx.session.is_closing()
         && ctx.session.tree(open.tree).is_some()
-        && ctx.session.file_open(open.open).is_some()
+        && ctx.session.file_open(open.open_ref).is_some()
 }
 
-fn respond(open: &LocalOpen, told: Told) -> HandlerResult {
-    let reply = |output| Reply::success(ChangeNotifyResponse { output }).about(open.open);
-    match told {
-        Told::Changes(changes) => Ok(reply(changes)),
-        Told::Enumerate => Ok(reply(Bytes::new()).with_status(NtStatus::NOTIFY_ENUM_DIR)),
-        Told::Doomed => Err(NtStatus::DELETE_PENDING.into()),
+fn respond(open: &LocalOpen, notification: NotifyResult) -> HandlerResult {
+    let reply = |output| {
+        HandlerResponse::success(ChangeNotifyResponse { output }).about_open(open.open_ref)
+    };
+    match notification {
+        NotifyResult::Changes(changes) => Ok(reply(changes)),
+        NotifyResult::Enumerate => Ok(reply(Bytes::new()).with_status(NtStatus::NOTIFY_ENUM_DIR)),
+        NotifyResult::DeletePending => Err(NtStatus::DELETE_PENDING.into()),
         // 3.3.5.10 demands a CHANGE_NOTIFY response, not an ERROR response. It is about no open:
         // the gate would hold it back, because the open has ended.
-        Told::Closed => {
+        NotifyResult::Closed => {
             let response = ChangeNotifyResponse::default();
-            Ok(Reply::success(response).with_status(NtStatus::NOTIFY_CLEANUP))
+            Ok(HandlerResponse::success(response).with_status(NtStatus::NOTIFY_CLEANUP))
         }
     }
 }

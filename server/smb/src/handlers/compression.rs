@@ -12,7 +12,7 @@ use holdfast_proto::types::AccessMask;
 use super::ioctl::reply;
 
 /// Returns how a file is compressed.
-pub(super) fn tell(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
+pub(super) fn get_compression(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
     let output = CompressionState { format: CompressionFormat::NONE }.to_bytes();
     if output.len() > request.max_output_response as usize {
         return Err(NtStatus::INVALID_PARAMETER.into());
@@ -21,13 +21,13 @@ pub(super) fn tell(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
 }
 
 /// Accepts only the request to leave a file uncompressed.
-pub(super) fn set(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
+pub(super) fn set_compression(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
     // The control code also names read access, but [MS-FSA] does not demand it.
     if !open.access.contains(AccessMask::WRITE_DATA) {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    let asked = CompressionState::decode(&request.input);
-    match asked.map_err(|_| NtStatus::INVALID_PARAMETER)?.format {
+    let requested = CompressionState::decode(&request.input);
+    match requested.map_err(|_| NtStatus::INVALID_PARAMETER)?.format {
         CompressionFormat::NONE => Ok(reply(open, request, Bytes::new())),
         CompressionFormat::DEFAULT | CompressionFormat::LZNT1 => {
             Err(NtStatus::NOT_SUPPORTED.into())

@@ -5,15 +5,15 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::{FileFullEaInformation, NEED_EA};
 use holdfast_proto::wire::Reader;
-use holdfast_vfs::{NameRefusal, name_rules};
+use holdfast_vfs::{NameError, name_rules};
 
 /// Names and values. An empty value removes the attribute. One invalid entry makes the list
 /// invalid.
-pub(super) type Attributes = Vec<(String, Bytes)>;
+pub(super) type ExtendedAttributeList = Vec<(String, Bytes)>;
 
 /// Parses a list. NEED_EA is accepted, but not stored: clients that do not know extended attributes
 /// may open the file all the same.
-pub(super) fn parse(list: &Bytes) -> Result<Attributes, NtStatus> {
+pub(super) fn parse(list: &Bytes) -> Result<ExtendedAttributeList, NtStatus> {
     let list = FileFullEaInformation::decode(&mut Reader::of(list));
     // [MS-SMB2] 3.3.5.21.1.
     let list = list.map_err(|_| NtStatus::EA_LIST_INCONSISTENT)?;
@@ -26,7 +26,7 @@ pub(super) fn parse(list: &Bytes) -> Result<Attributes, NtStatus> {
         }
         match name_rules::check_attribute_name(&name) {
             Ok(()) => attributes.push((name, Bytes::from(entry.value))),
-            Err(NameRefusal::Reserved) => return Err(NtStatus::ACCESS_DENIED),
+            Err(NameError::Reserved) => return Err(NtStatus::ACCESS_DENIED),
             Err(_) => return Err(NtStatus::INVALID_EA_NAME),
         }
     }

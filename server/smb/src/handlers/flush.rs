@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node::opens::syncs;
-use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
@@ -19,5 +19,5 @@ pub async fn handle(
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     syncs::flush(&ctx.node, &open).await?;
-    Ok(Reply::success(FlushResponse))
+    Ok(HandlerResponse::success(FlushResponse))
 }

@@ -3,24 +3,24 @@
 
 use std::future::Future;
 
-use holdfast_node::session::{HeldTimes, LocalOpen};
+use holdfast_node::session::{FrozenTimes, LocalOpen};
 use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 /// Changes a file, and then restores the times that the open holds.
-pub(super) async fn keep<T>(
+pub(super) async fn preserve_during<T>(
     open: &LocalOpen,
     file: &dyn VfsFile,
     change: impl Future<Output = VfsResult<T>>,
 ) -> VfsResult<T> {
-    let held = open.state.lock().held_times;
-    if held == HeldTimes::default() {
+    let held = open.state.lock().frozen_times;
+    if held == FrozenTimes::default() {
         return change.await;
     }
     // One change at a time: of two at once, the second would restore the time that the first has
     // set. The semaphore is never closed.
-    let _one_at_a_time = open.timing.acquire().await.ok();
+    let _one_at_a_time = open.frozen_times_lock.acquire().await.ok();
     let before = file.stat().await?.times;
-    let done = change.await?;
+    let result = change.await?;
     let times = SetTimes {
         write: held.write.then_some(before.write),
         change: held.change.then_some(before.change),
@@ -30,5 +30,5 @@ pub(super) async fn keep<T>(
     if open.stable_writes {
         file.sync().await?;
     }
-    Ok(done)
+    Ok(result)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_node::change_notify;
-use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
@@ -12,7 +12,7 @@ use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest, IoctlResponse};
 
 use super::{
-    compression, duplicate_extents, earlier_versions, object_id, reparse_point, resiliency,
+    compression, duplicate_extents, enumerate_snapshots, object_id, reparse_point, resiliency,
     server_copy, sparse, trim,
 };
 
@@ -38,7 +38,7 @@ pub async fn handle(
             server_copy::copy(&ctx, &open, &request).await
         }
         CtlCode::SRV_ENUMERATE_SNAPSHOTS => {
-            earlier_versions::enumerate(&ctx, &open, &request).await
+            enumerate_snapshots::enumerate(&ctx, &open, &request).await
         }
         CtlCode::SET_SPARSE => sparse::set(&ctx, &open, &request).await,
         CtlCode::SET_ZERO_DATA => sparse::zero(&ctx, &open, &request).await,
@@ -50,12 +50,12 @@ pub async fn handle(
         CtlCode::GET_REPARSE_POINT => reparse_point::get(&ctx, &open, &request).await,
         CtlCode::SET_REPARSE_POINT => reparse_point::set(&ctx, &open, &request).await,
         CtlCode::DELETE_REPARSE_POINT => reparse_point::delete(&ctx, &open, &request).await,
-        CtlCode::GET_COMPRESSION => compression::tell(&open, &request),
-        CtlCode::SET_COMPRESSION => compression::set(&open, &request),
+        CtlCode::GET_COMPRESSION => compression::get_compression(&open, &request),
+        CtlCode::SET_COMPRESSION => compression::set_compression(&open, &request),
         CtlCode::CREATE_OR_GET_OBJECT_ID | CtlCode::GET_OBJECT_ID => {
-            object_id::tell(&ctx, &open, &request)
+            object_id::get_object_id(&ctx, &open, &request)
         }
-        code => Err(unserved(code).into()),
+        code => Err(unsupported_control_status(code).into()),
     };
     change_notify::schedule_report(&ctx.node, &open);
     result
@@ -63,7 +63,7 @@ pub async fn handle(
 
 /// Status for a control that is not served (3.3.5.15.8). One that [MS-FSCC] defines is refused as
 /// by the storage, and an unknown one before it gets there.
-pub(crate) fn unserved(code: CtlCode) -> NtStatus {
+pub(crate) fn unsupported_control_status(code: CtlCode) -> NtStatus {
     match CtlCode::ALL.contains(&code) {
         true => NtStatus::INVALID_DEVICE_REQUEST,
         false => NtStatus::NOT_SUPPORTED,
@@ -71,10 +71,10 @@ pub(crate) fn unserved(code: CtlCode) -> NtStatus {
 }
 
 /// Builds the response to a control of an open.
-pub(super) fn reply(open: &LocalOpen, request: &IoctlRequest, output: Bytes) -> Reply {
-    Reply::success(IoctlResponse {
+pub(super) fn reply(open: &LocalOpen, request: &IoctlRequest, output: Bytes) -> HandlerResponse {
+    HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
-        file_id: FileId { persistent: open.open.open.0, volatile: open.volatile },
+        file_id: FileId { persistent: open.open_ref.open.0, volatile: open.volatile },
         output,
         ..IoctlResponse::default()
     })

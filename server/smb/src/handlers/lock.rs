@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, LockRange, LockSequence};
-use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_node::caching::barrier::Unpassed;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_node::caching::barrier::BarrierError;
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::limits;
-use holdfast_node::request::submit::{Settled, settle};
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::lock::{LockElement, LockFlags, LockRequest, LockResponse};
@@ -19,7 +19,7 @@ use tracing::warn;
 
 /// What a LOCK asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Plan {
+enum LockPlan {
     Lock {
         ranges: Vec<LockRange>,
         fail_immediately: bool,
@@ -44,58 +44,65 @@ pub async fn handle(
     if !open.access.intersects(AccessMask::READ_DATA | AccessMask::WRITE_DATA) {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    let sequence = lock_sequence(&request, || has_channels(&ctx) || is_kept(&ctx, &open));
+    let sequence =
+        lock_sequence(&request, || supports_multichannel(&ctx) || is_reconnectable(&ctx, &open));
     match plan(&request)? {
         // 3.3.5.2.9: after the session has expired, its client may only release locks.
-        Plan::Lock { .. } if ctx.session.is_expired(&ctx.node) => {
+        LockPlan::Lock { .. } if ctx.session.is_expired(&ctx.node) => {
             return Err(NtStatus::NETWORK_SESSION_EXPIRED.into());
         }
-        Plan::Lock { ranges, fail_immediately } => {
-            let command = Command::Lock { open: open.open, ranges, fail_immediately, sequence };
+        LockPlan::Lock { ranges, fail_immediately } => {
+            let command = Command::Lock { open: open.open_ref, ranges, fail_immediately, sequence };
             execute(&ctx, &open, command).await?;
         }
-        Plan::Unlock { ranges, then_fails } => {
+        LockPlan::Unlock { ranges, then_fails } => {
             // A request that fails is not recorded as done.
             let sequence = sequence.filter(|_| !then_fails);
-            execute(&ctx, &open, Command::Unlock { open: open.open, ranges, sequence }).await?;
+            execute(&ctx, &open, Command::Unlock { open: open.open_ref, ranges, sequence }).await?;
             if then_fails {
                 return Err(NtStatus::INVALID_PARAMETER.into());
             }
         }
     }
-    Ok(Reply::success(LockResponse))
+    Ok(HandlerResponse::success(LockResponse))
 }
 
-async fn execute(ctx: &RequestContext, open: &LocalOpen, command: Command) -> Result<(), Failure> {
+async fn execute(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    command: Command,
+) -> Result<(), RequestFailure> {
     let (ranges, sequence) = match &command {
         Command::Lock { ranges, sequence, .. } => (ranges.clone(), *sequence),
         _ => (Vec::new(), None),
     };
-    let locks = matches!(command, Command::Lock { .. });
-    match settle(&ctx.node, &ctx.pending, command).await? {
+    let is_lock = matches!(command, Command::Lock { .. });
+    match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
         // The open was closed while the lock waited (status seen with Windows).
-        Settled::Refused(Refusal::StaleOpen) if locks => Err(NtStatus::RANGE_NOT_LOCKED.into()),
-        Settled::Refused(refusal) => Err(refusal.into()),
-        Settled::Decided(Outcome::Locked { barrier, broken, .. }) => {
-            if let Err(why) = barrier::pass(ctx, &barrier).await {
-                warn!(open = %open.open.open, %why, "withdrawing a lock");
-                let withdraw = Command::WithdrawLock { open: open.open, ranges, sequence };
+        FinalOutcome::Refused(CommandRefusal::StaleOpen) if is_lock => {
+            Err(NtStatus::RANGE_NOT_LOCKED.into())
+        }
+        FinalOutcome::Refused(refusal) => Err(refusal.into()),
+        FinalOutcome::Decided(Outcome::Locked { barrier, broken, .. }) => {
+            if let Err(why) = barrier::wait(ctx, &barrier).await {
+                warn!(open = %open.open_ref.open, %why, "withdrawing a lock");
+                let withdraw = Command::WithdrawLock { open: open.open_ref, ranges, sequence };
                 ctx.node.cluster.submit(withdraw).await?;
                 return Err(match why {
-                    Unpassed::HeldUp => NtStatus::LOCK_NOT_GRANTED.into(),
-                    Unpassed::Cancelled => NtStatus::CANCELLED.into(),
+                    BarrierError::TimedOut => NtStatus::LOCK_NOT_GRANTED.into(),
+                    BarrierError::Cancelled => NtStatus::CANCELLED.into(),
                 });
             }
             break_wait::wait_until_breaks_sent(&ctx.node, barrier.index, &broken).await;
             Ok(())
         }
         // An unlock.
-        Settled::Decided(_) => Ok(()),
+        FinalOutcome::Decided(_) => Ok(()),
     }
 }
 
 /// 3.3.5.14.1, 3.3.5.14.2: the flags of the first element decide what the request is.
-fn plan(request: &LockRequest) -> Result<Plan, NtStatus> {
+fn plan(request: &LockRequest) -> Result<LockPlan, NtStatus> {
     let first = request.locks.first().ok_or(NtStatus::INVALID_PARAMETER)?;
     if request.locks.len() > limits::LOCKS_PER_REQUEST_MAX {
         return Err(NtStatus::INVALID_PARAMETER);
@@ -107,16 +114,16 @@ fn plan(request: &LockRequest) -> Result<Plan, NtStatus> {
         let then_fails = ranges.len() < request.locks.len();
         return match ranges.is_empty() {
             true => Err(NtStatus::INVALID_PARAMETER),
-            false => Ok(Plan::Unlock { ranges, then_fails }),
+            false => Ok(LockPlan::Unlock { ranges, then_fails }),
         };
     }
-    let at_once = |lock: &LockElement| lock.flags.contains(LockFlags::FAIL_IMMEDIATELY);
-    let fail_immediately = at_once(first);
-    if request.locks.len() > 1 && !request.locks.iter().all(at_once) {
+    let fails_immediately = |lock: &LockElement| lock.flags.contains(LockFlags::FAIL_IMMEDIATELY);
+    let fail_immediately = fails_immediately(first);
+    if request.locks.len() > 1 && !request.locks.iter().all(fails_immediately) {
         return Err(NtStatus::INVALID_PARAMETER);
     }
     let ranges = request.locks.iter().map(lock_range).collect::<Result<_, _>>()?;
-    Ok(Plan::Lock { ranges, fail_immediately })
+    Ok(LockPlan::Lock { ranges, fail_immediately })
 }
 
 fn lock_range(lock: &LockElement) -> Result<LockRange, NtStatus> {
@@ -132,15 +139,15 @@ fn range(lock: &LockElement, exclusive: bool) -> LockRange {
 }
 
 /// True if the client can repeat a request over another channel.
-fn has_channels(ctx: &RequestContext) -> bool {
+fn supports_multichannel(ctx: &RequestContext) -> bool {
     let negotiated = ctx.connection.negotiated();
     negotiated.is_some_and(|told| told.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL))
 }
 
 /// True if the client may reconnect to the open.
-fn is_kept(ctx: &RequestContext, open: &LocalOpen) -> bool {
+fn is_reconnectable(ctx: &RequestContext, open: &LocalOpen) -> bool {
     let state = ctx.node.cluster.state();
-    state.open_at(open.open).is_some_and(|found| found.timeout_millis().is_some())
+    state.open_by_ref(open.open_ref).is_some_and(|found| found.timeout_millis().is_some())
 }
 
 /// The request's lock sequence. It counts for opens that a client may reconnect to, and for clients
@@ -178,8 +185,8 @@ mod tests {
         assert!(plan(&request(&[exclusive | now, exclusive | now])).is_ok());
         assert!(plan(&request(&[exclusive | now, exclusive])).is_err(), "each says so itself");
         let unlocked = |flags: &[LockFlags]| match plan(&request(flags)) {
-            Ok(Plan::Unlock { ranges, then_fails }) => Some((ranges.len(), then_fails)),
-            Ok(Plan::Lock { .. }) | Err(_) => None,
+            Ok(LockPlan::Unlock { ranges, then_fails }) => Some((ranges.len(), then_fails)),
+            Ok(LockPlan::Lock { .. }) | Err(_) => None,
         };
         assert_eq!(unlocked(&[LockFlags::UNLOCK, LockFlags::UNLOCK]), Some((2, false)));
         assert_eq!(unlocked(&[LockFlags::UNLOCK, exclusive]), Some((1, true)));

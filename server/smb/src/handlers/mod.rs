@@ -13,8 +13,8 @@ pub mod close;
 mod compression;
 pub mod create;
 mod duplicate_extents;
-mod earlier_versions;
 pub mod echo;
+mod enumerate_snapshots;
 mod extended_attributes;
 pub mod flush;
 #[cfg(feature = "smbtorture")]
@@ -44,7 +44,7 @@ pub mod wildcard;
 pub mod write;
 
 /// Refuses an opcode that has no meaning for a named pipe.
-pub(crate) async fn not_for_pipes<R>(
+pub(crate) async fn refuse_on_pipe<R>(
     _context: PipeContext,
     _open: Arc<PipeOpen>,
     _request: R,
@@ -53,7 +53,7 @@ pub(crate) async fn not_for_pipes<R>(
 }
 
 /// Refuses an acknowledgement through IPC$, where there are no leases.
-pub(crate) async fn no_leases(
+pub(crate) async fn refuse_break_ack_on_ipc(
     _context: PipeContext,
     _request: OplockBreakAcknowledgment,
 ) -> HandlerResult {

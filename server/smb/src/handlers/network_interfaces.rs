@@ -1,8 +1,8 @@
 //! FSCTL_QUERY_NETWORK_INTERFACE_INFO ([MS-SMB2] 3.3.5.15.11): where the client may open further
 //! connections of its session.
 
-use holdfast_host::addresses::Interface;
-use holdfast_node::request::{ConnectionContext, HandlerResult, Reply};
+use holdfast_host::addresses::InterfaceAddress;
+use holdfast_node::request::{ConnectionContext, HandlerResponse, HandlerResult};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::network_interface_info::InterfaceCapability;
 use holdfast_proto::fsctl::{FsctlPayload, NetworkInterface, NetworkInterfaceInfo};
@@ -17,9 +17,9 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
     if !negotiated.is_some_and(|negotiated| negotiated.capabilities.contains(multi_channel)) {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    let interfaces = context.node.further_addresses(&context.connection);
+    let interfaces = context.node.multichannel_addresses(&context.connection);
     let output = encode(interfaces, request.max_output_response as usize)?;
-    Ok(Reply::success(IoctlResponse {
+    Ok(HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
         file_id: FileId::ANY,
         output,
@@ -28,11 +28,11 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
 }
 
 /// Encodes as many addresses as the client's buffer has room for, but at least one.
-fn encode(interfaces: Vec<Interface>, room: usize) -> Result<bytes::Bytes, NtStatus> {
+fn encode(interfaces: Vec<InterfaceAddress>, capacity: usize) -> Result<bytes::Bytes, NtStatus> {
     let mut interfaces: Vec<NetworkInterface> = interfaces.iter().map(entry).collect();
     while !interfaces.is_empty() {
         let bytes = NetworkInterfaceInfo { interfaces: interfaces.clone() }.to_bytes();
-        if bytes.len() <= room {
+        if bytes.len() <= capacity {
             return Ok(bytes);
         }
         interfaces.pop();
@@ -40,10 +40,10 @@ fn encode(interfaces: Vec<Interface>, room: usize) -> Result<bytes::Bytes, NtSta
     Err(NtStatus::BUFFER_TOO_SMALL)
 }
 
-fn entry(interface: &Interface) -> NetworkInterface {
+fn entry(interface: &InterfaceAddress) -> NetworkInterface {
     NetworkInterface {
         if_index: interface.index,
-        capability: match interface.parallel {
+        capability: match interface.is_rss_capable {
             true => InterfaceCapability::RSS_CAPABLE,
             false => InterfaceCapability::NONE,
         },
@@ -58,9 +58,9 @@ mod tests {
 
     #[test]
     fn a_buffer_needs_space_for_one_interface() {
-        let two = || vec![Interface::UNKNOWN; 2];
-        let count = |room| {
-            encode(two(), room)
+        let two = || vec![InterfaceAddress::UNKNOWN; 2];
+        let count = |capacity| {
+            encode(two(), capacity)
                 .map(|bytes| NetworkInterfaceInfo::decode(&bytes).unwrap().interfaces.len())
         };
         assert_eq!((count(304), count(303), count(152)), (Ok(2), Ok(1), Ok(1)));

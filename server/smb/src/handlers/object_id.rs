@@ -11,20 +11,20 @@ use holdfast_proto::types::{Guid, VolumeId};
 use super::ioctl::reply;
 
 /// Size of the response: a FILE_OBJECTID_BUFFER ([MS-FSCC] 2.1.3).
-const LENGTH: u32 = 64;
+const OUTPUT_SIZE: u32 = 64;
 
 /// Returns a file's object id.
-pub(super) fn tell(
+pub(super) fn get_object_id(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    if request.max_output_response < LENGTH {
+    if request.max_output_response < OUTPUT_SIZE {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     // The object id belongs to the file, whichever of its streams is open.
-    let place = open.state.lock().place.clone();
-    let file = if place.is_stream() { place.parent } else { open.file };
+    let location = open.state.lock().location.clone();
+    let file = if location.is_stream() { location.parent } else { open.file };
     let object_id = Guid(file.file.to_le_bytes());
     let ids = ObjectIdBuffer {
         object_id,

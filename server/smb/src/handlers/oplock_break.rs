@@ -3,7 +3,7 @@
 use holdfast_cluster::command::{Command, LeaseName};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::level_of_state;
-use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext};
 use holdfast_node::session::SessionOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::oplock_break::{
@@ -32,7 +32,7 @@ async fn lease(ctx: &RequestContext, ack: LeaseBreak) -> HandlerResult {
         _ => {
             ctx.node.metrics.break_acknowledged(ctx.session.client_guid, ack.lease_key.into());
             let response = LeaseBreak { flags: 0, ..ack };
-            Ok(Reply::success(OplockBreakResponse::Lease(response)))
+            Ok(HandlerResponse::success(OplockBreakResponse::Lease(response)))
         }
     }
 }
@@ -40,7 +40,9 @@ async fn lease(ctx: &RequestContext, ack: LeaseBreak) -> HandlerResult {
 /// 3.3.5.22.1: an oplock belongs to its open.
 async fn oplock(ctx: &RequestContext, ack: OplockBreak) -> HandlerResult {
     let open = match ctx.session.open(ack.file_id.volatile) {
-        Some(SessionOpen::File(open)) if open.open.open.0 == ack.file_id.persistent => open.open,
+        Some(SessionOpen::File(open)) if open.open_ref.open.0 == ack.file_id.persistent => {
+            open.open_ref
+        }
         _ => return Err(NtStatus::FILE_CLOSED.into()),
     };
     let command = Command::AckOplockBreak { open, level: ack.oplock_level.0 };
@@ -52,10 +54,11 @@ async fn oplock(ctx: &RequestContext, ack: OplockBreak) -> HandlerResult {
             // Other clients may have broken what this one would have kept. The notification of that
             // may arrive before this response.
             let state = ctx.node.cluster.state();
-            let oplock = state.open_at(open).and_then(|open| state.lease(open.lease_id()?));
-            let left = oplock.map_or(OplockLevel::NONE, |(_, oplock)| level_of_state(oplock.state));
-            let response = OplockBreak { oplock_level: left, ..ack };
-            Ok(Reply::success(OplockBreakResponse::Oplock(response)))
+            let oplock = state.open_by_ref(open).and_then(|open| state.lease(open.lease_id()?));
+            let remaining_level =
+                oplock.map_or(OplockLevel::NONE, |(_, oplock)| level_of_state(oplock.state));
+            let response = OplockBreak { oplock_level: remaining_level, ..ack };
+            Ok(HandlerResponse::success(OplockBreakResponse::Oplock(response)))
         }
     }
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, Durability};
+use holdfast_cluster::command::{Command, OpenDurability};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::limits;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
@@ -25,7 +25,8 @@ use holdfast_proto::msg::query_directory::{
 use holdfast_proto::types::AccessMask;
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{
-    Entry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size, foreign_names,
+    DirEntry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
+    name_translation,
 };
 use tokio::time::Instant;
 
@@ -34,24 +35,24 @@ use crate::handlers::wildcard;
 
 /// Number of entries that are read from the storage at once, and the number if the client wants
 /// one.
-const BATCH: usize = 256;
-const BATCH_FOR_ONE: usize = 2;
+const BATCH_SIZE: usize = 256;
+const SINGLE_ENTRY_BATCH_SIZE: usize = 2;
 /// FileId64ExtdDirectoryInformation to FileIdAllExtdBothDirectoryInformation ([MS-FSCC] 2.4):
 /// classes for listings that a server need not support (3.3.5.18).
-const NOT_SERVED: RangeInclusive<u8> = 78..=81;
+const UNSUPPORTED_CLASSES: RangeInclusive<u8> = 78..=81;
 /// Maximum length of a search pattern in characters: no name is longer.
 const PATTERN_MAX: usize = 255;
 /// A search in a large folder takes long. After this time it releases its open for a moment, so
 /// that a waiting task can end the open. A CLOSE that follows a search has to wait for it.
-const HELD_MAX: Duration = Duration::from_secs(1);
+const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 /// Number of comparisons after which other tasks may run. A name counts as its length times the
-/// length of the pattern, and `COMPARED_PER_NAME` more.
-const COMPARED_MAX: usize = 16_384;
-const COMPARED_PER_NAME: usize = 256;
+/// length of the pattern, and `COMPARISONS_PER_NAME` more.
+const COMPARISONS_PER_YIELD: usize = 16_384;
+const COMPARISONS_PER_NAME: usize = 256;
 
 /// The rights without which a share can hide an entry. Windows also asks for the right to read attributes, although whoever
 /// may list the directory has it.
-const READ: AccessMask = AccessMask::FILE_GENERIC_READ;
+const VISIBILITY_ACCESS: AccessMask = AccessMask::FILE_GENERIC_READ;
 
 /// Serves a QUERY_DIRECTORY.
 pub async fn handle(
@@ -61,26 +62,26 @@ pub async fn handle(
 ) -> HandlerResult {
     let class = check(&open, &request)?;
     // Requests on one open are served one after the other: each continues where the last one ended.
-    let _turn = open.listing.acquire().await;
-    let (mut search, first) = position(&open, &request)?;
-    let began = search.last_name.clone();
+    let _turn = open.listing_lock.acquire().await;
+    let (mut search, is_first) = search_position(&open, &request)?;
+    let resumed_after = search.last_name.clone();
     // A request that fails leaves the position as it was.
-    let listing = fill(&ctx, &open, &mut search, class, &request).await?;
+    let listing = fill_listing(&ctx, &open, &mut search, class, &request).await?;
     let pattern = search.pattern.clone();
-    let began = match planted::is(PlantedBug::ListingPositionAhead) {
+    let resumed_after = match planted::is(PlantedBug::ListingPositionAhead) {
         true => search.last_name.clone(),
-        false => began,
+        false => resumed_after,
     };
-    let is_noted = open.state.lock().search.replace(search).is_some();
+    let had_position = open.state.lock().search.replace(search).is_some();
     if listing.is_empty() {
-        let none = if first { NtStatus::NO_SUCH_FILE } else { NtStatus::NO_MORE_FILES };
-        return Err(none.into());
+        let status = if is_first { NtStatus::NO_SUCH_FILE } else { NtStatus::NO_MORE_FILES };
+        return Err(status.into());
     }
-    if began.is_some() || is_noted && first {
-        note_position(&ctx, &open, pattern, began.unwrap_or_default());
+    if resumed_after.is_some() || had_position && is_first {
+        record_position(&ctx, &open, pattern, resumed_after.unwrap_or_default());
     }
     let response = QueryDirectoryResponse { output: listing.finish() };
-    Ok(Reply::success(response))
+    Ok(HandlerResponse::success(response))
 }
 
 fn check(open: &LocalOpen, request: &QueryDirectoryRequest) -> Result<DirectoryClass, NtStatus> {
@@ -91,7 +92,7 @@ fn check(open: &LocalOpen, request: &QueryDirectoryRequest) -> Result<DirectoryC
         return Err(NtStatus::ACCESS_DENIED);
     }
     let class = FileInformationClass(request.file_information_class);
-    let refusal = match NOT_SERVED.contains(&class.0) {
+    let refusal = match UNSUPPORTED_CLASSES.contains(&class.0) {
         true => NtStatus::NOT_SUPPORTED,
         false => NtStatus::INVALID_INFO_CLASS,
     };
@@ -110,79 +111,82 @@ fn check(open: &LocalOpen, request: &QueryDirectoryRequest) -> Result<DirectoryC
 
 /// Returns where the listing continues, and whether this is its beginning. The first pattern stays
 /// until the client starts anew with another one.
-fn position(
+fn search_position(
     open: &LocalOpen,
     request: &QueryDirectoryRequest,
 ) -> Result<(SearchState, bool), NtStatus> {
-    let asked = match request.file_name.as_str() {
+    let requested_pattern = match request.file_name.as_str() {
         "" => "*",
         pattern => pattern,
     };
-    let kept = open.state.lock().search.clone();
+    let stored = open.state.lock().search.clone();
     let reopen = request.flags.contains(QueryDirectoryFlags::REOPEN);
     let restart = reopen || request.flags.contains(QueryDirectoryFlags::RESTART_SCANS);
-    match kept {
+    match stored {
         Some(search) if !restart => Ok((search, false)),
         Some(search) if !reopen && request.file_name.is_empty() => {
             Ok((SearchState { pattern: search.pattern, ..SearchState::default() }, true))
         }
-        _ => Ok((SearchState { pattern: asked.to_owned(), ..SearchState::default() }, true)),
+        _ => Ok((
+            SearchState { pattern: requested_pattern.to_owned(), ..SearchState::default() },
+            true,
+        )),
     }
 }
 
 /// Fills one response, and moves `search` behind its last entry.
-async fn fill(
+async fn fill_listing(
     ctx: &RequestContext,
     open: &LocalOpen,
     search: &mut SearchState,
     class: DirectoryClass,
     request: &QueryDirectoryRequest,
-) -> Result<Listing, Failure> {
+) -> Result<Listing, RequestFailure> {
     let single = request.flags.contains(QueryDirectoryFlags::RETURN_SINGLE_ENTRY);
     let mut listing = Listing::new(class, request.output_buffer_length as usize);
-    let mut directory = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    let mut entered = Instant::now();
-    let mut compared = 0;
+    let mut directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let mut entered_at = Instant::now();
+    let mut comparisons = 0;
     // Entries that were read ahead are not kept for the next request: there may be very many opens.
     let mut ahead = VecDeque::new();
     let batch = match single {
-        true => BATCH_FOR_ONE,
-        false => (request.output_buffer_length as usize / class.fixed_size()).clamp(1, BATCH),
+        true => SINGLE_ENTRY_BATCH_SIZE,
+        false => (request.output_buffer_length as usize / class.fixed_size()).clamp(1, BATCH_SIZE),
     };
     let filled = loop {
-        if compared > COMPARED_MAX {
-            compared = 0;
+        if comparisons > COMPARISONS_PER_YIELD {
+            comparisons = 0;
             tokio::task::yield_now().await;
         }
         let Some((entry, is_hidden)) = ahead.front() else {
             if ctx.pending.is_cancelled() {
                 break Err(NtStatus::CANCELLED.into());
             }
-            if entered.elapsed() > HELD_MAX {
+            if entered_at.elapsed() > PERMIT_HOLD_MAX {
                 directory.leave().await?;
-                directory = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-                entered = Instant::now();
+                directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+                entered_at = Instant::now();
             }
             match read_ahead(&*directory, search, batch).await {
                 Ok(entries) if entries.is_empty() => break Ok(()),
                 Ok(entries) => {
-                    let hidden = hidden_of(ctx, &*directory, &entries).await?;
-                    for (at, entry) in entries.into_iter().enumerate() {
-                        let is_hidden = hidden.as_ref().is_some_and(|hidden| hidden[at]);
-                        ahead.push_back((followed(ctx, open, entry).await, is_hidden));
+                    let hidden = hidden_flags(ctx, &*directory, &entries).await?;
+                    for (index, entry) in entries.into_iter().enumerate() {
+                        let is_hidden = hidden.as_ref().is_some_and(|hidden| hidden[index]);
+                        ahead.push_back((follow_link(ctx, open, entry).await, is_hidden));
                     }
                     continue;
                 }
                 Err(error) => break Err(error),
             }
         };
-        compared += COMPARED_PER_NAME + entry.name.len() * search.pattern.len();
-        if *is_hidden || !is_meant(&search.pattern, &entry.name) {
+        comparisons += COMPARISONS_PER_NAME + entry.name.len() * search.pattern.len();
+        if *is_hidden || !matches_pattern(&search.pattern, &entry.name) {
             search.last_name = Some(entry.name.clone());
             ahead.pop_front();
             continue;
         }
-        if !listing.push(&describe(entry, class)) {
+        if !listing.push(&directory_entry(entry, class)) {
             break if listing.is_empty() { Err(NtStatus::BUFFER_OVERFLOW.into()) } else { Ok(()) };
         }
         search.last_name = Some(entry.name.clone());
@@ -198,44 +202,47 @@ async fn fill(
 
 /// Tells for each entry whether the share hides it from the user, who may not read it. None if the share hides nothing.
 /// Administrators see everything, because they may back up everything.
-async fn hidden_of(
+async fn hidden_flags(
     ctx: &RequestContext,
     directory: &dyn VfsFile,
-    entries: &[Entry],
-) -> Result<Option<Vec<bool>>, Failure> {
+    entries: &[DirEntry],
+) -> Result<Option<Vec<bool>>, RequestFailure> {
     let token = ctx.session.token();
     if !ctx.tree.settings.hide_unreadable || token.is_administrator() {
         return Ok(None);
     }
-    let is_dots = |entry: &Entry| matches!(&*entry.name, "." | "..");
+    let is_dots = |entry: &DirEntry| matches!(&*entry.name, "." | "..");
     let names = entries.iter().map(|entry| entry.name.clone()).collect();
-    let kept = directory.entries_security(names).await?;
-    let is_hidden = |(entry, kept): (&Entry, VfsResult<Option<Bytes>>)| {
-        let descriptor = kept.ok().and_then(|kept| access::kept(kept.as_ref()).ok());
-        let may_read = descriptor.is_some_and(|it| access::granted(&it, token).contains(READ));
+    let stored = directory.entry_security_descriptors(names).await?;
+    let is_hidden = |(entry, stored): (&DirEntry, VfsResult<Option<Bytes>>)| {
+        let descriptor = stored
+            .ok()
+            .and_then(|stored| access::stored_or_default_descriptor(stored.as_ref()).ok());
+        let may_read = descriptor
+            .is_some_and(|it| access::granted_access(&it, token).contains(VISIBILITY_ACCESS));
         !is_dots(entry) && !may_read
     };
-    Ok(Some(entries.iter().zip(kept).map(is_hidden).collect()))
+    Ok(Some(entries.iter().zip(stored).map(is_hidden).collect()))
 }
 
 /// Replaces a link by what it leads to, if the server follows links on this share. A link that
 /// leads out of the share, or nowhere, is listed itself, so that it can be deleted.
-async fn followed(ctx: &RequestContext, open: &LocalOpen, entry: Entry) -> Entry {
+async fn follow_link(ctx: &RequestContext, open: &LocalOpen, entry: DirEntry) -> DirEntry {
     if !ctx.tree.settings.follow_links || entry.stat.kind != FileKind::Symlink {
         return entry;
     }
-    let dir = open.state.lock().place.path.clone();
-    let led_to = links::led_to(&ctx.tree, ctx.node.issuer(), &dir, &entry).await;
-    led_to.unwrap_or(entry)
+    let dir = open.state.lock().location.path.clone();
+    let target = links::target_entry(&ctx.tree, ctx.node.issuer(), &dir, &entry).await;
+    target.unwrap_or(entry)
 }
 
-/// Reads the next entries, about `most`; none at the end. `.` and `..` come first, and both
+/// Reads the next entries, about `batch_size`; none at the end. `.` and `..` come first, and both
 /// describe this directory.
 async fn read_ahead(
     directory: &dyn VfsFile,
     search: &mut SearchState,
-    most: usize,
-) -> Result<Vec<Entry>, Failure> {
+    batch_size: usize,
+) -> Result<Vec<DirEntry>, RequestFailure> {
     if search.end {
         return Ok(Vec::new());
     }
@@ -257,31 +264,32 @@ async fn read_ahead(
         let stat = directory.stat().await?;
         let extended = directory.extended_attributes().await?;
         let ea_size = ea_size(extended.iter().map(|(name, value)| (name.len(), value.len())));
-        let dots = dots.iter().map(|name| Entry { name: (*name).to_owned(), stat, ea_size });
+        let dots = dots.iter().map(|name| DirEntry { name: (*name).to_owned(), stat, ea_size });
         return Ok(dots.collect());
     }
     let after = search.last_name.as_deref().filter(|name| !matches!(*name, "." | ".."));
-    let batch =
-        directory.list_filtered(after, most, &NameFilter::of_pattern(&search.pattern)).await?;
-    search.end = batch.end;
+    let batch = directory
+        .list_filtered(after, batch_size, &NameFilter::from_pattern(&search.pattern))
+        .await?;
+    search.end = batch.is_at_end;
     Ok(batch.entries)
 }
 
 /// [MS-FSA] 2.1.5.6.3: a pattern can match the long or the short name. The short name only counts
 /// for a pattern with a tilde. Its other characters are generated, and a user who deletes `*x*`
 /// does not mean them.
-fn is_meant(pattern: &str, name: &str) -> bool {
-    wildcard::matches(pattern, &foreign_names::told(name))
+fn matches_pattern(pattern: &str, name: &str) -> bool {
+    wildcard::matches(pattern, &name_translation::to_client_name(name))
         || (pattern.contains('~')
             && short_name(name).is_some_and(|short| wildcard::matches(pattern, &short)))
 }
 
-fn describe(entry: &Entry, class: DirectoryClass) -> DirectoryEntry {
+fn directory_entry(entry: &DirEntry, class: DirectoryClass) -> DirectoryEntry {
     let stat: &FileStat = &entry.stat;
     let short = if class.has_short_name() { short_name(&entry.name) } else { None };
     let tag = stat.reparse_tag;
     DirectoryEntry {
-        name: foreign_names::told(&entry.name).into_owned(),
+        name: name_translation::to_client_name(&entry.name).into_owned(),
         short_name: short.unwrap_or_default(),
         creation_time: stat.times.creation,
         last_access_time: stat.times.access,
@@ -304,11 +312,11 @@ fn describe(entry: &Entry, class: DirectoryClass) -> DirectoryEntry {
 ///
 /// `last_name` is the last name before that response. At the beginning it is empty, which is only
 /// recorded if another position may have been.
-fn note_position(ctx: &RequestContext, open: &LocalOpen, pattern: String, last_name: String) {
-    if !matches!(open.durability, Durability::Persistent { .. }) {
+fn record_position(ctx: &RequestContext, open: &LocalOpen, pattern: String, last_name: String) {
+    if !matches!(open.durability, OpenDurability::Persistent { .. }) {
         return;
     }
-    let command = Command::NoteSearch { open: open.open, pattern, last_name };
+    let command = Command::RecordSearchPosition { open: open.open_ref, pattern, last_name };
     let cluster = Arc::clone(&ctx.node.cluster);
     tokio::spawn(async move {
         if let Err(error) = cluster.submit(command).await {
@@ -340,9 +348,9 @@ mod tests {
         let mut patterns = texts("Ab.*?<>\"", 4);
         patterns.extend(["*~*.B", "?\u{F022}*", "*\u{F029}", "Ä*"].map(str::to_owned));
         for pattern in &patterns {
-            let filter = NameFilter::of_pattern(pattern);
+            let filter = NameFilter::from_pattern(pattern);
             for name in names.iter().filter(|name| !filter.accepts(name)) {
-                assert!(!is_meant(pattern, name), "{pattern:?} matches {name:?}");
+                assert!(!matches_pattern(pattern, name), "{pattern:?} matches {name:?}");
             }
         }
     }

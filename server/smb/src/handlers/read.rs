@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_node::limits;
-use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::gated_io;
-use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::read::{Channel, ReadRequest, ReadResponse};
@@ -18,7 +18,7 @@ pub async fn handle(
     request: ReadRequest,
 ) -> HandlerResult {
     let end = check(&open, &request)?;
-    let (file, _) = gated_io::begin_io(&ctx, &open, &Io::Read(request.offset..end)).await?;
+    let (file, _) = gated_io::begin_io(&ctx, &open, &IoKind::Read(request.offset..end)).await?;
     let read = file.read_at(request.offset, request.length).await;
     file.leave().await?;
     let data = read?;
@@ -27,7 +27,7 @@ pub async fn handle(
     }
     open.state.lock().position = request.offset + data.len() as u64;
     let response = ReadResponse { data, ..ReadResponse::default() };
-    Ok(Reply::success(response))
+    Ok(HandlerResponse::success(response))
 }
 
 /// Checks a READ, and returns the end of its range.

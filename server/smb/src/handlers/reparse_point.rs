@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ReparsePoint, ReparseTag};
@@ -26,20 +26,20 @@ pub(super) async fn get(
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let point = file.reparse_point().await;
     file.leave().await?;
     let point = point?.ok_or(NtStatus::NOT_A_REPARSE_POINT)?;
-    let room = request.max_output_response as usize;
-    if room < point.head_size() {
+    let capacity = request.max_output_response as usize;
+    if capacity < point.head_size() {
         return Err(NtStatus::BUFFER_TOO_SMALL.into());
     }
     let mut output = point.to_bytes();
-    let status = match output.len() > room {
+    let status = match output.len() > capacity {
         true => NtStatus::BUFFER_OVERFLOW,
         false => NtStatus::SUCCESS,
     };
-    output.truncate(room);
+    output.truncate(capacity);
     Ok(reply(open, request, output).with_status(status))
 }
 
@@ -50,9 +50,9 @@ pub(super) async fn set(
     request: &IoctlRequest,
 ) -> HandlerResult {
     check_open(ctx, open)?;
-    let asked = parse(&request.input)?;
-    check_new(&asked, open.directory)?;
-    change(ctx, open, Change::Set(asked)).await?;
+    let requested = parse(&request.input)?;
+    check_new(&requested, open.directory)?;
+    change(ctx, open, ReparseChange::Set(requested)).await?;
     Ok(reply(open, request, Bytes::new()))
 }
 
@@ -63,51 +63,59 @@ pub(super) async fn delete(
     request: &IoctlRequest,
 ) -> HandlerResult {
     check_open(ctx, open)?;
-    let asked = parse(&request.input)?;
-    if asked.tag.is_reserved() {
+    let requested = parse(&request.input)?;
+    if requested.tag.is_reserved() {
         return Err(NtStatus::IO_REPARSE_TAG_INVALID.into());
     }
-    if !asked.data.is_empty() {
+    if !requested.data.is_empty() {
         return Err(NtStatus::IO_REPARSE_DATA_INVALID.into());
     }
-    change(ctx, open, Change::Delete(asked)).await?;
+    change(ctx, open, ReparseChange::Delete(requested)).await?;
     Ok(reply(open, request, Bytes::new()))
 }
 
 /// A change of a reparse point.
-enum Change {
+enum ReparseChange {
     Set(ReparsePoint),
     /// Removes the reparse point. Only tag and GUID of the value count.
     Delete(ReparsePoint),
 }
 
-async fn change(ctx: &RequestContext, open: &LocalOpen, change: Change) -> Result<(), Failure> {
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    let done = change_file(open, &*file, change).await;
+async fn change(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    change: ReparseChange,
+) -> Result<(), RequestFailure> {
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let result = change_file(open, &*file, change).await;
     file.leave().await?;
-    done
+    result
 }
 
-async fn change_file(open: &LocalOpen, file: &dyn VfsFile, change: Change) -> Result<(), Failure> {
-    let kept = file.reparse_point().await?;
-    let new = match (kept, change) {
-        (Some(kept), Change::Set(asked)) => {
-            check_same(&kept, &asked)?;
-            Some(asked)
+async fn change_file(
+    open: &LocalOpen,
+    file: &dyn VfsFile,
+    change: ReparseChange,
+) -> Result<(), RequestFailure> {
+    let current = file.reparse_point().await?;
+    let new = match (current, change) {
+        (Some(current), ReparseChange::Set(requested)) => {
+            check_same(&current, &requested)?;
+            Some(requested)
         }
-        (None, Change::Set(asked)) => {
-            check_empty(file, &asked, open.directory).await?;
-            Some(asked)
+        (None, ReparseChange::Set(requested)) => {
+            check_empty(file, &requested, open.directory).await?;
+            Some(requested)
         }
-        (Some(kept), Change::Delete(asked)) => {
-            check_same(&kept, &asked)?;
+        (Some(current), ReparseChange::Delete(requested)) => {
+            check_same(&current, &requested)?;
             None
         }
-        (None, Change::Delete(_)) => return Err(NtStatus::NOT_A_REPARSE_POINT.into()),
+        (None, ReparseChange::Delete(_)) => return Err(NtStatus::NOT_A_REPARSE_POINT.into()),
     };
-    open.descriptor.note_listed();
+    open.descriptor.mark_listing_stale();
     let stored = file.set_reparse_point(new).await;
-    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
+    open.descriptor.record_changes(CompletionFilter::ATTRIBUTES);
     stored?;
     if open.stable_writes {
         file.sync().await?;
@@ -121,7 +129,7 @@ fn check_open(ctx: &RequestContext, open: &LocalOpen) -> Result<(), NtStatus> {
     if !open.access.intersects(writes) || open.file == ctx.tree.root.key {
         return Err(NtStatus::ACCESS_DENIED);
     }
-    match open.state.lock().place.is_stream() {
+    match open.state.lock().location.is_stream() {
         true => Err(NtStatus::INVALID_PARAMETER),
         false => Ok(()),
     }
@@ -147,10 +155,10 @@ fn check_new(point: &ReparsePoint, directory: bool) -> Result<(), NtStatus> {
 }
 
 /// Refuses to turn one kind of reparse point into another.
-fn check_same(kept: &ReparsePoint, asked: &ReparsePoint) -> Result<(), NtStatus> {
-    match asked {
-        _ if asked.tag != kept.tag => Err(NtStatus::IO_REPARSE_TAG_MISMATCH),
-        _ if asked.guid != kept.guid => Err(NtStatus::REPARSE_ATTRIBUTE_CONFLICT),
+fn check_same(current: &ReparsePoint, requested: &ReparsePoint) -> Result<(), NtStatus> {
+    match requested {
+        _ if requested.tag != current.tag => Err(NtStatus::IO_REPARSE_TAG_MISMATCH),
+        _ if requested.guid != current.guid => Err(NtStatus::REPARSE_ATTRIBUTE_CONFLICT),
         _ => Ok(()),
     }
 }
@@ -158,16 +166,16 @@ fn check_same(kept: &ReparsePoint, asked: &ReparsePoint) -> Result<(), NtStatus>
 /// Refuses a file or directory whose content could not be reached any more.
 async fn check_empty(
     file: &dyn VfsFile,
-    asked: &ReparsePoint,
+    requested: &ReparsePoint,
     directory: bool,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     if directory {
         return match file.is_empty().await? {
             true => Ok(()),
             false => Err(NtStatus::DIRECTORY_NOT_EMPTY.into()),
         };
     }
-    match asked.tag == ReparseTag::SYMLINK && file.stat().await?.len > 0 {
+    match requested.tag == ReparseTag::SYMLINK && file.stat().await?.len > 0 {
         true => Err(NtStatus::IO_REPARSE_DATA_INVALID.into()),
         false => Ok(()),
     }
@@ -213,11 +221,11 @@ mod tests {
 
     #[test]
     fn a_reparse_point_keeps_its_tag_and_guid() {
-        let kept = with(0x55, Some(1));
-        assert_eq!(check_same(&kept, &kept), Ok(()));
+        let current = with(0x55, Some(1));
+        assert_eq!(check_same(&current, &current), Ok(()));
         let mismatch = Err(NtStatus::IO_REPARSE_TAG_MISMATCH);
-        assert_eq!(check_same(&kept, &with(0x56, Some(1))), mismatch);
+        assert_eq!(check_same(&current, &with(0x56, Some(1))), mismatch);
         let conflict = Err(NtStatus::REPARSE_ATTRIBUTE_CONFLICT);
-        assert_eq!(check_same(&kept, &with(0x55, Some(2))), conflict);
+        assert_eq!(check_same(&current, &with(0x55, Some(2))), conflict);
     }
 }

@@ -16,9 +16,9 @@ use super::ioctl::reply;
 use super::set_info::position;
 
 /// MaxResiliencyTimeout, in seconds (<226>).
-const SECONDS_MAX: u32 = 300;
+const TIMEOUT_SECONDS_MAX: u32 = 300;
 /// Timeout in milliseconds if the request leaves it to the server (<401>).
-const DEFAULT_MILLIS: u32 = 120_000;
+const DEFAULT_TIMEOUT_MILLIS: u32 = 120_000;
 
 pub(super) async fn handle(
     ctx: &RequestContext,
@@ -30,20 +30,20 @@ pub(super) async fn handle(
         return Err(NtStatus::INVALID_DEVICE_REQUEST.into());
     }
     let timeout_millis = u64::from(timeout(&request.input)?);
-    let command = Command::MakeResilient { open: open.open, timeout_millis };
+    let command = Command::MakeResilient { open: open.open_ref, timeout_millis };
     if let Outcome::Refused(refusal) = ctx.node.cluster.submit(command).await? {
         return Err(refusal.into());
     }
-    position::keep(ctx, open).await?;
+    position::record_if_changed(ctx, open).await?;
     Ok(reply(open, request, Bytes::new()))
 }
 
 /// The requested timeout in milliseconds. Only whole seconds are compared with the maximum.
 fn timeout(input: &[u8]) -> Result<u32, NtStatus> {
-    let asked = ResiliencyRequest::decode(input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
-    match asked.timeout {
-        0 => Ok(DEFAULT_MILLIS),
-        millis if millis / 1_000 > SECONDS_MAX => Err(NtStatus::INVALID_PARAMETER),
+    let requested = ResiliencyRequest::decode(input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
+    match requested.timeout {
+        0 => Ok(DEFAULT_TIMEOUT_MILLIS),
+        millis if millis / 1_000 > TIMEOUT_SECONDS_MAX => Err(NtStatus::INVALID_PARAMETER),
         millis => Ok(millis),
     }
 }
@@ -54,11 +54,11 @@ mod tests {
 
     #[test]
     fn resiliency_timeouts_are_limited() {
-        let ask = |timeout| super::timeout(&ResiliencyRequest { timeout }.to_bytes());
-        assert_eq!(ask(0), Ok(120_000));
-        assert_eq!(ask(1), Ok(1));
-        assert_eq!(ask(300_999), Ok(300_999));
-        assert_eq!(ask(301_000), Err(NtStatus::INVALID_PARAMETER));
+        let granted = |timeout| super::timeout(&ResiliencyRequest { timeout }.to_bytes());
+        assert_eq!(granted(0), Ok(120_000));
+        assert_eq!(granted(1), Ok(1));
+        assert_eq!(granted(300_999), Ok(300_999));
+        assert_eq!(granted(301_000), Err(NtStatus::INVALID_PARAMETER));
         assert_eq!(super::timeout(&[0; 7]), Err(NtStatus::INVALID_PARAMETER));
     }
 }

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use holdfast_node::limits;
-use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::{descriptors, gated_io, syncs};
-use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
@@ -18,14 +18,14 @@ use holdfast_proto::types::{AccessMask, OpenId};
 
 use super::held_times;
 use super::ioctl::reply;
-use super::write::{AT_END, may_overwrite, put};
+use super::write::{END_OF_FILE_OFFSET, may_overwrite, write_or_append};
 
 /// Returns the key of an open. It is the open's number in the cluster, so it is valid as long as
 /// the open exists, whichever node serves it.
 pub(super) fn resume_key(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
-    let mut answer = SrvRequestResumeKeyResponse::default();
-    answer.resume_key[..8].copy_from_slice(&open.open.open.0.to_le_bytes());
-    let output = answer.to_bytes();
+    let mut response = SrvRequestResumeKeyResponse::default();
+    response.resume_key[..8].copy_from_slice(&open.open_ref.open.0.to_le_bytes());
+    let output = response.to_bytes();
     if output.len() > request.max_output_response as usize {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
@@ -46,53 +46,53 @@ pub(super) async fn copy(
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    let told = |status: NtStatus, answer: SrvCopychunkResponse| {
-        Ok(reply(open, request, answer.to_bytes()).with_status(status))
+    let respond = |status: NtStatus, response: SrvCopychunkResponse| {
+        Ok(reply(open, request, response.to_bytes()).with_status(status))
     };
     if (request.max_output_response as usize) < SrvCopychunkResponse::default().to_bytes().len() {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let asked = SrvCopychunkCopy::decode(&request.input).ok().filter(is_within_limits);
-    let Some(asked) = asked else {
+    let requested = SrvCopychunkCopy::decode(&request.input).ok().filter(is_within_limits);
+    let Some(requested) = requested else {
         // The response contains the limits (3.3.5.15.6.2).
         let limits = SrvCopychunkResponse {
             chunks_written: limits::COPY_CHUNKS_MAX,
             chunk_bytes_written: limits::COPY_CHUNK_MAX,
             total_bytes_written: limits::COPY_MAX,
         };
-        return told(NtStatus::INVALID_PARAMETER, limits);
+        return respond(NtStatus::INVALID_PARAMETER, limits);
     };
-    let source = source(ctx, &asked.source_key).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    let source = source(ctx, &requested.source_key).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
     check_access(&source, open, request.ctl_code)?;
-    let mut answer = SrvCopychunkResponse::default();
+    let mut response = SrvCopychunkResponse::default();
     let mut copied = Ok(());
-    for chunk in &asked.chunks {
+    for chunk in &requested.chunks {
         copied = copy_chunk(ctx, &source, open, chunk).await;
         if copied.is_err() {
             break;
         }
-        answer.chunks_written += 1;
-        answer.total_bytes_written += chunk.length;
+        response.chunks_written += 1;
+        response.total_bytes_written += chunk.length;
     }
-    if open.stable_writes && answer.chunks_written > 0 {
+    if open.stable_writes && response.chunks_written > 0 {
         syncs::flush(&ctx.node, open).await?;
     }
     match copied {
-        Ok(()) => told(NtStatus::SUCCESS, answer),
-        Err(Failure::Status { status, .. }) => told(status, answer),
+        Ok(()) => respond(NtStatus::SUCCESS, response),
+        Err(RequestFailure::Status { status, .. }) => respond(status, response),
         Err(failure) => Err(failure),
     }
 }
 
-fn is_within_limits(asked: &SrvCopychunkCopy) -> bool {
+fn is_within_limits(requested: &SrvCopychunkCopy) -> bool {
     let fits = |chunk: &SrvCopychunk| {
         let target = chunk.target_offset;
         (1..=limits::COPY_CHUNK_MAX).contains(&chunk.length)
-            && (i64::try_from(target).is_ok() || target == AT_END)
+            && (i64::try_from(target).is_ok() || target == END_OF_FILE_OFFSET)
     };
-    let total: u64 = asked.chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
-    asked.chunks.len() <= limits::COPY_CHUNKS_MAX as usize
-        && asked.chunks.iter().all(fits)
+    let total: u64 = requested.chunks.iter().map(|chunk| u64::from(chunk.length)).sum();
+    requested.chunks.len() <= limits::COPY_CHUNKS_MAX as usize
+        && requested.chunks.iter().all(fits)
         && total <= u64::from(limits::COPY_MAX)
 }
 
@@ -102,9 +102,9 @@ fn check_access(source: &LocalOpen, open: &LocalOpen, code: CtlCode) -> Result<(
     }
     let reads = source.access.intersects(AccessMask::READ_DATA | AccessMask::EXECUTE);
     let writes = open.access.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA);
-    let may_look =
+    let may_read_target =
         code == CtlCode::SRV_COPYCHUNK_WRITE || open.access.contains(AccessMask::READ_DATA);
-    if reads && writes && may_look { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
+    if reads && writes && may_read_target { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
 }
 
 /// Copies one range. It is reported as copied only if all of it was. The storage does the copy
@@ -114,43 +114,44 @@ async fn copy_chunk(
     source: &LocalOpen,
     open: &LocalOpen,
     chunk: &SrvCopychunk,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let length = u64::from(chunk.length);
     let end = |offset: u64| {
         let end = offset.checked_add(length).filter(|end| i64::try_from(*end).is_ok());
         end.ok_or(NtStatus::INVALID_PARAMETER)
     };
     let range = chunk.source_offset..end(chunk.source_offset)?;
-    let (from, _) = gated_io::begin_io(ctx, source, &Io::Read(range.clone())).await?;
+    let (from, _) = gated_io::begin_io(ctx, source, &IoKind::Read(range.clone())).await?;
     let stat = from.stat().await;
     from.leave().await?;
     if stat?.len < range.end {
         return Err(NtStatus::INVALID_VIEW_SIZE.into());
     }
-    if chunk.target_offset != AT_END && may_overwrite(open) {
+    if chunk.target_offset != END_OF_FILE_OFFSET && may_overwrite(open) {
         let target = chunk.target_offset..end(chunk.target_offset)?;
-        let (file, broken) = gated_io::begin_io(ctx, open, &Io::Write(target)).await?;
-        let done = match descriptors::enter_beside(&ctx.node, source, &Io::Read(range.clone())) {
-            Ok(Some(from)) => {
-                let copy = file.copy_from(&*from, range.start, chunk.target_offset, length);
-                held_times::keep(open, &*file, copy).await
-            }
-            // The code below waits for the source, and reports its errors.
-            Ok(None) | Err(_) => Ok(false),
-        };
-        open.descriptor.note_change(false);
+        let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(target)).await?;
+        let done =
+            match descriptors::try_enter_nested(&ctx.node, source, &IoKind::Read(range.clone())) {
+                Ok(Some(from)) => {
+                    let copy = file.copy_from(&*from, range.start, chunk.target_offset, length);
+                    held_times::preserve_during(open, &*file, copy).await
+                }
+                // The code below waits for the source, and reports its errors.
+                Ok(None) | Err(_) => Ok(false),
+            };
+        open.descriptor.record_data_change(false);
         file.leave().await?;
         broken.wait_until_breaks_sent(ctx).await;
         if done? {
             return Ok(());
         }
     }
-    let (from, _) = gated_io::begin_io(ctx, source, &Io::Read(range.clone())).await?;
+    let (from, _) = gated_io::begin_io(ctx, source, &IoKind::Read(range.clone())).await?;
     let data = from.read_at(range.start, chunk.length).await;
     from.leave().await?;
     let data = data?;
     if data.len() as u64 != length {
         return Err(NtStatus::INVALID_VIEW_SIZE.into());
     }
-    put(ctx, open, chunk.target_offset, data, false).await.map(drop)
+    write_or_append(ctx, open, chunk.target_offset, data, false).await.map(drop)
 }

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::{descriptors, gated_io};
-use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::file_range::FILE_RANGE_SIZE;
@@ -22,7 +22,7 @@ use super::ioctl::reply;
 
 /// Maximum number of bytes that are zeroed at once ([MS-FSA] 2.1.5.10.39), so that other requests
 /// for the file need not wait for the whole range.
-const ZERO_MAX: u64 = 64 << 20;
+const ZERO_CHUNK_MAX: u64 = 64 << 20;
 
 /// Marks a file as sparse, or removes the mark.
 pub(super) async fn set(
@@ -31,17 +31,17 @@ pub(super) async fn set(
     request: &IoctlRequest,
 ) -> HandlerResult {
     let writes = AccessMask::WRITE_DATA | AccessMask::APPEND_DATA | AccessMask::WRITE_ATTRIBUTES;
-    check(open, writes)?;
-    let asked = SetSparse::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    open.descriptor.note_listed();
-    let mut done = file.set_sparse(asked.sparse).await;
-    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
-    if open.stable_writes && done.is_ok() {
-        done = file.sync().await;
+    check_access(open, writes)?;
+    let requested = SetSparse::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    open.descriptor.mark_listing_stale();
+    let mut result = file.set_sparse(requested.sparse).await;
+    open.descriptor.record_changes(CompletionFilter::ATTRIBUTES);
+    if open.stable_writes && result.is_ok() {
+        result = file.sync().await;
     }
     file.leave().await?;
-    done?;
+    result?;
     Ok(reply(open, request, Bytes::new()))
 }
 
@@ -51,9 +51,9 @@ pub(super) async fn zero(
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    check(open, AccessMask::WRITE_DATA)?;
-    let asked = SetZeroData::decode(&request.input).ok().and_then(SetZeroData::bytes);
-    zero_range(ctx, open, asked.ok_or(NtStatus::INVALID_PARAMETER)?).await?;
+    check_access(open, AccessMask::WRITE_DATA)?;
+    let requested = SetZeroData::decode(&request.input).ok().and_then(SetZeroData::bytes);
+    zero_range(ctx, open, requested.ok_or(NtStatus::INVALID_PARAMETER)?).await?;
     Ok(reply(open, request, Bytes::new()))
 }
 
@@ -61,20 +61,21 @@ pub(super) async fn zero(
 pub(super) async fn zero_range(
     ctx: &RequestContext,
     open: &LocalOpen,
-    mut left: Range<u64>,
-) -> Result<(), Failure> {
-    left.end = left.end.min(descriptors::look(&ctx.node, open).await?.len);
-    while !left.is_empty() {
-        let piece = left.start..left.end.min(left.start.saturating_add(ZERO_MAX));
-        left.start = piece.end;
-        let (file, broken) = gated_io::begin_io(ctx, open, &Io::Write(piece.clone())).await?;
-        let mut done = held_times::keep(open, &*file, file.zero(piece)).await;
-        if open.stable_writes && done.is_ok() {
-            done = file.sync().await;
+    mut remaining: Range<u64>,
+) -> Result<(), RequestFailure> {
+    remaining.end = remaining.end.min(descriptors::stat(&ctx.node, open).await?.len);
+    while !remaining.is_empty() {
+        let piece =
+            remaining.start..remaining.end.min(remaining.start.saturating_add(ZERO_CHUNK_MAX));
+        remaining.start = piece.end;
+        let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(piece.clone())).await?;
+        let mut result = held_times::preserve_during(open, &*file, file.zero_range(piece)).await;
+        if open.stable_writes && result.is_ok() {
+            result = file.sync().await;
         }
-        open.descriptor.note_change(open.stable_writes && done.is_ok());
+        open.descriptor.record_data_change(open.stable_writes && result.is_ok());
         file.leave().await?;
-        done?;
+        result?;
         broken.wait_until_breaks_sent(ctx).await;
     }
     Ok(())
@@ -86,28 +87,30 @@ pub(super) async fn allocated_ranges(
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    check(open, AccessMask::READ_DATA)?;
-    let asked = QueryAllocatedRanges::decode(&request.input).ok();
-    let range = asked.and_then(|asked| asked.range.bytes()).ok_or(NtStatus::INVALID_PARAMETER)?;
-    let room = request.max_output_response.min(limits::MAX_IO_SIZE) as usize / FILE_RANGE_SIZE;
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+    check_access(open, AccessMask::READ_DATA)?;
+    let requested = QueryAllocatedRanges::decode(&request.input).ok();
+    let range = requested
+        .and_then(|requested| requested.range.bytes())
+        .ok_or(NtStatus::INVALID_PARAMETER)?;
+    let capacity = request.max_output_response.min(limits::MAX_IO_SIZE) as usize / FILE_RANGE_SIZE;
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     // One range more than fits shows whether the list is complete.
-    let found = file.allocated_ranges(range, room + 1).await;
+    let found = file.allocated_ranges(range, capacity + 1).await;
     file.leave().await?;
     let found = found?;
     let status = match found.len() {
-        count if count <= room => NtStatus::SUCCESS,
-        _ if room == 0 => return Err(NtStatus::BUFFER_TOO_SMALL.into()),
+        count if count <= capacity => NtStatus::SUCCESS,
+        _ if capacity == 0 => return Err(NtStatus::BUFFER_TOO_SMALL.into()),
         _ => NtStatus::BUFFER_OVERFLOW,
     };
-    let ranges = found.into_iter().take(room).map(FileRange::from).collect();
+    let ranges = found.into_iter().take(capacity).map(FileRange::from).collect();
     Ok(reply(open, request, AllocatedRanges { ranges }.to_bytes()).with_status(status))
 }
 
 /// Checks that the open has any of these rights.
-fn check(open: &LocalOpen, any: AccessMask) -> Result<(), NtStatus> {
+fn check_access(open: &LocalOpen, any_of: AccessMask) -> Result<(), NtStatus> {
     if open.directory {
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    if open.access.intersects(any) { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
+    if open.access.intersects(any_of) { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_node::Node;
-use holdfast_node::framing::Misuse;
+use holdfast_node::framing::ClientMisuse;
 use holdfast_node::request::nt_status;
-use holdfast_node::request::{Failure, Given, HandlerResult, Reply, SessionContext};
+use holdfast_node::request::{
+    AssignedId, HandlerResponse, HandlerResult, RequestFailure, SessionContext,
+};
 use holdfast_node::rpc::IPC_SHARE;
-use holdfast_node::session::{Tree, TreeConnect, audit_of, maximal_access};
+use holdfast_node::session::{DiskTree, TreeConnect, audit_mask, maximal_access};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType};
 use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
@@ -34,7 +36,7 @@ fn check_signature(context: &SessionContext, accepts_unsigned: bool) -> Result<(
     if protected || accepts_unsigned && context.session.signing.accept_unsigned() {
         return Ok(());
     }
-    context.connection.note_misuse(Opcode::TREE_CONNECT, Misuse::Unsigned);
+    context.connection.log_misuse(Opcode::TREE_CONNECT, ClientMisuse::Unsigned);
     Err(NtStatus::ACCESS_DENIED)
 }
 
@@ -45,7 +47,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
         check_signature(&context, true)?;
         return connect_ipc(&context);
     }
-    let Found { id, settings, maximal_access, access_changed, audit } =
+    let ShareLookup { id, settings, maximal_access, access_changed, audit } =
         find_share(&context, name).await?;
     check_signature(&context, settings.accept_unsigned)?;
     if settings.encrypt
@@ -56,7 +58,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     }
     let (volume, root) = open_root(&context.node, &settings).await?;
     let tree = context.session.insert_tree(|tree_id| {
-        TreeConnect::Disk(Arc::new(Tree {
+        TreeConnect::Disk(Arc::new(DiskTree {
             id: tree_id,
             share: id,
             settings: settings.clone(),
@@ -70,16 +72,16 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     let tree = tree.map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
     info!(session = %context.session.id, user = %context.session.user, share = %settings.name,
         tree = tree.id(), "tree connected");
-    let available = context.node.cluster.state().is_available(&settings);
+    let available = context.node.cluster.state().is_continuously_available(&settings);
     let dialect = context.session.security.terms().dialect;
     let mut response = respond(&settings, dialect, available, maximal_access);
     // Clients then register to be told when this node is lost.
     if response.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY)
-        && context.node.witness.is_on()
+        && context.node.witness.is_listening()
     {
         response.capabilities |= ShareCapabilities::CLUSTER;
     }
-    Ok(Reply::success(response).giving(Given::Tree(tree.id())))
+    Ok(HandlerResponse::success(response).with_assigned_id(AssignedId::Tree(tree.id())))
 }
 
 /// The share's name in `\\server\share` (2.2.9). The server's name may be any alias.
@@ -95,7 +97,7 @@ fn share_name(path: &str) -> Result<&str, NtStatus> {
 }
 
 /// A share, and what it lets the user do.
-struct Found {
+struct ShareLookup {
     id: ShareId,
     settings: ShareSettings,
     maximal_access: AccessMask,
@@ -105,29 +107,29 @@ struct Found {
 
 /// Finds a share that the user may use. Before it is refused, the replica has to catch up with the leader: somebody may
 /// just have added the share, or the right to it.
-async fn find_share(context: &SessionContext, name: &str) -> Result<Found, Failure> {
+async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup, RequestFailure> {
     let session = &context.session;
-    let look = || {
+    let look_up = || {
         let state = context.node.cluster.state();
         let share = state.share_by_name(name)?;
-        Some(Found {
+        Some(ShareLookup {
             id: share.id,
             settings: share.settings.clone(),
             maximal_access: maximal_access(&share.settings, &share.access, session.token()),
-            access_changed: state.access_changed(),
-            audit: audit_of(&state, share),
+            access_changed: state.access_changed_index(),
+            audit: audit_mask(&state, share),
         })
     };
-    let may_use = |found: &Found| found.maximal_access != AccessMask::NONE;
-    if let Some(found) = look().filter(may_use) {
+    let may_use = |found: &ShareLookup| found.maximal_access != AccessMask::NONE;
+    if let Some(found) = look_up().filter(may_use) {
         return Ok(found);
     }
     context.node.cluster.read_index().await?;
-    let found = look().ok_or(NtStatus::BAD_NETWORK_NAME)?;
+    let found = look_up().ok_or(NtStatus::BAD_NETWORK_NAME)?;
     if !may_use(&found) {
         info!(session = %session.id, user = %session.user, share = %found.settings.name,
             "tree connect refused: the share is not open to this user");
-        audit::note_refused_share(context, &found.settings.name, found.audit);
+        audit::record_refused_share(context, &found.settings.name, found.audit);
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     Ok(found)
@@ -136,7 +138,7 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<Found, Failu
 async fn open_root(
     node: &Node,
     settings: &ShareSettings,
-) -> Result<(Arc<dyn Vfs>, DirRef), Failure> {
+) -> Result<(Arc<dyn Vfs>, DirRef), RequestFailure> {
     let Some(volume) = node.volume(settings.volume) else {
         error!(
             share = %settings.name, volume = %settings.volume,
@@ -145,20 +147,20 @@ async fn open_root(
         return Err(NtStatus::BAD_NETWORK_NAME.into());
     };
     // Clients give their persistent opens up if they are told that the share does not exist.
-    if node.storage.turns_clients_away() {
-        return Err(Failure::NotReady);
+    if node.storage_health.rejects_clients() {
+        return Err(RequestFailure::NotReady);
     }
-    if !node.storage.serves(settings.volume) {
+    if !node.storage_health.serves(settings.volume) {
         return Err(NtStatus::SHARE_UNAVAILABLE.into());
     }
     let path = VolumePath::parse(&settings.path)?;
-    let _permit = node.gate.enter_to_look().await?;
-    match volume.root(node.issuer(), &path).await {
+    let _permit = node.gate.enter_for_lookup().await?;
+    match volume.share_root(node.issuer(), &path).await {
         Ok(root) => Ok((volume.clone(), root)),
         Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => Err(error.into()),
         Err(error) => {
             error!(share = %settings.name, %error, "cannot open the share's directory");
-            match nt_status::of_vfs(&error) {
+            match nt_status::from_vfs_error(&error) {
                 NtStatus::ACCESS_DENIED => Err(NtStatus::ACCESS_DENIED.into()),
                 _ => Err(NtStatus::BAD_NETWORK_NAME.into()),
             }
@@ -200,7 +202,7 @@ fn connect_ipc(context: &SessionContext) -> HandlerResult {
         capabilities: ShareCapabilities::NONE,
         maximal_access: AccessMask::FILE_ALL,
     };
-    Ok(Reply::success(response).giving(Given::Tree(tree.id())))
+    Ok(HandlerResponse::success(response).with_assigned_id(AssignedId::Tree(tree.id())))
 }
 
 #[cfg(test)]

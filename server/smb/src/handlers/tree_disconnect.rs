@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node::Node;
-use holdfast_node::request::{HandlerResult, PipeContext, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, PipeContext, RequestContext};
 use holdfast_node::session::{Session, end_tree};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{TreeDisconnectRequest, TreeDisconnectResponse};
@@ -20,7 +20,7 @@ pub async fn handle_ipc(context: PipeContext, _request: TreeDisconnectRequest) -
 
 async fn end(node: &Arc<Node>, session: &Arc<Session>, tree: u32) -> HandlerResult {
     match end_tree(node, session, tree).await {
-        true => Ok(Reply::success(TreeDisconnectResponse)),
+        true => Ok(HandlerResponse::success(TreeDisconnectResponse)),
         // Another TREE_DISCONNECT came first.
         false => Err(NtStatus::NETWORK_NAME_DELETED.into()),
     }

@@ -16,27 +16,27 @@ use super::ioctl::reply;
 use super::sparse::zero_range;
 
 /// Only whole pages are trimmed.
-const PAGE: u64 = 4096;
+const PAGE_SIZE: u64 = 4096;
 
 pub(super) async fn handle(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    let asked = plan(open, request)?;
-    let mut answer = FileLevelTrimOutput::default();
-    for range in asked {
+    let requested = plan(open, request)?;
+    let mut response = FileLevelTrimOutput::default();
+    for range in requested {
         if !range.is_empty() {
             zero_range(ctx, open, range).await?;
-            answer.ranges_processed += 1;
+            response.ranges_processed += 1;
         }
     }
-    if answer.ranges_processed == 0 {
+    if response.ranges_processed == 0 {
         return Err(NtStatus::NO_RANGES_PROCESSED.into());
     }
     let output = match request.max_output_response {
         0 => Bytes::new(),
-        _ => answer.to_bytes(),
+        _ => response.to_bytes(),
     };
     Ok(reply(open, request, output))
 }
@@ -50,18 +50,19 @@ fn plan(open: &LocalOpen, request: &IoctlRequest) -> Result<Vec<Range<u64>>, NtS
     if !open.access.contains(AccessMask::WRITE_DATA) {
         return Err(NtStatus::ACCESS_DENIED);
     }
-    let room = request.max_output_response as usize;
-    if room != 0 && room < FileLevelTrimOutput::default().to_bytes().len() {
+    let capacity = request.max_output_response as usize;
+    if capacity != 0 && capacity < FileLevelTrimOutput::default().to_bytes().len() {
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    let asked = FileLevelTrim::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
+    let requested =
+        FileLevelTrim::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
     // A key other than zero would ignore byte-range locks.
-    if asked.ranges.is_empty() || asked.key != 0 {
+    if requested.ranges.is_empty() || requested.key != 0 {
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    let pages = asked.ranges.iter().map(|range| {
+    let pages = requested.ranges.iter().map(|range| {
         let bytes = range.bytes()?;
-        Some(bytes.start.next_multiple_of(PAGE)..bytes.end / PAGE * PAGE)
+        Some(bytes.start.next_multiple_of(PAGE_SIZE)..bytes.end / PAGE_SIZE * PAGE_SIZE)
     });
     pages.collect::<Option<_>>().ok_or(NtStatus::INTEGER_OVERFLOW)
 }

@@ -1,17 +1,17 @@
 //! FSCTL_VALIDATE_NEGOTIATE_INFO ([MS-SMB2] 3.3.5.15.12): detects changed NEGOTIATE messages in
 //! dialects without a preauthentication hash.
 
-use holdfast_node::framing::Negotiation;
-use holdfast_node::request::{ConnectionContext, Failure, HandlerResult, Reply};
+use holdfast_node::framing::NegotiateValidation;
+use holdfast_node::request::{ConnectionContext, HandlerResponse, HandlerResult, RequestFailure};
 use holdfast_proto::fsctl::{FsctlPayload, ValidateNegotiateInfoRequest};
 use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
 
 /// Confirms what was negotiated, or closes the connection.
 pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> HandlerResult {
-    let negotiation = context.connection.core(|core| core.negotiation().cloned());
-    let output = confirm(negotiation.as_ref(), &request).map_err(Failure::Disconnect)?;
-    Ok(Reply::success(IoctlResponse {
+    let negotiation = context.connection.core(|core| core.validation().cloned());
+    let output = confirm(negotiation.as_ref(), &request).map_err(RequestFailure::Disconnect)?;
+    Ok(HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
         file_id: FileId::ANY,
         output,
@@ -20,19 +20,19 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
 }
 
 fn confirm(
-    negotiation: Option<&Negotiation>,
+    negotiation: Option<&NegotiateValidation>,
     request: &IoctlRequest,
 ) -> Result<bytes::Bytes, &'static str> {
     let negotiation =
         negotiation.ok_or("the client validates a negotiation that needs no validation")?;
-    let answer = negotiation.chosen.to_bytes();
-    if answer.len() > request.max_output_response as usize {
+    let output = negotiation.chosen.to_bytes();
+    if output.len() > request.max_output_response as usize {
         return Err(
             "the client validates its negotiation, but accepts no response that is long enough",
         );
     }
     match ValidateNegotiateInfoRequest::decode(&request.input) {
-        Ok(repeated) if repeated == negotiation.offered => Ok(answer),
+        Ok(repeated) if repeated == negotiation.offered => Ok(output),
         _ => Err("the negotiation with the client was changed on the network"),
     }
 }

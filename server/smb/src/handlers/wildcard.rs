@@ -2,7 +2,7 @@
 //! Besides `*` and `?` there are the three wildcards of DOS.
 
 use holdfast_proto::types::fold_char;
-use holdfast_vfs::foreign_names::replacement_at_end;
+use holdfast_vfs::name_translation::trailing_replacement;
 
 /// DOS_STAR: any number of characters. If it reaches the name's last dot, it ends with that.
 const DOS_STAR: char = '<';
@@ -27,15 +27,15 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     let mut next = vec![false; pattern.len() + 1];
     reached[0] = true;
     skip_empty(&pattern, &mut reached, &name, 0);
-    for (at, c) in name.iter().enumerate() {
+    for (index, c) in name.iter().enumerate() {
         next.fill(false);
         // Linux and macOS spell a dot or space at the end of a name with another character.
-        let replacement = if at + 1 == name.len() { replacement_at_end(*c) } else { None };
+        let replacement = if index + 1 == name.len() { trailing_replacement(*c) } else { None };
         for (p, _) in reached.iter().enumerate().filter(|(_, on)| **on) {
             match pattern.get(p) {
                 None => {}
                 Some('*') => next[p] = true,
-                Some(&DOS_STAR) if Some(at) == last_dot => next[p + 1] = true,
+                Some(&DOS_STAR) if Some(index) == last_dot => next[p + 1] = true,
                 Some(&DOS_STAR) => next[p] = true,
                 Some('?') => next[p + 1] = true,
                 Some(&DOS_QM) if *c != '.' => next[p + 1] = true,
@@ -48,16 +48,16 @@ pub fn matches(pattern: &str, name: &str) -> bool {
                 Some(_) => {}
             }
         }
-        skip_empty(&pattern, &mut next, &name, at + 1);
+        skip_empty(&pattern, &mut next, &name, index + 1);
         std::mem::swap(&mut reached, &mut next);
     }
     reached[pattern.len()]
 }
 
-/// Adds the states that are reached at position `at` of the name without consuming a character.
-fn skip_empty(pattern: &[char], reached: &mut [bool], name: &[char], at: usize) {
-    let at_end = at == name.len();
-    let before_dot = name.get(at) == Some(&'.');
+/// Adds the states that are reached at position `index` of the name without consuming a character.
+fn skip_empty(pattern: &[char], reached: &mut [bool], name: &[char], index: usize) {
+    let at_end = index == name.len();
+    let before_dot = name.get(index) == Some(&'.');
     for p in 0..pattern.len() {
         if !reached[p] {
             continue;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_node::change_notify;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::{descriptors, gated_io, syncs};
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::write::{Channel, WriteFlags, WriteRequest, WriteResponse};
@@ -20,7 +20,7 @@ use super::read::check_range;
 use super::set_info::open_mode;
 
 /// Offset that stands for the end of the file ([MS-FSA] 2.1.5.4).
-pub(super) const AT_END: u64 = u64::MAX;
+pub(super) const END_OF_FILE_OFFSET: u64 = u64::MAX;
 
 /// Maximum offset of the data in the message (3.3.5.13).
 const DATA_OFFSET_MAX: u16 = 0x100;
@@ -34,23 +34,25 @@ pub async fn handle(
     let dialect = ctx.session.security.terms().dialect;
     check(&open, &request, dialect)?;
     let length = request.data.len() as u64;
-    let through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
+    let write_through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
     let stable = open.stable_writes;
-    let written = put(&ctx, &open, request.offset, request.data, stable).await;
+    let written = write_or_append(&ctx, &open, request.offset, request.data, stable).await;
     change_notify::schedule_report(&ctx.node, &open);
     let offset = written?;
-    if !stable && (through || open_mode::of(&open).contains(CreateOptions::WRITE_THROUGH)) {
+    if !stable
+        && (write_through || open_mode::current_mode(&open).contains(CreateOptions::WRITE_THROUGH))
+    {
         // This also syncs everything that was written before. That may take long, so locks and
         // leases do not wait for it.
         syncs::flush(&ctx.node, &open).await?;
     }
     open.state.lock().position = offset + length;
     let response = WriteResponse { count: length as u32, ..WriteResponse::default() };
-    Ok(Reply::success(response))
+    Ok(HandlerResponse::success(response))
 }
 
 /// Checks channel and data offset of a WRITE to a file or a pipe.
-pub(crate) fn check_place_and_channel(request: &WriteRequest) -> Result<(), NtStatus> {
+pub(crate) fn check_offset_and_channel(request: &WriteRequest) -> Result<(), NtStatus> {
     if request.channel != Channel::NONE || request.data_offset > DATA_OFFSET_MAX {
         return Err(NtStatus::INVALID_PARAMETER);
     }
@@ -67,15 +69,15 @@ fn flags_of(request: &WriteRequest, dialect: Dialect) -> WriteFlags {
 }
 
 fn check(open: &LocalOpen, request: &WriteRequest, dialect: Dialect) -> Result<(), NtStatus> {
-    check_place_and_channel(request)?;
+    check_offset_and_channel(request)?;
     if request.data.len() > limits::MAX_IO_SIZE as usize {
         return Err(NtStatus::INVALID_PARAMETER);
     }
     // 3.3.5.13: write-through needs an unbuffered WRITE. Before 3.0.2 there was no flag for that.
-    let through = request.flags.contains(WriteFlags::WRITE_THROUGH);
+    let write_through = request.flags.contains(WriteFlags::WRITE_THROUGH);
     let unbuffered = request.flags.contains(WriteFlags::WRITE_UNBUFFERED)
         || open.create_options.contains(CreateOptions::NO_INTERMEDIATE_BUFFERING);
-    if dialect >= Dialect::SMB_3_0_2 && through && !unbuffered {
+    if dialect >= Dialect::SMB_3_0_2 && write_through && !unbuffered {
         return Err(NtStatus::INVALID_PARAMETER);
     }
     if open.directory {
@@ -87,34 +89,34 @@ fn check(open: &LocalOpen, request: &WriteRequest, dialect: Dialect) -> Result<(
     Ok(())
 }
 
-/// Writes at the client's offset, which may be [`AT_END`]. Returns the offset that was used.
-pub(super) async fn put(
+/// Writes at the client's offset, which may be [`END_OF_FILE_OFFSET`]. Returns the offset that was used.
+pub(super) async fn write_or_append(
     ctx: &RequestContext,
     open: &LocalOpen,
     offset: u64,
     data: Bytes,
     stable: bool,
-) -> Result<u64, Failure> {
-    if offset == AT_END {
+) -> Result<u64, RequestFailure> {
+    if offset == END_OF_FILE_OFFSET {
         return append(ctx, open, data, stable).await;
     }
     let end = check_range(offset, data.len() as u64)?;
     if may_overwrite(open) {
-        write(ctx, open, offset..end, data, stable).await?;
+        write_range(ctx, open, offset..end, data, stable).await?;
         return Ok(offset);
     }
     loop {
-        let len = descriptors::look(&ctx.node, open).await?.len;
+        let len = descriptors::stat(&ctx.node, open).await?.len;
         if len == offset {
             match append_at(ctx, open, offset..end, data.clone(), stable).await? {
                 Some(offset) => return Ok(offset),
                 None => continue,
             }
         }
-        if len > offset && !adds(ctx, open, offset..end.min(len), &data).await? {
+        if len > offset && !preserves_existing_data(ctx, open, offset..end.min(len), &data).await? {
             return Err(NtStatus::ACCESS_DENIED.into());
         }
-        write(ctx, open, offset..end, data, stable).await?;
+        write_range(ctx, open, offset..end, data, stable).await?;
         return Ok(offset);
     }
 }
@@ -122,18 +124,18 @@ pub(super) async fn put(
 /// 3.3.5.13: whether the data changes nothing that exists, for a client that may only append. If
 /// several appends are in flight, the later one may come first and leave zeros before it. A
 /// repeated append finds its own data.
-async fn adds(
+async fn preserves_existing_data(
     ctx: &RequestContext,
     open: &LocalOpen,
-    there: Range<u64>,
+    existing_range: Range<u64>,
     data: &[u8],
-) -> Result<bool, Failure> {
-    let start = there.start;
-    let length = (there.end - there.start) as u32;
-    let (file, _) = gated_io::begin_io(ctx, open, &Io::Read(there)).await?;
-    let kept = file.read_at(start, length).await;
+) -> Result<bool, RequestFailure> {
+    let start = existing_range.start;
+    let length = (existing_range.end - existing_range.start) as u32;
+    let (file, _) = gated_io::begin_io(ctx, open, &IoKind::Read(existing_range)).await?;
+    let existing = file.read_at(start, length).await;
     file.leave().await?;
-    Ok(kept?.iter().zip(data).all(|(kept, new)| *kept == 0 || kept == new))
+    Ok(existing?.iter().zip(data).all(|(existing, new)| *existing == 0 || existing == new))
 }
 
 /// False for an open that may only append.
@@ -142,17 +144,18 @@ pub(super) fn may_overwrite(open: &LocalOpen) -> bool {
 }
 
 /// Writes a range that was checked before.
-async fn write(
+async fn write_range(
     ctx: &RequestContext,
     open: &LocalOpen,
     range: Range<u64>,
     data: Bytes,
     stable: bool,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let offset = range.start;
-    let (file, broken) = gated_io::begin_io(ctx, open, &Io::Write(range)).await?;
-    let written = held_times::keep(open, &*file, file.write_at(offset, data, stable)).await;
-    open.descriptor.note_change(stable && written.is_ok());
+    let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(range)).await?;
+    let written =
+        held_times::preserve_during(open, &*file, file.write_at(offset, data, stable)).await;
+    open.descriptor.record_data_change(stable && written.is_ok());
     file.leave().await?;
     written?;
     broken.wait_until_breaks_sent(ctx).await;
@@ -166,9 +169,9 @@ async fn append(
     open: &LocalOpen,
     data: Bytes,
     stable: bool,
-) -> Result<u64, Failure> {
+) -> Result<u64, RequestFailure> {
     loop {
-        let offset = descriptors::look(&ctx.node, open).await?.len;
+        let offset = descriptors::stat(&ctx.node, open).await?.len;
         let end = check_range(offset, data.len() as u64)?;
         if let Some(offset) = append_at(ctx, open, offset..end, data.clone(), stable).await? {
             return Ok(offset);
@@ -183,11 +186,12 @@ async fn append_at(
     range: Range<u64>,
     data: Bytes,
     stable: bool,
-) -> Result<Option<u64>, Failure> {
+) -> Result<Option<u64>, RequestFailure> {
     let offset = range.start;
-    let (file, broken) = gated_io::begin_io(ctx, open, &Io::Write(range)).await?;
-    let written = held_times::keep(open, &*file, file.append_at(offset, data, stable)).await;
-    open.descriptor.note_change(stable && written.is_ok());
+    let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(range)).await?;
+    let written =
+        held_times::preserve_during(open, &*file, file.append_at(offset, data, stable)).await;
+    open.descriptor.record_data_change(stable && written.is_ok());
     file.leave().await?;
     let offset = match written {
         Err(VfsError::EndMoved) => None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node::Node;
-use holdfast_node::opens::gate::{Io, Permit};
+use holdfast_node::opens::gate::{IoKind, IoPermit};
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, USER};
@@ -21,23 +21,23 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel, ShareAccess};
 use tokio::time::{sleep, timeout};
 
-use crate::tests::info::{encoded, set};
-use crate::tests::{lock, node, open, open_file};
+use crate::tests::file_info::{encoded, set_info_request};
+use crate::tests::{lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
-const SOON: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Another client has the file open, and the storage is carrying out one of its operations.
-async fn busy(node: &Arc<Node>) -> (WireClient, Permit) {
-    in_hand(node, Io::Read(0..1)).await
+async fn with_read_in_flight(node: &Arc<Node>) -> (WireClient, IoPermit) {
+    with_io_in_flight(node, IoKind::Read(0..1)).await
 }
 
-async fn in_hand(node: &Arc<Node>, io: Io) -> (WireClient, Permit) {
+async fn with_io_in_flight(node: &Arc<Node>, io: IoKind) -> (WireClient, IoPermit) {
     let mut other = WireClient::on_share(node, "data").await;
     open_file(&mut other, "f").await;
     let session = node.sessions.get(other.session).expect("a session");
     let open = session.file_opens().pop().expect("an open");
-    let permit = node.gate.enter(open.open, open.file, &io).await.expect("entered");
+    let permit = node.gate.enter(open.open_ref, open.file, &io).await.expect("entered");
     (other, permit)
 }
 
@@ -54,7 +54,7 @@ fn leased() -> CreateRequest {
         share_access: ShareAccess(7),
         requested_oplock_level: OplockLevel::LEASE,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
-        ..open("f")
+        ..open_request("f")
     }
 }
 
@@ -74,20 +74,20 @@ async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
 /// The response to a request that is cancelled.
 async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
     send_and_cancel(client, request).await;
-    let answer = timeout(SOON, client.receive()).await.expect("CANCEL is heard");
+    let answer = timeout(TIMEOUT, client.receive()).await.expect("CANCEL is heard");
     answer.expect("an answer")
 }
 
 #[tokio::test]
 async fn a_deletion_that_others_have_seen_is_not_cancelled() {
     let (node, _cluster) = node();
-    let (mut other, permit) = busy(&node).await;
+    let (mut other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
     let information = FileDispositionInformation { delete_pending: true };
-    let request = set(file, FileInformationClass::DISPOSITION, encoded(&information));
+    let request = set_info_request(file, FileInformationClass::DISPOSITION, encoded(&information));
     send_and_cancel(&mut client, request).await;
-    let (header, _) = other.call(open("f")).await;
+    let (header, _) = other.call(open_request("f")).await;
     assert_eq!(header.status, NtStatus::DELETE_PENDING);
     drop(permit);
     let (header, _) = client.receive().await.expect("a response");
@@ -97,24 +97,24 @@ async fn a_deletion_that_others_have_seen_is_not_cancelled() {
 #[tokio::test]
 async fn a_lock_that_is_not_effective_yet_can_be_cancelled() {
     let (node, cluster) = node();
-    let (_other, permit) = busy(&node).await;
+    let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    let (header, _) = cancelled(&mut client, lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    let (header, _) = cancelled(&mut client, lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::CANCELLED);
     let state = cluster.state();
     let (_, open) = state.opens().next().expect("an open");
-    let file_state = state.file(state.file_of(open.id).expect("its file")).expect("its state");
+    let file_state = state.file(state.file_of_open(open.id).expect("its file")).expect("its state");
     assert_eq!(file_state.locks().len(), 0, "nobody knows of it");
     drop(permit);
-    let (header, _) = client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
 async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
     let (node, _cluster) = node();
-    let (_other, permit) = busy(&node).await;
+    let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let (header, response) = cancelled(&mut client, leased()).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
@@ -126,7 +126,7 @@ async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
 #[tokio::test]
 async fn a_compound_that_loses_its_connection_closes_what_it_opened() {
     let (node, cluster) = node();
-    let (_other, permit) = busy(&node).await;
+    let (_other, permit) = with_read_in_flight(&node).await;
     let first = WireClient::on_share(&node, "data").await;
     let mut second = WireClient::connect(&node);
     second.negotiate().await;
@@ -137,7 +137,7 @@ async fn a_compound_that_loses_its_connection_closes_what_it_opened() {
     let any = CloseRequest { file_id: FileId::ANY, ..Default::default() };
     second.send(vec![(create, leased().into()), (close, any.into())]).await;
     assert_eq!(second.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
-    second.hang_up().await;
+    second.disconnect().await;
     assert_eq!(cluster.state().open_count(), 2, "its session goes on");
     drop(permit);
     let closed = async {
@@ -145,17 +145,17 @@ async fn a_compound_that_loses_its_connection_closes_what_it_opened() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(SOON, closed).await.expect("the CLOSE is carried out");
+    timeout(TIMEOUT, closed).await.expect("the CLOSE is carried out");
 }
 
 /// Operations that locks and leases do not concern may take any time.
 #[tokio::test]
 async fn a_long_sync_holds_up_no_lock() {
     let (node, _) = node();
-    let (_other, permit) = in_hand(&node, Io::Other).await;
+    let (_other, permit) = with_io_in_flight(&node, IoKind::Other).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    let locked = timeout(SOON, client.call(lock(file, LockFlags::EXCLUSIVE_LOCK))).await;
+    let locked = timeout(TIMEOUT, client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK))).await;
     assert_eq!(locked.expect("no wait").0.status, NtStatus::SUCCESS);
     drop(permit);
 }
@@ -163,18 +163,17 @@ async fn a_long_sync_holds_up_no_lock() {
 #[tokio::test]
 async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
     let (node, cluster) = node();
-    let (_other, permit) = busy(&node).await;
+    let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    let locking =
-        tokio::spawn(
-            async move { client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await.0.status },
-        );
+    let locking = tokio::spawn(async move {
+        client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await.0.status
+    });
     for _ in 0..4 {
-        testing::move_clocks(Duration::from_secs(30));
+        testing::advance_clocks(Duration::from_secs(30));
         sleep(Duration::from_millis(1_050)).await;
     }
-    assert_eq!(cluster.reported(), []);
+    assert_eq!(cluster.reported_stuck(), []);
     drop(permit);
     assert_eq!(locking.await.expect("no panic"), NtStatus::SUCCESS);
 }
@@ -182,10 +181,10 @@ async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
 #[tokio::test]
 async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
     let (node, _) = node();
-    let (_other, _permit) = busy(&node).await;
+    let (_other, _permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    testing::move_clocks(node.storage.timers().call);
-    let (header, _) = client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    testing::advance_clocks(node.storage_health.timers().call);
+    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
 }

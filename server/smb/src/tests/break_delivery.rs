@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{Command, LeaseName};
 use holdfast_cluster::effect::BreakNotification;
-use holdfast_node::caching::breaks::{wait_answered, ways};
+use holdfast_node::caching::breaks::{routes, wait_for_grant_responses};
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::Response;
@@ -45,7 +45,7 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
     let Response::Create(created) = response else { panic!("{response:?}") };
     // Like a CLOSE whose command the log has not applied yet.
     let session = node.sessions.get(client.session).expect("a session");
-    let open = session.file_opens().pop().expect("an open").open;
+    let open = session.file_opens().pop().expect("an open").open_ref;
     assert!(session.remove_open(created.file_id.volatile).is_some());
 
     let notification = BreakNotification {
@@ -58,7 +58,8 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
     };
     let waiting = node.clone();
     let begun = tokio::time::Instant::now();
-    let waits = tokio::spawn(async move { wait_answered(&waiting, &notification).await });
+    let waits =
+        tokio::spawn(async move { wait_for_grant_responses(&waiting, &notification).await });
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert!(!waits.is_finished(), "its answer may still be on its way");
     let changed = CompletionFilter::NONE;
@@ -95,7 +96,7 @@ async fn an_oplock_break_is_encrypted_where_encryption_is_required() {
             epoch: 2,
             ack_required: true,
         };
-        let ways = ways(&node, &notification);
+        let ways = routes(&node, &notification);
         let [(_, message)] = ways.as_slice() else { panic!("{} ways", ways.len()) };
         message.starts_with(&ENCRYPTED)
     };

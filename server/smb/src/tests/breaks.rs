@@ -31,7 +31,7 @@ use holdfast_proto::types::{
     SessionId, ShareAccess,
 };
 
-use crate::tests::{node, open};
+use crate::tests::{node, open_request};
 use crate::wire_client::WireClient;
 
 /// Opens or creates a file that all others may open, too.
@@ -41,7 +41,7 @@ fn shared(name: &str, requested_oplock_level: OplockLevel) -> CreateRequest {
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::OPEN_IF,
         requested_oplock_level,
-        ..open(name)
+        ..open_request(name)
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateReq
     CreateRequest { contexts, ..shared(name, OplockLevel::LEASE) }
 }
 
-async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
+async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
     match client.call(request).await {
         (_, Response::Create(created)) => created,
         (header, _) => panic!("{:?}", header.status),
@@ -64,7 +64,7 @@ async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateRespon
 }
 
 /// Connects a client with another ClientGuid.
-async fn stranger(node: &Arc<Node>) -> WireClient {
+async fn other_client(node: &Arc<Node>) -> WireClient {
     let mut client = WireClient::connect(node);
     client.client_guid = Guid([0xC2; 16]);
     client.negotiate().await;
@@ -79,7 +79,7 @@ async fn contend(client: &mut WireClient, request: CreateRequest) {
     client.send(vec![(header, request.into())]).await;
 }
 
-async fn last_answer(client: &mut WireClient) -> (Header, Response) {
+async fn final_response(client: &mut WireClient) -> (Header, Response) {
     loop {
         let (header, response) = client.receive().await.expect("an answer");
         if header.status != NtStatus::PENDING {
@@ -104,8 +104,8 @@ async fn many_requests_can_wait_for_the_same_file() {
     const MANY: usize = FILE_WAITS + 20;
     let (node, cluster) = node();
     let mut holder = WireClient::on_share(&node, "data").await;
-    let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
-    let mut others = stranger(&node).await;
+    let file_id = expect_created(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+    let mut others = other_client(&node).await;
     while others.credits < others.next_id() + MANY as u64 {
         others.call(EchoRequest).await;
     }
@@ -114,12 +114,12 @@ async fn many_requests_can_wait_for_the_same_file() {
     }
     told(&mut holder).await;
     let file = node.sessions.get(holder.session).unwrap().file_opens()[0].file;
-    while !cluster.state().file(file).is_some_and(FileState::is_crowded) {
+    while !cluster.state().file(file).is_some_and(FileState::has_max_waiters) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     holder.call(CloseRequest { file_id, ..CloseRequest::default() }).await;
     for _ in 0..MANY {
-        assert_eq!(last_answer(&mut others).await.0.status, NtStatus::SUCCESS);
+        assert_eq!(final_response(&mut others).await.0.status, NtStatus::SUCCESS);
     }
 }
 
@@ -131,23 +131,27 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
     let (node, cluster) = node();
     let mut renaming = WireClient::on_share(&node, "data").await;
     let create_options = CreateOptions::DIRECTORY_FILE;
-    opened(&mut renaming, CreateRequest { create_options, ..shared("d", OplockLevel::NONE) }).await;
+    expect_created(
+        &mut renaming,
+        CreateRequest { create_options, ..shared("d", OplockLevel::NONE) },
+    )
+    .await;
     let local = node.sessions.get(renaming.session).unwrap().file_opens().pop().unwrap();
-    let mut to = local.state.lock().place.clone();
+    let mut to = local.state.lock().location.clone();
     to.path = "e".to_owned();
-    let open = local.open;
+    let open = local.open_ref;
     let rename = Command::BeginRename {
         open,
         to,
         replace: None,
         replace_if_exists: false,
-        aside: None,
+        hidden_location: None,
         link: false,
         moves_own_opens: false,
     };
     let begun = cluster.apply(rename);
-    let Outcome::Begun { duty } = begun else { panic!("{begun:?}") };
-    let mut others = stranger(&node).await;
+    let Outcome::DutyStarted { duty } = begun else { panic!("{begun:?}") };
+    let mut others = other_client(&node).await;
     while others.credits < others.next_id() + MANY as u64 {
         others.call(EchoRequest).await;
     }
@@ -160,7 +164,7 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
     }
     cluster.apply(Command::EndDuty { duty: duty.id, done: false });
     for _ in 0..MANY {
-        assert_eq!(last_answer(&mut others).await.0.status, NtStatus::SUCCESS);
+        assert_eq!(final_response(&mut others).await.0.status, NtStatus::SUCCESS);
     }
 }
 
@@ -170,8 +174,8 @@ async fn an_oplock_break_reaches_a_client_that_encrypts() {
     let (node, _) = node();
     let mut holder = WireClient::on_share(&node, "vault").await;
     holder.encrypt = true;
-    let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
-    let mut contender = stranger(&node).await;
+    let file_id = expect_created(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+    let mut contender = other_client(&node).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
     let (header, notification) = told(&mut holder).await;
     assert_eq!(header.session_id, holder.session);
@@ -179,26 +183,26 @@ async fn an_oplock_break_reaches_a_client_that_encrypts() {
     assert_eq!(notification, OplockBreakResponse::Oplock(lower));
     let (header, _) = holder.call(OplockBreakAcknowledgment::Oplock(lower)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
-    assert_eq!(last_answer(&mut contender).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(final_response(&mut contender).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
 async fn an_oplock_break_names_its_open_and_uses_a_live_connection() {
     let (node, _) = node();
     for dialect in [Dialect::SMB_2_1, Dialect::SMB_3_0, Dialect::SMB_3_1_1] {
-        let mut holder = WireClient::speaking(&node, dialect).await;
+        let mut holder = WireClient::logged_on_with_dialect(&node, dialect).await;
         assert_eq!(holder.tree_connect("data").await, NtStatus::SUCCESS);
-        let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+        let file_id = expect_created(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
         if dialect > Dialect::SMB_2_1 {
             let mut second = WireClient::connect(&node);
             second.dialects = vec![dialect];
             second.client_guid = holder.client_guid;
             second.negotiate().await;
             assert_eq!(second.bind(&holder, USER, PASSWORD).await, NtStatus::SUCCESS);
-            holder.hang_up().await;
+            holder.disconnect().await;
             holder = second;
         }
-        let mut contender = stranger(&node).await;
+        let mut contender = other_client(&node).await;
         contend(&mut contender, shared("f", OplockLevel::NONE)).await;
         let (header, notification) = told(&mut holder).await;
         assert_eq!(header.session_id, holder.session);
@@ -212,9 +216,9 @@ async fn an_oplock_break_names_its_open_and_uses_a_live_connection() {
         }
         let (_, response) = holder.call(OplockBreakAcknowledgment::Oplock(lower)).await;
         assert_eq!(response, Response::OplockBreak(OplockBreakResponse::Oplock(lower)));
-        assert_eq!(last_answer(&mut contender).await.0.status, NtStatus::SUCCESS);
-        holder.hang_up().await;
-        contender.hang_up().await;
+        assert_eq!(final_response(&mut contender).await.0.status, NtStatus::SUCCESS);
+        holder.disconnect().await;
+        contender.disconnect().await;
     }
 }
 
@@ -223,11 +227,11 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
     let (node, _) = node();
     for v2 in [true, false] {
         let mut holder = WireClient::on_share(&node, "data").await;
-        let created = opened(&mut holder, leased("f", LeaseState::RWH, v2)).await;
+        let created = expect_created(&mut holder, leased("f", LeaseState::RWH, v2)).await;
         let granted = created.contexts.lease.expect("a lease");
         assert_eq!(granted.v2.is_some(), v2);
         let epoch = granted.v2.map_or(0, |v2| v2.epoch);
-        let mut contender = stranger(&node).await;
+        let mut contender = other_client(&node).await;
         contend(&mut contender, shared("f", OplockLevel::NONE)).await;
         let (header, notification) = told(&mut holder).await;
         assert_eq!(header.session_id, SessionId(0));
@@ -249,7 +253,7 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
         let (kept, confirmed) = answer(LeaseState::READ);
         assert_eq!(holder.call(kept).await.1, Response::OplockBreak(confirmed));
         assert_eq!(holder.call(kept).await.0.status, NtStatus::UNSUCCESSFUL);
-        let (_, response) = last_answer(&mut contender).await;
+        let (_, response) = final_response(&mut contender).await;
         let Response::Create(other) = response else { panic!("{response:?}") };
 
         // A lease with READ alone is broken without an acknowledgement.
@@ -264,8 +268,8 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
             ..expected
         };
         assert_eq!(notification, OplockBreakResponse::LeaseNotification(expected));
-        holder.hang_up().await;
-        contender.hang_up().await;
+        holder.disconnect().await;
+        contender.disconnect().await;
     }
 }
 
@@ -279,11 +283,11 @@ async fn a_lease_break_comes_on_any_connection_of_its_client() {
         flags: DurableHandleFlags::PERSISTENT,
         create_guid: Guid([9; 16]),
     });
-    opened(&mut first, request).await;
+    expect_created(&mut first, request).await;
     // Another session of the client, which does not have the file open.
     let mut second = WireClient::logged_on(&node).await;
-    first.hang_up().await;
-    let mut contender = stranger(&node).await;
+    first.disconnect().await;
+    let mut contender = other_client(&node).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
     let (_, notification) = told(&mut second).await;
     let OplockBreakResponse::LeaseNotification(told) = notification else {
@@ -301,41 +305,41 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     let mut request = leased("f", LeaseState::RWH, true);
     request.contexts.durable_request_v2 =
         Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
-    let file_id = opened(&mut first, request).await.file_id;
+    let file_id = expect_created(&mut first, request).await.file_id;
     let mut second = WireClient::on_share(&node, "data").await;
-    first.hang_up().await;
+    first.disconnect().await;
     while cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
         tokio::task::yield_now().await;
     }
-    let mut contender = stranger(&node).await;
+    let mut contender = other_client(&node).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
     let (_, earlier) = told(&mut second).await;
 
     let mut reconnect = leased("f", LeaseState::RWH, true);
     reconnect.contexts.durable_reconnect_v2 =
         Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
-    opened(&mut second, reconnect).await;
+    expect_created(&mut second, reconnect).await;
     assert_eq!(told(&mut second).await.1, earlier);
 
     // The same delivery, if the log has recorded the earlier copy by the time that it runs.
-    let life = cluster.life();
+    let incarnation = cluster.incarnation();
     let client_guid = second.client_guid;
     let key = Guid([7; 16]).into();
-    cluster.apply(Command::BreakSent { life, client_guid, key, epoch: 2 });
+    cluster.apply(Command::BreakSent { incarnation, client_guid, key, epoch: 2 });
     let state = cluster.state();
     let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
-    let notification = *lease.notification().expect("it is breaking");
+    let notification = *lease.pending_notification().expect("it is breaking");
     drop(state);
-    tokio::spawn(async move { node.breaks.deliver(&node, notification).await });
+    tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
     let again = tokio::time::timeout(Duration::from_secs(5), told(&mut second)).await;
     assert_eq!(again.expect("the break is sent again").1, earlier);
 }
 
 /// Makes the client's socket take nothing more: asks for much data, and does not receive it.
-async fn clog(client: &mut WireClient) {
+async fn fill_socket(client: &mut WireClient) {
     const READS: u64 = 200;
     const LENGTH: u32 = 64 << 10;
-    let file_id = opened(client, shared("large", OplockLevel::NONE)).await.file_id;
+    let file_id = expect_created(client, shared("large", OplockLevel::NONE)).await.file_id;
     let data = vec![0; LENGTH as usize].into();
     client.call(WriteRequest { file_id, data, ..Default::default() }).await;
     while client.credits < client.next_id() + READS {
@@ -354,10 +358,13 @@ async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
     let (node, _) = node();
     let mut holder = WireClient::on_share(&node, "data").await;
     let create_options = CreateOptions::DIRECTORY_FILE;
-    opened(&mut holder, CreateRequest { create_options, ..leased("d", LeaseState::READ, true) })
-        .await;
-    clog(&mut holder).await;
-    let mut creator = stranger(&node).await;
+    expect_created(
+        &mut holder,
+        CreateRequest { create_options, ..leased("d", LeaseState::READ, true) },
+    )
+    .await;
+    fill_socket(&mut holder).await;
+    let mut creator = other_client(&node).await;
     let mut create = shared(r"d\f", OplockLevel::NONE);
     let flags = DurableHandleFlags::PERSISTENT;
     let create_guid = Guid([9; 16]);
@@ -367,11 +374,11 @@ async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
         let mut header = creator.header(Opcode::CREATE);
         header.flags |= flags;
         creator.send(vec![(header, create.clone().into())]).await;
-        let early = tokio::time::timeout(SILENCE, last_answer(&mut creator)).await;
+        let early = tokio::time::timeout(SILENCE, final_response(&mut creator)).await;
         assert!(early.is_err(), "{flags:?} is answered before the break is sent: {early:?}");
     }
     while holder.receive().await.expect("a message").0.command != Opcode::OPLOCK_BREAK {}
     for _ in 0..2 {
-        assert_eq!(last_answer(&mut creator).await.0.status, NtStatus::SUCCESS);
+        assert_eq!(final_response(&mut creator).await.0.status, NtStatus::SUCCESS);
     }
 }

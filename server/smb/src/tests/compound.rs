@@ -12,14 +12,14 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateOptions, OplockLevel, SessionId, ShareAccess};
 
-use crate::tests::{lock, node, open, open_file};
+use crate::tests::{lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 /// Sends requests as one chain, and returns the status of each.
-pub(super) async fn chain(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {
+pub(super) async fn send_related(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {
     let mut members = members(client, requests);
     members[0].0.flags = HeaderFlags::NONE;
-    answers(client, members).await
+    send_compound(client, members).await
 }
 
 /// The members of a chain, all of them related.
@@ -33,7 +33,7 @@ fn members(client: &mut WireClient, requests: Vec<Request>) -> Vec<(Header, Requ
 }
 
 /// Sends members as one frame, and returns the status of each.
-async fn answers(client: &mut WireClient, members: Vec<(Header, Request)>) -> Vec<NtStatus> {
+async fn send_compound(client: &mut WireClient, members: Vec<(Header, Request)>) -> Vec<NtStatus> {
     let count = members.len();
     client.send(members).await;
     let mut statuses = Vec::new();
@@ -58,16 +58,16 @@ async fn a_failed_request_in_a_compound_does_not_fail_the_close() {
     let file_id = open_file(&mut client, "f").await;
     client.call(WriteRequest { file_id, data: "0123456789".into(), ..Default::default() }).await;
     client.call(CloseRequest { file_id, ..Default::default() }).await;
-    let alone = || CreateRequest { share_access: ShareAccess::NONE, ..open("f") };
+    let alone = || CreateRequest { share_access: ShareAccess::NONE, ..open_request("f") };
     let past_end = vec![alone().into(), read(100), close()];
     let expected = [NtStatus::SUCCESS, NtStatus::END_OF_FILE, NtStatus::SUCCESS];
-    assert_eq!(chain(&mut client, past_end).await, expected);
+    assert_eq!(send_related(&mut client, past_end).await, expected);
     // The open has ended with its chain, so another client can open the file exclusively.
     let write = WriteRequest { file_id: FileId::ANY, data: "x".into(), ..Default::default() };
     let denied = vec![alone().into(), read(0), write.into(), read(0), close()];
     let fine = NtStatus::SUCCESS;
     let refused = NtStatus::ACCESS_DENIED;
-    assert_eq!(chain(&mut client, denied).await, [fine, fine, refused, fine, fine]);
+    assert_eq!(send_related(&mut client, denied).await, [fine, fine, refused, fine, fine]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
 
@@ -84,7 +84,9 @@ async fn a_compound_closes_its_open_after_file_closed() {
         ReadRequest { file_id, length: 10, ..Default::default() }.into(),
     ];
     for request in failing {
-        let statuses = chain(&mut client, vec![open("f").into(), request, read(0), close()]).await;
+        let statuses =
+            send_related(&mut client, vec![open_request("f").into(), request, read(0), close()])
+                .await;
         let closed = NtStatus::FILE_CLOSED;
         assert_eq!(statuses, [NtStatus::SUCCESS, closed, closed, NtStatus::SUCCESS]);
         assert_eq!(node.cluster.state().open_count(), 0);
@@ -97,7 +99,7 @@ async fn a_close_that_names_its_open_ends_it_after_a_failed_create() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let close = CloseRequest { file_id, ..Default::default() };
-    let statuses = chain(&mut client, vec![open("none").into(), close.into()]).await;
+    let statuses = send_related(&mut client, vec![open_request("none").into(), close.into()]).await;
     assert_eq!(statuses, [NtStatus::OBJECT_NAME_NOT_FOUND, NtStatus::SUCCESS]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
@@ -108,7 +110,7 @@ async fn a_close_inherits_the_open_of_a_request_that_reached_no_handler() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let underpaid = ReadRequest { file_id, length: 1 << 20, ..Default::default() };
-    let statuses = chain(&mut client, vec![underpaid.into(), close()]).await;
+    let statuses = send_related(&mut client, vec![underpaid.into(), close()]).await;
     assert_eq!(statuses, [NtStatus::INVALID_PARAMETER, NtStatus::SUCCESS]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
@@ -117,8 +119,8 @@ async fn a_close_inherits_the_open_of_a_request_that_reached_no_handler() {
 async fn a_failed_create_fails_the_related_requests() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let missing = CreateRequest { desired_access: AccessMask::READ_DATA, ..open("none") };
-    let statuses = chain(&mut client, vec![missing.into(), read(0), close()]).await;
+    let missing = CreateRequest { desired_access: AccessMask::READ_DATA, ..open_request("none") };
+    let statuses = send_related(&mut client, vec![missing.into(), read(0), close()]).await;
     assert_eq!(statuses, [NtStatus::OBJECT_NAME_NOT_FOUND; 3]);
 }
 
@@ -126,14 +128,15 @@ async fn a_failed_create_fails_the_related_requests() {
 async fn a_missing_open_fails_all_related_requests() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    assert_eq!(chain(&mut client, vec![read(0), close()]).await, [NtStatus::FILE_CLOSED; 2]);
+    assert_eq!(send_related(&mut client, vec![read(0), close()]).await, [NtStatus::FILE_CLOSED; 2]);
     // A request that is not related begins a new chain (<268>).
-    let mut mixed = members(&mut client, vec![open("none").into(), close(), read(0), close()]);
+    let mut mixed =
+        members(&mut client, vec![open_request("none").into(), close(), read(0), close()]);
     mixed[0].0.flags = HeaderFlags::NONE;
     mixed[2].0.flags = HeaderFlags::NONE;
     let missing = NtStatus::OBJECT_NAME_NOT_FOUND;
     let closed = NtStatus::FILE_CLOSED;
-    assert_eq!(answers(&mut client, mixed).await, [missing, missing, closed, closed]);
+    assert_eq!(send_compound(&mut client, mixed).await, [missing, missing, closed, closed]);
 }
 
 #[tokio::test]
@@ -145,7 +148,7 @@ async fn an_unknown_session_is_not_inherited_in_a_compound() {
     lost[0].0.session_id = SessionId(u64::MAX);
     let gone = NtStatus::USER_SESSION_DELETED;
     let wrong = NtStatus::INVALID_PARAMETER;
-    assert_eq!(answers(&mut client, lost).await, [gone, wrong, wrong]);
+    assert_eq!(send_compound(&mut client, lost).await, [gone, wrong, wrong]);
 }
 
 #[tokio::test]
@@ -158,7 +161,7 @@ async fn an_unknown_command_in_a_compound_fails_alone() {
     requests[0].0.flags = HeaderFlags::NONE;
     requests[1].0.command = Opcode(0xFF);
     let expected = [NtStatus::END_OF_FILE, NtStatus::INVALID_PARAMETER];
-    assert_eq!(answers(&mut client, requests).await, expected);
+    assert_eq!(send_compound(&mut client, requests).await, expected);
     // A single request with an unknown command ends the connection.
     let mut header = client.header(Opcode::CLOSE);
     header.command = Opcode(0xFF);
@@ -179,8 +182,8 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
     let mut waiter = WireClient::on_share(&node, "data").await;
     for (first_waits, ends_frame) in [(true, [false, false, true]), (false, [true, true, true])] {
         let file_id = open_file(&mut waiter, "f").await;
-        holder.call(lock(held, LockFlags::EXCLUSIVE_LOCK)).await;
-        let waits = |file_id| Request::from(lock(file_id, LockFlags::SHARED_LOCK));
+        holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
+        let waits = |file_id| Request::from(lock_request(file_id, LockFlags::SHARED_LOCK));
         let requests = match first_waits {
             true => vec![waits(file_id), read(0), close()],
             false => {
@@ -195,7 +198,7 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
         while frames.len() < 3 {
             let (header, _) = waiter.receive().await.expect("an answer");
             match header.status {
-                NtStatus::PENDING => drop(holder.call(lock(held, LockFlags::UNLOCK)).await),
+                NtStatus::PENDING => drop(holder.call(lock_request(held, LockFlags::UNLOCK)).await),
                 _ => frames.push(header.next_command == 0),
             }
         }
@@ -213,7 +216,7 @@ pub(super) fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Req
         ..Default::default()
     };
     vec![
-        CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) }.into(),
+        CreateRequest { desired_access, share_access: ShareAccess(7), ..open_request(name) }.into(),
         query.into(),
         close(),
     ]
@@ -234,10 +237,10 @@ async fn a_compound_that_only_reads_attributes_needs_no_log_entry() {
         (attributes()[..2].to_vec(), 1, 2),
         (closes_another, 2, 2),
     ] {
-        let before = node.cluster.applied();
-        let statuses = chain(&mut client, requests).await;
+        let before = node.cluster.applied_index();
+        let statuses = send_related(&mut client, requests).await;
         assert!(statuses.iter().all(|status| *status == NtStatus::SUCCESS), "{statuses:?}");
-        assert_eq!(node.cluster.applied() - before, entries);
+        assert_eq!(node.cluster.applied_index() - before, entries);
         assert_eq!(node.cluster.state().open_count(), opens);
         assert_eq!(node.sessions.all()[0].file_opens().len(), opens);
     }
@@ -252,9 +255,13 @@ async fn a_compound_reads_no_attributes_of_a_file_that_is_to_be_deleted() {
         desired_access: AccessMask::DELETE,
         share_access: ShareAccess(7),
         create_options: CreateOptions::DELETE_ON_CLOSE,
-        ..open("f")
+        ..open_request("f")
     };
-    assert_eq!(chain(&mut client, vec![deletes.into(), close()]).await, [NtStatus::SUCCESS; 2]);
-    let statuses = chain(&mut client, read_attributes("f", AccessMask::READ_ATTRIBUTES)).await;
+    assert_eq!(
+        send_related(&mut client, vec![deletes.into(), close()]).await,
+        [NtStatus::SUCCESS; 2]
+    );
+    let statuses =
+        send_related(&mut client, read_attributes("f", AccessMask::READ_ATTRIBUTES)).await;
     assert_eq!(statuses, [NtStatus::DELETE_PENDING; 3]);
 }

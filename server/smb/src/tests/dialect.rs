@@ -38,7 +38,7 @@ const ALL: [Dialect; 5] = [
 async fn each_dialect_can_sign_and_new_ones_can_encrypt() {
     let (node, cluster) = node();
     for dialect in ALL {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         assert_eq!(cluster.state().session(client.session).unwrap().dialect, dialect.0);
         for encrypt in [false, true] {
             if encrypt && dialect < Dialect::SMB_3_0 {
@@ -54,7 +54,7 @@ async fn each_dialect_can_sign_and_new_ones_can_encrypt() {
             let (_, response) = client.call(read).await;
             assert!(matches!(response, Response::Read(read) if read.data == data), "{dialect}");
         }
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -64,7 +64,7 @@ async fn older_dialects_get_no_new_share_flags() {
     let (node, cluster) = node();
     cluster.apply(Command::SetEncryption { required: false, accept_unencrypted: true });
     for dialect in ALL {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         for (share, encrypted) in [("data", false), ("vault", true)] {
             let connect =
                 TreeConnectRequest { path: format!(r"\\h\{share}"), ..Default::default() };
@@ -76,7 +76,7 @@ async fn older_dialects_get_no_new_share_flags() {
             let encrypt = tree.share_flags.contains(ShareFlags::ENCRYPT_DATA);
             assert_eq!(encrypt, new && encrypted, "{dialect}");
         }
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -93,7 +93,7 @@ async fn shares_name_the_witness_service_while_it_is_on() {
     };
     let available = ShareCapabilities::CONTINUOUS_AVAILABILITY;
     assert_eq!(capabilities().await, available);
-    let listening = node.witness.listens();
+    let listening = node.witness.register_listener();
     assert_eq!(capabilities().await, available | ShareCapabilities::CLUSTER);
     drop(listening);
     assert_eq!(capabilities().await, available);
@@ -116,8 +116,8 @@ async fn a_client_uses_one_dialect_at_a_time() {
     let (old, status) = attempt(Dialect::SMB_2_0_2).await;
     assert_eq!(status, NtStatus::SUCCESS);
     assert_eq!(attempt(Dialect::SMB_3_0).await.1, NtStatus::SUCCESS);
-    first.hang_up().await;
-    old.hang_up().await;
+    first.disconnect().await;
+    old.disconnect().await;
 }
 
 /// [MS-SMB2] 3.3.5.5.3: the dialect is verified before PreviousSessionId is acted on.
@@ -155,7 +155,7 @@ async fn the_old_protocols_negotiate_may_end_with_2_0_2() {
     // 3.3.5.4: the negotiation is complete.
     let mut client = negotiated().await;
     let header = client.header(Opcode::NEGOTIATE);
-    client.send(vec![(header, WireClient::offer().into())]).await;
+    client.send(vec![(header, WireClient::negotiate_request().into())]).await;
     assert!(client.receive().await.is_none());
 }
 
@@ -163,9 +163,9 @@ async fn the_old_protocols_negotiate_may_end_with_2_0_2() {
 #[tokio::test]
 async fn old_dialects_are_refused_where_encryption_is_required() {
     let (node, cluster) = node();
-    let mut early = WireClient::speaking(&node, Dialect::SMB_2_1).await;
+    let mut early = WireClient::logged_on_with_dialect(&node, Dialect::SMB_2_1).await;
     assert_eq!(early.tree_connect("vault").await, NtStatus::ACCESS_DENIED);
-    early.hang_up().await;
+    early.disconnect().await;
     cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
     for dialect in ALL {
         let mut client = WireClient::negotiated(&node, dialect).await;
@@ -180,7 +180,7 @@ async fn old_dialects_are_refused_where_encryption_is_required() {
             let (header, _) = client.call(TreeDisconnectRequest).await;
             assert_eq!(header.status, NtStatus::ACCESS_DENIED, "{dialect}");
         }
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -191,7 +191,7 @@ async fn clients_that_cannot_encrypt_can_be_accepted() {
     let (node, cluster) = node();
     cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: true });
     for dialect in ALL {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         client.encrypt = dialect >= Dialect::SMB_3_0;
         assert_eq!(client.tree_connect("vault").await, NtStatus::SUCCESS, "{dialect}");
         client.encrypt = false;
@@ -199,7 +199,7 @@ async fn clients_that_cannot_encrypt_can_be_accepted() {
         let must = dialect >= Dialect::SMB_3_0;
         let expected = if must { NtStatus::ACCESS_DENIED } else { NtStatus::SUCCESS };
         assert_eq!(header.status, expected, "{dialect}");
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -209,7 +209,7 @@ async fn clients_that_cannot_encrypt_can_be_accepted() {
 async fn two_point_zero_two_has_no_credit_charge() {
     let (node, _) = node();
     let echo = async |dialect| {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         let header = Header { credit_charge: 3, ..client.header(Opcode::ECHO) };
         client.send(vec![(header, EchoRequest.into())]).await;
         assert_eq!(client.receive().await.unwrap().0.status, NtStatus::SUCCESS);
@@ -217,13 +217,13 @@ async fn two_point_zero_two_has_no_credit_charge() {
         let header = client.header(Opcode::ECHO);
         client.send(vec![(header, EchoRequest.into())]).await;
         let answer = client.receive().await.map(|(header, _)| header.status);
-        client.hang_up().await;
+        client.disconnect().await;
         answer
     };
     assert_eq!(echo(Dialect::SMB_2_0_2).await, Some(NtStatus::SUCCESS));
     assert_eq!(echo(Dialect::SMB_2_1).await, None);
 
-    let mut client = WireClient::speaking(&node, Dialect::SMB_2_0_2).await;
+    let mut client = WireClient::logged_on_with_dialect(&node, Dialect::SMB_2_0_2).await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
     let file_id = open_file(&mut client, "f").await;
     let unit = limits::CREDIT_UNIT;
@@ -246,7 +246,7 @@ async fn two_point_zero_two_has_no_credit_charge() {
 async fn error_data_has_the_form_of_the_dialect() {
     let (node, _) = node();
     for dialect in ALL {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         client.tree_connect("data").await;
         let file_id = open_file(&mut client, "f").await;
         let query = QueryInfoRequest {
@@ -261,7 +261,7 @@ async fn error_data_has_the_form_of_the_dialect() {
         let Response::Error(error) = response else { panic!("{response:?}") };
         assert_eq!(error.error_data().len(), 4, "{dialect}");
         assert_eq!(error.contexts.is_empty(), dialect != Dialect::SMB_3_1_1, "{dialect}");
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -280,7 +280,7 @@ fn validate(offered: &ValidateNegotiateInfoRequest, room: u32) -> IoctlRequest {
 #[tokio::test]
 async fn a_negotiation_is_confirmed_or_ends_the_connection() {
     let (node, _) = node();
-    let offer = WireClient::offer();
+    let offer = WireClient::negotiate_request();
     let offered = |client: &WireClient| ValidateNegotiateInfoRequest {
         capabilities: offer.capabilities,
         guid: client.client_guid,
@@ -289,7 +289,7 @@ async fn a_negotiation_is_confirmed_or_ends_the_connection() {
     };
     for dialect in ALL {
         for share in ["IPC$", "data"] {
-            let mut client = WireClient::speaking(&node, dialect).await;
+            let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
             client.tree_connect(share).await;
             let request = validate(&offered(&client), 24);
             let header = client.header(Opcode::IOCTL);
@@ -303,7 +303,7 @@ async fn a_negotiation_is_confirmed_or_ends_the_connection() {
             let confirmed = ValidateNegotiateInfoResponse::decode(&response.output).unwrap();
             assert_eq!(confirmed.dialect, dialect);
             assert_eq!(confirmed.security_mode.0, 3);
-            client.hang_up().await;
+            client.disconnect().await;
         }
     }
     let changes: [fn(&mut ValidateNegotiateInfoRequest); 4] = [
@@ -313,7 +313,7 @@ async fn a_negotiation_is_confirmed_or_ends_the_connection() {
         |offered| offered.dialects.push(Dialect::SMB_3_1_1),
     ];
     for change in changes {
-        let mut client = WireClient::speaking(&node, Dialect::SMB_3_0_2).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, Dialect::SMB_3_0_2).await;
         let mut changed = offered(&client);
         change(&mut changed);
         client.tree_connect("IPC$").await;
@@ -321,7 +321,7 @@ async fn a_negotiation_is_confirmed_or_ends_the_connection() {
         client.send(vec![(header, validate(&changed, 24).into())]).await;
         assert!(client.receive().await.is_none(), "{changed:?}");
     }
-    let mut client = WireClient::speaking(&node, Dialect::SMB_3_0).await;
+    let mut client = WireClient::logged_on_with_dialect(&node, Dialect::SMB_3_0).await;
     client.tree_connect("IPC$").await;
     let header = client.header(Opcode::IOCTL);
     client.send(vec![(header, validate(&offered(&client), 23).into())]).await;

@@ -8,7 +8,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
-use holdfast_node::{Node, places};
+use holdfast_node::{Node, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::AppleQuery;
 use holdfast_proto::msg::{
@@ -19,14 +19,14 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, ShareAccess, VolumeId,
 };
 use holdfast_vfs::memory::MemoryVolume;
-use holdfast_vfs::{Named, RenameMode};
+use holdfast_vfs::{EntryRef, RenameMode};
 
-use crate::tests::info::rename;
+use crate::tests::file_info::rename_request;
 use crate::tests::stream::{read, write};
-use crate::tests::{node, open, open_file};
+use crate::tests::{node, open_file, open_request};
 use crate::wire_client::WireClient;
 
-async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
+async fn try_open(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {
         (_, Response::Create(created)) => Ok(created.file_id),
         (header, _) => Err(header.status),
@@ -39,13 +39,13 @@ async fn open_with(client: &mut WireClient, name: &str, create_options: CreateOp
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::OPEN_IF,
         create_options,
-        ..open(name)
+        ..open_request(name)
     };
-    create(client, request).await.expect(name)
+    try_open(client, request).await.expect(name)
 }
 
 async fn open_existing(client: &mut WireClient, name: &str) -> Result<FileId, NtStatus> {
-    create(client, CreateRequest { share_access: ShareAccess(7), ..open(name) }).await
+    try_open(client, CreateRequest { share_access: ShareAccess(7), ..open_request(name) }).await
 }
 
 async fn close(client: &mut WireClient, file_id: FileId) {
@@ -54,23 +54,25 @@ async fn close(client: &mut WireClient, file_id: FileId) {
 }
 
 /// Connects a client that negotiates AAPL, as macOS does when it mounts a share.
-async fn mac(node: &Arc<Node>) -> WireClient {
+async fn mac_client(node: &Arc<Node>) -> WireClient {
     let mut client = WireClient::on_share(node, "data").await;
     let apple = Some(AppleQuery::default());
     let contexts = CreateContexts { apple, ..CreateContexts::default() };
-    let root = create(&mut client, CreateRequest { contexts, ..open("") }).await.expect("the root");
+    let root = try_open(&mut client, CreateRequest { contexts, ..open_request("") })
+        .await
+        .expect("the root");
     close(&mut client, root).await;
     client
 }
 
 async fn rename_to(client: &mut WireClient, file_id: FileId, name: &str) -> NtStatus {
-    client.call(rename(file_id, name, false)).await.0.status
+    client.call(rename_request(file_id, name, false)).await.0.status
 }
 
 #[tokio::test]
 async fn a_mac_renames_a_directory_with_its_own_open_files() {
     let (node, _) = node();
-    let mut client = mac(&node).await;
+    let mut client = mac_client(&node).await;
     let bundle = open_with(&mut client, "incomplete", CreateOptions::DIRECTORY_FILE).await;
     open_with(&mut client, r"incomplete\bands", CreateOptions::DIRECTORY_FILE).await;
     let band = open_file(&mut client, r"incomplete\bands\0").await;
@@ -95,14 +97,14 @@ async fn a_mac_renames_a_directory_with_its_own_open_files() {
 #[tokio::test]
 async fn open_files_keep_other_clients_from_renaming_their_directory() {
     let (node, _) = node();
-    let mut other = WireClient::speaking(&node, Dialect::SMB_3_0).await;
+    let mut other = WireClient::logged_on_with_dialect(&node, Dialect::SMB_3_0).await;
     assert_eq!(other.tree_connect("data").await, NtStatus::SUCCESS);
     let directory = open_with(&mut other, "d", CreateOptions::DIRECTORY_FILE).await;
     let file = open_file(&mut other, r"d\f").await;
     // Without AAPL, a client's own opens count.
     assert_eq!(rename_to(&mut other, directory, "e").await, NtStatus::ACCESS_DENIED);
 
-    let mut client = mac(&node).await;
+    let mut client = mac_client(&node).await;
     let directory = open_with(&mut client, "d", CreateOptions::DIRECTORY_FILE).await;
     open_file(&mut client, r"d\f").await;
     assert_eq!(rename_to(&mut client, directory, "e").await, NtStatus::ACCESS_DENIED);
@@ -115,7 +117,7 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
     let volumes = BTreeMap::from([(VolumeId(1), volume.clone())]);
     let (node, cluster) = testing::node_with(2, volumes);
-    let mut client = mac(&node).await;
+    let mut client = mac_client(&node).await;
     let directory = open_with(&mut client, "d", CreateOptions::DIRECTORY_FILE).await;
     let created = open_file(&mut client, r"d\f").await;
     assert_eq!(write(&mut client, created, 0, b"data").await, NtStatus::SUCCESS);
@@ -131,19 +133,19 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
     let opens = session.file_opens();
     let local = |id: FileId| opens.iter().find(|it| it.volatile == id.volatile).expect("an open");
     assert!(!local(file).descriptor.is_open());
-    let from = local(directory).state.lock().place.clone();
-    let root = places::parent_dir(&from).expect("a valid place");
+    let from = local(directory).state.lock().location.clone();
+    let root = locations::parent_dir(&from).expect("a valid place");
     let begun = cluster.apply(Command::BeginRename {
-        open: local(directory).open,
-        to: places::child(&root, "e"),
+        open: local(directory).open_ref,
+        to: locations::child(&root, "e"),
         replace: None,
         replace_if_exists: false,
-        aside: None,
+        hidden_location: None,
         link: false,
         moves_own_opens: true,
     });
-    let Outcome::Begun { duty } = begun else { panic!("{begun:?}") };
-    let old_name = Named { dir: &root, name: "d", key: local(directory).file };
+    let Outcome::DutyStarted { duty } = begun else { panic!("{begun:?}") };
+    let old_name = EntryRef { dir: &root, name: "d", key: local(directory).file };
     let renamed = volume.rename(node.issuer(), old_name, &root, "e", RenameMode::NeverReplace);
     renamed.await.expect("renamed on the storage");
 

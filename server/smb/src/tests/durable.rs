@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, ShareSettings};
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_node::Node;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
@@ -30,9 +30,12 @@ use holdfast_proto::types::{
     SessionId, ShareAccess, VolumeId,
 };
 use holdfast_vfs::VfsError;
-use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
+use holdfast_vfs::memory::{
+    ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, StorageOperation,
+    SubmittedOperation,
+};
 
-use crate::tests::{node, open};
+use crate::tests::{node, open_request};
 use crate::wire_client::WireClient;
 
 fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRequest {
@@ -42,11 +45,11 @@ fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRe
         create_disposition: CreateDisposition::OPEN_IF,
         requested_oplock_level: level,
         contexts,
-        ..open(name)
+        ..open_request(name)
     }
 }
 
-fn persistent(timeout: u32, guid: u8) -> DurableHandleRequestV2 {
+fn persistent_context(timeout: u32, guid: u8) -> DurableHandleRequestV2 {
     let flags = DurableHandleFlags::PERSISTENT;
     DurableHandleRequestV2 { timeout, flags, create_guid: Guid([guid; 16]) }
 }
@@ -56,7 +59,7 @@ fn again(file_id: FileId, guid: u8) -> DurableHandleReconnectV2 {
     DurableHandleReconnectV2 { file_id, create_guid: Guid([guid; 16]), flags }
 }
 
-async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
+async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
     match client.call(request).await {
         (_, Response::Create(created)) => created,
         (header, _) => panic!("{:?}", header.status),
@@ -65,7 +68,7 @@ async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateRespon
 
 /// Closes the client's connection, and connects the client again.
 async fn back(node: &Arc<Node>, client: WireClient) -> WireClient {
-    client.hang_up().await;
+    client.disconnect().await;
     while !node.sessions.is_empty() {
         tokio::task::yield_now().await;
     }
@@ -86,7 +89,7 @@ async fn durable_handles_of_version_1_need_a_batch_oplock_on_a_file() {
         ("c", OplockLevel::BATCH, CreateOptions::DIRECTORY_FILE, false),
     ] {
         let request = CreateRequest { create_options: options, ..request(name, level, durable()) };
-        let created = opened(&mut client, request).await;
+        let created = expect_created(&mut client, request).await;
         assert_eq!(created.contexts.durable.is_some(), expected, "{name}");
         assert!(created.contexts.durable_v2.is_none());
         if !expected {
@@ -102,7 +105,7 @@ async fn durable_handles_of_version_1_need_a_batch_oplock_on_a_file() {
         let reconnect = DurableHandleReconnect { file_id: created.file_id };
         let contexts = CreateContexts { durable_reconnect: Some(reconnect), ..durable() };
         let reconnect = self::request("whatever", level, contexts);
-        let found = opened(&mut client, reconnect.clone()).await;
+        let found = expect_created(&mut client, reconnect.clone()).await;
         assert_eq!(found.file_id.persistent, created.file_id.persistent);
         assert_eq!(found.oplock_level, OplockLevel::BATCH);
         let read = ReadRequest { file_id: found.file_id, length: 9, ..Default::default() };
@@ -118,12 +121,13 @@ async fn a_replayed_create_returns_the_same_durable_timeout() {
     let mut client = WireClient::on_share(&node, "data").await;
     for (guid, asked, expected) in [(1, 0, 180_000), (2, 1_000, 1_000), (3, 900_000, 300_000)] {
         let contexts = CreateContexts {
-            durable_request_v2: Some(persistent(asked, guid)),
+            durable_request_v2: Some(persistent_context(asked, guid)),
             ..CreateContexts::default()
         };
         let request = request("f", OplockLevel::NONE, contexts);
-        let told = DurableHandleResponseV2 { timeout: expected, flags: persistent(0, 0).flags };
-        let created = opened(&mut client, request.clone()).await;
+        let told =
+            DurableHandleResponseV2 { timeout: expected, flags: persistent_context(0, 0).flags };
+        let created = expect_created(&mut client, request.clone()).await;
         assert_eq!(created.contexts.durable_v2, Some(told));
         let repeated = client.call(request.clone()).await.0.status;
         assert_eq!(repeated, NtStatus::DUPLICATE_OBJECTID);
@@ -144,7 +148,7 @@ async fn durable_contexts_that_exclude_each_other() {
     let file_id = FileId { persistent: 1, volatile: 1 };
     let v1 = DurableHandleRequest;
     let v1_again = DurableHandleReconnect { file_id };
-    let v2 = persistent(0, 1);
+    let v2 = persistent_context(0, 1);
     let v2_again = again(file_id, 1);
     for (durable_request, durable_reconnect, durable_request_v2, durable_reconnect_v2) in [
         (Some(v1), None, Some(v2), None),
@@ -179,11 +183,11 @@ async fn a_reconnect_returns_the_lease_of_the_open() {
         let mut client = WireClient::on_share(&node, "data").await;
         let guid = if v2 { 1 } else { 2 };
         let contexts = CreateContexts {
-            durable_request_v2: Some(persistent(0, guid)),
+            durable_request_v2: Some(persistent_context(0, guid)),
             lease: Some(lease),
             ..CreateContexts::default()
         };
-        let created = opened(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
+        let created = expect_created(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
         let granted = created.contexts.lease.expect("a lease");
         assert_eq!((granted.lease_key, granted.lease_state), (lease.lease_key, LeaseState::RWH));
         assert_eq!(granted.flags, lease.flags);
@@ -197,12 +201,12 @@ async fn a_reconnect_returns_the_lease_of_the_open() {
             query_on_disk_id: Some(QueryOnDiskId),
             ..CreateContexts::default()
         };
-        let found = opened(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
+        let found = expect_created(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
         assert_eq!(found.file_id.persistent, created.file_id.persistent);
         assert_eq!(found.contexts.lease, Some(granted));
         assert_eq!(found.contexts.query_on_disk_id, None);
         client.call(CloseRequest { file_id: found.file_id, ..Default::default() }).await;
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -211,16 +215,21 @@ async fn a_reconnect_returns_the_lease_of_the_open() {
 async fn a_flush_may_come_before_its_open_is_reclaimed() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let contexts =
-        CreateContexts { durable_request_v2: Some(persistent(0, 1)), ..CreateContexts::default() };
-    let kept = opened(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
-    let other = opened(&mut client, request("other", OplockLevel::NONE, Default::default())).await;
+    let contexts = CreateContexts {
+        durable_request_v2: Some(persistent_context(0, 1)),
+        ..CreateContexts::default()
+    };
+    let kept =
+        expect_created(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
+    let other =
+        expect_created(&mut client, request("other", OplockLevel::NONE, Default::default())).await;
     client = back(&node, client).await;
     let flush = |file_id| FlushRequest { file_id, ..Default::default() };
     assert_eq!(client.call(flush(kept)).await.0.status, NtStatus::SUCCESS);
     let contexts =
         CreateContexts { durable_reconnect_v2: Some(again(kept, 1)), ..CreateContexts::default() };
-    let found = opened(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
+    let found =
+        expect_created(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
     for (file_id, expected) in [
         (kept, NtStatus::SUCCESS),
         (found, NtStatus::SUCCESS),
@@ -241,7 +250,7 @@ async fn a_lease_of_version_2_needs_dialect_3_0() {
         (Dialect::SMB_2_1, true, None),
         (Dialect::SMB_3_0, true, Some(LeaseState::RH)),
     ] {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
         let lease = LeaseContext {
             lease_key: Guid([7; 16]),
@@ -250,11 +259,11 @@ async fn a_lease_of_version_2_needs_dialect_3_0() {
             v2: v2.then(LeaseV2::default),
         };
         let contexts = CreateContexts { lease: Some(lease), ..CreateContexts::default() };
-        let created = opened(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
+        let created = expect_created(&mut client, request("f", OplockLevel::LEASE, contexts)).await;
         assert_eq!(created.contexts.lease.map(|lease| lease.lease_state), expected, "{dialect}");
         let level = if expected.is_some() { OplockLevel::LEASE } else { OplockLevel::NONE };
         assert_eq!(created.oplock_level, level);
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -270,18 +279,18 @@ async fn a_reconnect_closes_no_other_open_of_the_application() {
         ..CreateContexts::default()
     };
     let mut client = WireClient::on_share(&node, "data").await;
-    let contexts = with(Some(persistent(0, 1)), None);
-    let first = opened(&mut client, request("f", OplockLevel::NONE, contexts)).await;
+    let contexts = with(Some(persistent_context(0, 1)), None);
+    let first = expect_created(&mut client, request("f", OplockLevel::NONE, contexts)).await;
     let mut client = back(&node, client).await;
     let mut other = WireClient::connect(&node);
     other.client_guid = Guid([0xC2; 16]);
     other.negotiate().await;
     assert_eq!(other.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
     assert_eq!(other.tree_connect("data").await, NtStatus::SUCCESS);
-    let contexts = with(Some(persistent(0, 2)), None);
-    let second = opened(&mut other, request("g", OplockLevel::NONE, contexts)).await;
+    let contexts = with(Some(persistent_context(0, 2)), None);
+    let second = expect_created(&mut other, request("g", OplockLevel::NONE, contexts)).await;
     let contexts = with(None, Some(again(first.file_id, 1)));
-    opened(&mut client, request("g", OplockLevel::NONE, contexts)).await;
+    expect_created(&mut client, request("g", OplockLevel::NONE, contexts)).await;
     let write = WriteRequest { file_id: second.file_id, data: "x".into(), ..Default::default() };
     assert_eq!(other.call(write).await.0.status, NtStatus::SUCCESS);
 }
@@ -289,17 +298,17 @@ async fn a_reconnect_closes_no_other_open_of_the_application() {
 /// A storage on which no sync ends before `written` is raised.
 #[derive(Default)]
 struct SlowDisk {
-    world: Immediate,
-    written: Arc<Signal>,
+    world: ImmediateEnvironment,
+    written: Arc<OnceSignal>,
 }
 
-impl World for SlowDisk {
+impl StorageEnvironment for SlowDisk {
     fn now(&self) -> FileTime {
         self.world.now()
     }
 
-    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
-        if !matches!(operation.operation, Operation::Sync { .. }) {
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        if !matches!(operation.operation, StorageOperation::Sync { .. }) {
             return self.world.submit(operation, apply);
         }
         let written = Arc::clone(&self.written);
@@ -311,8 +320,8 @@ impl World for SlowDisk {
 }
 
 /// Writes to a new file on a share whose writes are not stable, through a durable open.
-async fn unsynced(disk: Arc<dyn World>) -> (Arc<Node>, WireClient, FileId) {
-    let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::in_world(VolumeId(1), 1 << 30, disk));
+async fn with_unsynced_write(disk: Arc<dyn StorageEnvironment>) -> (Arc<Node>, WireClient, FileId) {
+    let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, disk));
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let settings =
         ShareSettings { name: "fast".to_owned(), volume: VolumeId(1), ..ShareSettings::default() };
@@ -320,7 +329,8 @@ async fn unsynced(disk: Arc<dyn World>) -> (Arc<Node>, WireClient, FileId) {
     let mut client = WireClient::on_share(&node, "fast").await;
     let durable_request = Some(DurableHandleRequest);
     let contexts = CreateContexts { durable_request, ..CreateContexts::default() };
-    let file_id = opened(&mut client, request("f", OplockLevel::BATCH, contexts)).await.file_id;
+    let file_id =
+        expect_created(&mut client, request("f", OplockLevel::BATCH, contexts)).await.file_id;
     let write = WriteRequest { file_id, data: "x".into(), ..Default::default() };
     assert_eq!(client.call(write).await.0.status, NtStatus::SUCCESS);
     (node, client, file_id)
@@ -334,27 +344,27 @@ async fn reconnected(node: Arc<Node>, previous: SessionId, file_id: FileId) -> F
     assert_eq!(client.tree_connect("fast").await, NtStatus::SUCCESS);
     let durable_reconnect = Some(DurableHandleReconnect { file_id });
     let contexts = CreateContexts { durable_reconnect, ..CreateContexts::default() };
-    opened(&mut client, request("f", OplockLevel::BATCH, contexts)).await.file_id
+    expect_created(&mut client, request("f", OplockLevel::BATCH, contexts)).await.file_id
 }
 
 /// A storage that does not answer the first syncs.
 #[derive(Default)]
-struct Unreachable {
-    world: Immediate,
+struct UnreachableStorage {
+    world: ImmediateEnvironment,
     syncs: AtomicUsize,
 }
 
-impl World for Unreachable {
+impl StorageEnvironment for UnreachableStorage {
     fn now(&self) -> FileTime {
         self.world.now()
     }
 
-    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         self.world.submit(operation, apply)
     }
 
-    fn fault(&self, operation: &Submitted) -> Option<VfsError> {
-        let is_sync = matches!(operation.operation, Operation::Sync { .. });
+    fn fault(&self, operation: &SubmittedOperation) -> Option<VfsError> {
+        let is_sync = matches!(operation.operation, StorageOperation::Sync { .. });
         let is_lost = is_sync && self.syncs.fetch_add(1, Ordering::Relaxed) < 3;
         is_lost.then_some(VfsError::Unavailable)
     }
@@ -362,10 +372,10 @@ impl World for Unreachable {
 
 #[tokio::test]
 async fn a_durable_open_outlives_a_storage_that_does_not_answer_for_a_moment() {
-    let disk = Arc::<Unreachable>::default();
-    let (node, first, file_id) = unsynced(disk.clone()).await;
+    let disk = Arc::<UnreachableStorage>::default();
+    let (node, first, file_id) = with_unsynced_write(disk.clone()).await;
     let previous = first.session;
-    first.hang_up().await;
+    first.disconnect().await;
     let again = reconnected(node, previous, file_id).await;
     assert_eq!(again.persistent, file_id.persistent);
     assert!(disk.syncs.load(Ordering::Relaxed) > 3, "the data was synced in the end");
@@ -377,13 +387,13 @@ async fn a_durable_open_outlives_a_storage_that_does_not_answer_for_a_moment() {
 async fn a_reconnect_waits_until_the_old_session_has_synced_its_data() {
     for names_session in [true, false] {
         let disk = Arc::<SlowDisk>::default();
-        let (node, first, file_id) = unsynced(disk.clone()).await;
+        let (node, first, file_id) = with_unsynced_write(disk.clone()).await;
         let previous = if names_session { first.session } else { SessionId(0) };
-        first.hang_up().await;
+        first.disconnect().await;
 
         let back = tokio::spawn(reconnected(node, previous, file_id));
         for _ in 0..4 {
-            testing::move_clocks(Duration::from_secs(5));
+            testing::advance_clocks(Duration::from_secs(5));
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
         assert!(!back.is_finished(), "it has to wait");

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, Place};
-use holdfast_cluster::command::{Durability, OpenTerms};
+use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::command::{OpenDurability, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::outcome::{Duty, DutyKind};
 use holdfast_node::Node;
-use holdfast_node::duties::{decide_intent, run, step};
+use holdfast_node::duties::{resolution_of_intent, run, step};
 use holdfast_node::ports::Cluster;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
-use holdfast_node::testing::LocalCluster;
+use holdfast_node::testing::SingleNodeCluster;
 use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::CompletionFilter;
@@ -26,7 +26,7 @@ use holdfast_vfs::memory::MemoryVolume;
 use crate::wire_client::WireClient;
 
 /// A node with the duty to delete the file `f`, and the client that has closed that file.
-async fn deleting() -> (Arc<Node>, Arc<LocalCluster>, Duty, WireClient) {
+async fn node_with_deletion_duty() -> (Arc<Node>, Arc<SingleNodeCluster>, Duty, WireClient) {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let mut client = WireClient::on_share(&node, "data").await;
@@ -54,16 +54,16 @@ async fn deleting() -> (Arc<Node>, Arc<LocalCluster>, Duty, WireClient) {
 
 #[tokio::test]
 async fn a_deletion_is_done_if_its_directory_is_gone() {
-    let (node, _, mut duty, _client) = deleting().await;
-    let DutyKind::Delete { place, .. } = &mut duty.kind else { panic!("{duty:?}") };
-    place.path = "gone/f".to_owned();
+    let (node, _, mut duty, _client) = node_with_deletion_duty().await;
+    let DutyKind::Delete { location, .. } = &mut duty.kind else { panic!("{duty:?}") };
+    location.path = "gone/f".to_owned();
     assert_eq!(step(&node, &duty).await, Ok(()));
 }
 
 #[tokio::test]
 async fn an_interrupted_create_fails_if_its_directory_is_gone() {
-    let (node, cluster, duty, _client) = deleting().await;
-    let DutyKind::Delete { place, .. } = duty.kind else { panic!("{duty:?}") };
+    let (node, cluster, duty, _client) = node_with_deletion_duty().await;
+    let DutyKind::Delete { location, .. } = duty.kind else { panic!("{duty:?}") };
     let state = cluster.state();
     let (session, record) = state.sessions().next().expect("a session");
     let terms = OpenTerms {
@@ -78,7 +78,7 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
         create_options_raw: CreateOptions::NONE,
         create_options: CreateOptions::NONE,
         file_attributes: FileAttributes::NORMAL,
-        durability: Durability::None,
+        durability: OpenDurability::None,
         create_guid: None,
         replay: false,
         lease: None,
@@ -87,21 +87,21 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
         continuously_available: true,
         app_instance: None,
         may_read: true,
-        linked: false,
+        has_hard_links: false,
     };
-    let place = Place { path: "gone/new".to_owned(), ..place };
+    let location = FileLocation { path: "gone/new".to_owned(), ..location };
     let begun =
-        cluster.apply(Command::BeginCreate { terms, place, target: None, directory: false });
+        cluster.apply(Command::BeginCreate { terms, location, target: None, directory: false });
     let Outcome::Intent { intent, .. } = begun else { panic!("{begun:?}") };
     assert_eq!(
-        decide_intent(&node, intent).await,
+        resolution_of_intent(&node, intent).await,
         Ok(Some(Command::FailCreate { intent, untouched: false }))
     );
 }
 
 #[tokio::test]
 async fn an_ended_incarnation_leaves_its_duty_to_another_node() {
-    let (node, cluster, duty, _client) = deleting().await;
+    let (node, cluster, duty, _client) = node_with_deletion_duty().await;
     cluster.set_ended();
     let ran = tokio::time::timeout(Duration::from_secs(5), run(&node, &duty)).await;
     assert_eq!(ran, Ok(Ok(())));

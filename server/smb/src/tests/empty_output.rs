@@ -10,14 +10,14 @@ use holdfast_proto::msg::{CloseRequest, FileId, QueryInfoRequest, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::CompletionFilter;
 
-use crate::tests::{node, open};
+use crate::tests::{node, open_request};
 use crate::wire_client::WireClient;
 
 /// StructureSize 9, OutputBufferOffset 72, OutputBufferLength 0.
 const EMPTY_OUTPUT: [u8; 8] = [9, 0, 72, 0, 0, 0, 0, 0];
 
 async fn open_root(client: &mut WireClient) -> FileId {
-    let (header, response) = client.call(open("")).await;
+    let (header, response) = client.call(open_request("")).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     created.file_id
 }

@@ -29,8 +29,8 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::tests::info::rename;
-use crate::tests::open;
+use crate::tests::file_info::rename_request;
+use crate::tests::open_request;
 use crate::wire_client::WireClient;
 
 /// Connects a client to a share. `follow_links` is set if the server follows links there.
@@ -49,22 +49,25 @@ async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {
     WireClient::on_share(&node, "tree").await
 }
 
-async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
+async fn try_open_shared(
+    client: &mut WireClient,
+    request: CreateRequest,
+) -> Result<FileId, NtStatus> {
     match client.call(CreateRequest { share_access: ShareAccess(7), ..request }).await {
         (_, Response::Create(created)) => Ok(created.file_id),
         (header, _) => Err(header.status),
     }
 }
 
-async fn close(client: &mut WireClient, file_id: FileId) -> NtStatus {
+async fn try_close(client: &mut WireClient, file_id: FileId) -> NtStatus {
     client.call(CloseRequest { file_id, ..Default::default() }).await.0.status
 }
 
 async fn read(client: &mut WireClient, name: &str) -> Result<Vec<u8>, NtStatus> {
-    let file_id = create(client, open(name)).await?;
+    let file_id = try_open_shared(client, open_request(name)).await?;
     let request = ReadRequest { file_id, length: 100, ..Default::default() };
     let answer = client.call(request).await;
-    assert_eq!(close(client, file_id).await, NtStatus::SUCCESS);
+    assert_eq!(try_close(client, file_id).await, NtStatus::SUCCESS);
     match answer {
         (_, Response::Read(read)) => Ok(read.data.to_vec()),
         (header, _) => Err(header.status),
@@ -76,17 +79,18 @@ async fn delete(client: &mut WireClient, name: &str, options: CreateOptions) -> 
     let request = CreateRequest {
         desired_access: AccessMask::DELETE | AccessMask::READ_ATTRIBUTES,
         create_options: CreateOptions::DELETE_ON_CLOSE | options,
-        ..open(name)
+        ..open_request(name)
     };
-    match create(client, request).await {
-        Ok(file_id) => close(client, file_id).await,
+    match try_open_shared(client, request).await {
+        Ok(file_id) => try_close(client, file_id).await,
         Err(status) => status,
     }
 }
 
 async fn list(client: &mut WireClient, dir: &str) -> BTreeMap<String, DirectoryEntry> {
-    let request = CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open(dir) };
-    let file_id = create(client, request).await.expect("a directory");
+    let request =
+        CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open_request(dir) };
+    let file_id = try_open_shared(client, request).await.expect("a directory");
     let request = QueryDirectoryRequest {
         file_information_class: FileInformationClass::ID_BOTH_DIRECTORY.0,
         file_id,
@@ -95,7 +99,7 @@ async fn list(client: &mut WireClient, dir: &str) -> BTreeMap<String, DirectoryE
         ..Default::default()
     };
     let Response::QueryDirectory(told) = client.call(request).await.1 else { panic!("no listing") };
-    assert_eq!(close(client, file_id).await, NtStatus::SUCCESS);
+    assert_eq!(try_close(client, file_id).await, NtStatus::SUCCESS);
     let entries = decode_listing(DirectoryClass::IdBoth, &told.output).expect("a listing");
     let is_name = |entry: &DirectoryEntry| !matches!(entry.name.as_str(), "." | "..");
     entries.into_iter().filter(is_name).map(|entry| (entry.name.clone(), entry)).collect()
@@ -119,11 +123,11 @@ async fn names_of_other_character_sets_lead_back_to_their_files() {
     );
     let below = "latin\\\u{effc}ber\\\u{efdf}";
     assert_eq!(read(&mut client, below).await.as_deref(), Ok(&b"below"[..]));
-    let moved = CreateRequest { desired_access: AccessMask::FILE_ALL, ..open(below) };
-    let file_id = create(&mut client, moved).await.expect("the file");
-    let renamed = client.call(rename(file_id, "latin\\\u{efe9}t\u{efe9}", false)).await;
+    let moved = CreateRequest { desired_access: AccessMask::FILE_ALL, ..open_request(below) };
+    let file_id = try_open_shared(&mut client, moved).await.expect("the file");
+    let renamed = client.call(rename_request(file_id, "latin\\\u{efe9}t\u{efe9}", false)).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
-    close(&mut client, file_id).await;
+    try_close(&mut client, file_id).await;
     assert_eq!(fs::read(raw(b"\xe9t\xe9")).expect("the file"), b"below");
     for name in ["\u{efe9}t\u{efe9}", "Gesch\u{efe4}ft.txt", "\u{effc}ber", ""] {
         let path = format!("latin\\{name}");
@@ -149,11 +153,14 @@ async fn sockets_and_pipes_are_shown_and_never_opened() {
     for name in ["pipe", "socket"] {
         assert_eq!(list(&mut client, "").await[name].attributes, FileAttributes::NORMAL);
         assert_eq!(read(&mut client, name).await, Err(NtStatus::ACCESS_DENIED));
-        let new = CreateRequest { create_disposition: CreateDisposition::CREATE, ..open(name) };
-        assert_eq!(create(&mut client, new).await, Err(NtStatus::OBJECT_NAME_COLLISION));
-        let over =
-            CreateRequest { create_disposition: CreateDisposition::OVERWRITE_IF, ..open(name) };
-        assert_eq!(create(&mut client, over).await, Err(NtStatus::ACCESS_DENIED));
+        let new =
+            CreateRequest { create_disposition: CreateDisposition::CREATE, ..open_request(name) };
+        assert_eq!(try_open_shared(&mut client, new).await, Err(NtStatus::OBJECT_NAME_COLLISION));
+        let over = CreateRequest {
+            create_disposition: CreateDisposition::OVERWRITE_IF,
+            ..open_request(name)
+        };
+        assert_eq!(try_open_shared(&mut client, over).await, Err(NtStatus::ACCESS_DENIED));
         assert_eq!(delete(&mut client, name, CreateOptions::NONE).await, NtStatus::SUCCESS);
         assert!(!dir.join(name).exists());
     }
@@ -195,20 +202,22 @@ async fn links_within_the_share_are_followed_for_clients() {
     }
     assert_eq!(list(&mut client, r"dir\root").await.len(), 5);
     // Windows opens the link itself before it enters the directory.
-    let itself =
-        CreateRequest { create_options: CreateOptions::OPEN_REPARSE_POINT, ..open("folder") };
+    let itself = CreateRequest {
+        create_options: CreateOptions::OPEN_REPARSE_POINT,
+        ..open_request("folder")
+    };
     let Response::Create(opened) = client.call(itself).await.1 else { panic!("no link") };
     let link_to_dir = FileAttributes::DIRECTORY | FileAttributes::REPARSE_POINT;
     assert_eq!(opened.file_attributes, link_to_dir);
-    close(&mut client, opened.file_id).await;
+    try_close(&mut client, opened.file_id).await;
     // A file that is created below a link is created in the link's target.
     let new = CreateRequest {
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::CREATE,
-        ..open(r"folder\new")
+        ..open_request(r"folder\new")
     };
-    let file_id = create(&mut client, new).await.expect("a new file");
-    let renamed = client.call(rename(file_id, r"absolute\moved", false)).await;
+    let file_id = try_open_shared(&mut client, new).await.expect("a new file");
+    let renamed = client.call(rename_request(file_id, r"absolute\moved", false)).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
     assert!(share.join("dir/moved").exists());
     // Deleting a link leaves its target.
@@ -232,9 +241,9 @@ async fn links_made_by_clients_are_resolved_by_clients() {
     let new = CreateRequest {
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::CREATE,
-        ..open(r"dir\made")
+        ..open_request(r"dir\made")
     };
-    let file_id = create(&mut client, new).await.expect("a new file");
+    let file_id = try_open_shared(&mut client, new).await.expect("a new file");
     let name = "file".to_owned();
     let link = SymbolicLink { substitute_name: name.clone(), print_name: name, relative: true };
     let set = IoctlRequest {
@@ -245,9 +254,9 @@ async fn links_made_by_clients_are_resolved_by_clients() {
         ..Default::default()
     };
     assert_eq!(client.call(set).await.0.status, NtStatus::SUCCESS);
-    assert_eq!(close(&mut client, file_id).await, NtStatus::SUCCESS);
+    assert_eq!(try_close(&mut client, file_id).await, NtStatus::SUCCESS);
     for name in [r"dir\made", r"folder\made"] {
-        let (header, response) = client.call(open(name)).await;
+        let (header, response) = client.call(open_request(name)).await;
         assert_eq!(header.status, NtStatus::STOPPED_ON_SYMLINK);
         let Response::Error(error) = response else { panic!("{response:?}") };
         let told = SymlinkError::decode(error.error_data()).expect("a link");

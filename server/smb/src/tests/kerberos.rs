@@ -15,11 +15,13 @@ use holdfast_cluster::command::{Command, DomainSettings, NtlmRule, UserSettings}
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
 use holdfast_node::Node;
-use holdfast_node::auth::{Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep};
+use holdfast_node::auth::{
+    AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
+};
 use holdfast_node::limits;
 use holdfast_node::ports::{Clock, Cluster};
 use holdfast_node::testing;
-use holdfast_node::testing::{LocalCluster, LogCapture, PASSWORD, StillClock, USER};
+use holdfast_node::testing::{LogCapture, ManualClock, PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::auth::spnego::{Mechanism, NegTokenInit};
@@ -31,8 +33,8 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, EchoRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId, Sid};
 use tracing::level_filters::LevelFilter;
 
-use crate::tests::admission::accept_unsigned;
-use crate::tests::{node, open};
+use crate::tests::logon_and_unix_rights::accept_unsigned;
+use crate::tests::{node, open_request};
 use crate::wire_client::{SESSION_KEY, WireClient};
 
 /// The data that a Samba domain controller has sent for the user `HF\alice`.
@@ -60,15 +62,15 @@ struct MockKerberos {
 }
 
 /// The authenticator with this name of at most 16 bytes.
-fn authenticator(name: &str) -> Authenticator {
+fn authenticator(name: &str) -> AuthenticatorId {
     let digest = format!("{name:16}").into_bytes().try_into().expect("a short name");
-    Authenticator { time: StillClock.wall().as_secs(), digest }
+    AuthenticatorId { time: ManualClock.wall().as_secs(), digest }
 }
 
 #[derive(Debug)]
 struct NoSignatures;
 
-impl Signatures for NoSignatures {
+impl TicketSigner for NoSignatures {
     fn sign(&mut self, _: &[u8]) -> Option<Vec<u8>> {
         None
     }
@@ -79,8 +81,8 @@ impl Signatures for NoSignatures {
 }
 
 #[async_trait]
-impl Kerberos for MockKerberos {
-    fn trouble(&self) -> Option<String> {
+impl KerberosVerifier for MockKerberos {
+    fn unavailable_reason(&self) -> Option<String> {
         None
     }
 
@@ -98,41 +100,41 @@ impl Kerberos for MockKerberos {
             Some("alice-of-another-domain") => Some(pac((ALICE.0, 7))),
             _ => None,
         };
-        let ticket = Ticket {
+        let ticket = KerberosTicket {
             client: client.to_owned(),
             session_key: SessionKey::from_bytes(&[SESSION_KEY; 2].concat()).expect("32 bytes"),
             pac,
-            ends: StillClock.wall() + Duration::from_secs(lifetime),
+            expires_at: ManualClock.wall() + Duration::from_secs(lifetime),
             reply: b"mutual".to_vec(),
-            signatures: Box::new(NoSignatures),
+            signer: Box::new(NoSignatures),
         };
         Ok(TicketStep::Verified(authenticator, ticket))
     }
 }
 
-fn join(cluster: &LocalCluster, settings: DomainSettings) {
+fn join_domain(cluster: &SingleNodeCluster, settings: DomainSettings) {
     let settings = Some(DomainSettings { realm: "HF.TEST".to_owned(), ..settings });
     assert_eq!(cluster.apply(Command::SetDomain { settings }), Outcome::Done);
 }
 
 /// A node whose cluster is a member of a domain.
-fn member(settings: DomainSettings) -> (Arc<Node>, Arc<LocalCluster>) {
+fn domain_member(settings: DomainSettings) -> (Arc<Node>, Arc<SingleNodeCluster>) {
     let (node, cluster) = node();
     node.set_kerberos(Arc::new(MockKerberos::default()));
-    join(&cluster, settings);
+    join_domain(&cluster, settings);
     (node, cluster)
 }
 
 async fn log_on(node: &Arc<Node>, ticket: &str) -> (WireClient, NtStatus) {
     let mut client = WireClient::connect(node);
     client.negotiate().await;
-    let status = client.show_ticket(ticket.as_bytes(), SessionId(0)).await;
+    let status = client.log_on_with_ticket(ticket.as_bytes(), SessionId(0)).await;
     (client, status)
 }
 
 #[tokio::test]
 async fn a_ticket_opens_a_session_until_it_expires() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let (mut client, status) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(status, NtStatus::SUCCESS);
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
@@ -142,35 +144,41 @@ async fn a_ticket_opens_a_session_until_it_expires() {
     let sid = session.domain_sid.clone().expect("a SID");
     assert_eq!(sid.to_string(), "S-1-5-21-1813857256-1820834383-704662122-1103");
     assert_eq!(state.domain_user(&sid), Some(r"HF\alice"));
-    testing::move_clocks(Duration::from_secs(599));
+    testing::advance_clocks(Duration::from_secs(599));
     assert_eq!(client.call(EchoRequest).await.0.status, NtStatus::SUCCESS);
-    assert!(matches!(client.call(open("f")).await.0.status, NtStatus::OBJECT_NAME_NOT_FOUND));
-    testing::move_clocks(Duration::from_secs(1));
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
+    assert!(matches!(
+        client.call(open_request("f")).await.0.status,
+        NtStatus::OBJECT_NAME_NOT_FOUND
+    ));
+    testing::advance_clocks(Duration::from_secs(1));
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
     let session = client.session;
-    assert_eq!(client.show_ticket(b"alice@HF.TEST 600", SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(
+        client.log_on_with_ticket(b"alice@HF.TEST 600", SessionId(0)).await,
+        NtStatus::SUCCESS
+    );
     assert_eq!(client.session, session);
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::OBJECT_NAME_NOT_FOUND);
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::OBJECT_NAME_NOT_FOUND);
     // Another user with a valid ticket ends the session instead of taking it over.
-    let other = client.show_ticket(b"bob@HF.TEST 600", SessionId(0)).await;
+    let other = client.log_on_with_ticket(b"bob@HF.TEST 600", SessionId(0)).await;
     assert_eq!(other, NtStatus::ACCESS_DENIED);
     assert!(node.sessions.is_empty());
 }
 
 #[tokio::test]
 async fn a_session_expires_when_the_cluster_leaves_the_domain() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let (mut client, _) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
     cluster.apply(Command::SetDomain { settings: None });
-    testing::move_clocks(Duration::from_secs(1));
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
+    testing::advance_clocks(Duration::from_secs(1));
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
 }
 
 /// The cluster has a user `alice` of its own, and another domain has a user with the same last part of the SID.
 #[tokio::test]
 async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let (mut client, _) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
     let flags = DurableHandleFlags::PERSISTENT;
@@ -180,7 +188,7 @@ async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { durable_request_v2: Some(durable), ..Default::default() },
-        ..open("f")
+        ..open_request("f")
     };
     let (_, response) = client.call(request.clone()).await;
     let Response::Create(created) = response else { panic!("{response:?}") };
@@ -194,10 +202,10 @@ async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
     let mut stranger = WireClient::connect(&node);
     stranger.negotiate().await;
     let ticket = b"alice-of-another-domain@OTHER 600";
-    assert_eq!(stranger.show_ticket(ticket, client.session).await, NtStatus::SUCCESS);
+    assert_eq!(stranger.log_on_with_ticket(ticket, client.session).await, NtStatus::SUCCESS);
     assert!(cluster.state().session(client.session).is_some(), "no other user ends the session");
 
-    client.hang_up().await;
+    client.disconnect().await;
     while node.sessions.len() > 2 {
         tokio::task::yield_now().await;
     }
@@ -211,8 +219,8 @@ async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
 }
 
 /// Presents tickets at the same time, because a refusal is delayed. Each has its cause in the log.
-async fn are_refused(node: &Arc<Node>, tickets: &[(&str, &str)]) {
-    let log = LogCapture::begin(LevelFilter::INFO);
+async fn assert_refused(node: &Arc<Node>, tickets: &[(&str, &str)]) {
+    let log = LogCapture::start(LevelFilter::INFO);
     let refused = join_all(tickets.iter().map(|(ticket, _)| log_on(node, ticket))).await;
     for ((ticket, cause), (_, status)) in tickets.iter().zip(refused) {
         assert_eq!(status, NtStatus::LOGON_FAILURE, "{ticket}");
@@ -222,20 +230,20 @@ async fn are_refused(node: &Arc<Node>, tickets: &[(&str, &str)]) {
 
 #[tokio::test]
 async fn each_refused_ticket_has_its_cause_in_the_log() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let without_sid = ("jane@HF.TEST 600", "jane@HF.TEST does not say which SID the user has");
     let tickets =
         [("Clock skew too great", "Clock skew too great"), ("Ticket expired", "Ticket expired")];
-    are_refused(&node, &[tickets[0], tickets[1], without_sid]).await;
-    join(&cluster, DomainSettings { maps_names: true, ..DomainSettings::default() });
+    assert_refused(&node, &[tickets[0], tickets[1], without_sid]).await;
+    join_domain(&cluster, DomainSettings { maps_names: true, ..DomainSettings::default() });
     let unknown = ("jane@HF.TEST 600", "no enabled user with the name of jane@HF.TEST");
     let foreign = ("alicia@OTHER 600", "alicia@OTHER is of another realm");
-    are_refused(&node, &[unknown, foreign]).await;
+    assert_refused(&node, &[unknown, foreign]).await;
 }
 
 #[tokio::test]
 async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let nt_hash = *NtHash::of_password("other").expose();
     let name = "carol".to_owned();
     let settings = UserSettings { name, nt_hash, disabled: true, ..UserSettings::default() };
@@ -247,7 +255,7 @@ async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
         ("jane@hf.test", "error=NTLM is switched off for users of the domain"),
         ("alice@HF", "error=the password is not that of the cluster's user of this name, and NTLM"),
     ];
-    let log = LogCapture::begin(LevelFilter::INFO);
+    let log = LogCapture::start(LevelFilter::INFO);
     let attempt = async |user| {
         let mut client = WireClient::connect(&node);
         client.negotiate().await;
@@ -263,10 +271,13 @@ async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
 /// An attacker who presents an intercepted ticket before its owner does lacks the ticket's session key.
 #[tokio::test]
 async fn a_copied_ticket_is_of_no_use_without_its_key() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     accept_unsigned(&cluster, "data");
     let mut client = WireClient::negotiated(&node, Dialect::SMB_2_1).await;
-    assert_eq!(client.show_ticket(b"alice@HF.TEST 600", SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(
+        client.log_on_with_ticket(b"alice@HF.TEST 600", SessionId(0)).await,
+        NtStatus::SUCCESS
+    );
     client.signs = false;
     assert_eq!(client.tree_connect("data").await, NtStatus::ACCESS_DENIED);
     client.signs = true;
@@ -275,7 +286,8 @@ async fn a_copied_ticket_is_of_no_use_without_its_key() {
 
 #[tokio::test]
 async fn users_of_a_realm_without_sids_are_those_of_the_cluster() {
-    let (node, cluster) = member(DomainSettings { maps_names: true, ..DomainSettings::default() });
+    let (node, cluster) =
+        domain_member(DomainSettings { maps_names: true, ..DomainSettings::default() });
     let settings = UserSettings {
         name: "Jane".to_owned(),
         nt_hash: *NtHash::of_password("other").expose(),
@@ -291,7 +303,7 @@ async fn users_of_a_realm_without_sids_are_those_of_the_cluster() {
 
 #[tokio::test]
 async fn tokens_of_users_in_many_groups_are_accepted_up_to_a_limit() {
-    let (node, _) = member(DomainSettings::default());
+    let (node, _) = domain_member(DomainSettings::default());
     let padded = |length| format!("{:length$}", "alice@HF.TEST 600");
     let (_, status) = log_on(&node, &padded(limits::KERBEROS_TOKEN_MAX)).await;
     assert_eq!(status, NtStatus::SUCCESS);
@@ -310,13 +322,13 @@ async fn only_mechanisms_that_work_are_offered() {
         all.map(|mechanism| init.mech_types.contains(&mechanism))
     };
     assert_eq!(told().await, [false, false, true]);
-    join(&cluster, DomainSettings::default());
+    join_domain(&cluster, DomainSettings::default());
     assert_eq!(told().await, [false, false, true], "this node has no library");
     node.set_kerberos(Arc::new(MockKerberos::default()));
     assert_eq!(told().await, [true, true, true]);
-    join(&cluster, DomainSettings { ntlm: NtlmRule::Nobody, ..DomainSettings::default() });
+    join_domain(&cluster, DomainSettings { ntlm: NtlmRule::Nobody, ..DomainSettings::default() });
     assert_eq!(told().await, [true, true, false]);
-    let log = LogCapture::begin(LevelFilter::INFO);
+    let log = LogCapture::start(LevelFilter::INFO);
     let mut client = WireClient::connect(&node);
     client.negotiate().await;
     let status = client.try_log_on(USER, PASSWORD, SessionId(0)).await;

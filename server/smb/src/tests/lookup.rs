@@ -13,34 +13,36 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, ShareAccess, VolumeId,
 };
 use holdfast_vfs::Vfs;
-use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
+use holdfast_vfs::memory::{
+    ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, SubmittedOperation,
+};
 use parking_lot::Mutex;
 
+use super::alternative_names::names;
 use super::breaks::leased;
-use super::compound::{chain, read_attributes};
-use super::info::{open_with, rename};
-use super::naming::names;
-use super::{open, open_file};
+use super::compound::{read_attributes, send_related};
+use super::file_info::{open_with, rename_request};
+use super::{open_file, open_request};
 use crate::wire_client::WireClient;
 
 /// A storage that counts its operations.
 #[derive(Default)]
 struct CountingStorage {
-    world: Immediate,
+    world: ImmediateEnvironment,
     operations: AtomicUsize,
     /// Runs after the next operation was applied, and before its issuer gets the result.
-    interlude: Mutex<Option<BoxFuture<'static, ()>>>,
+    after_next_operation: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
-impl World for CountingStorage {
+impl StorageEnvironment for CountingStorage {
     fn now(&self) -> FileTime {
         self.world.now()
     }
 
-    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         self.operations.fetch_add(1, Ordering::Relaxed);
         let applied = self.world.submit(operation, apply);
-        let interlude = self.interlude.lock().take();
+        let interlude = self.after_next_operation.lock().take();
         Box::pin(async move {
             applied.await;
             if let Some(interlude) = interlude {
@@ -54,7 +56,7 @@ impl World for CountingStorage {
 async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
     let storage = Arc::new(CountingStorage::default());
     let volume: Arc<dyn Vfs> =
-        Arc::new(MemoryVolume::in_world(VolumeId(1), 1 << 30, storage.clone()));
+        Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone()));
     let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let reader = WireClient::on_share(&node, "data").await;
     let mut holder = WireClient::on_share(&node, "data").await;
@@ -67,12 +69,12 @@ async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
 async fn the_lookup_of_the_name_answers_queries_for_attributes() {
     let (storage, mut reader, _holder) = set_up().await;
     let mut requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
-    assert_eq!(chain(&mut reader, requests.clone()).await, [NtStatus::SUCCESS; 3]);
+    assert_eq!(send_related(&mut reader, requests.clone()).await, [NtStatus::SUCCESS; 3]);
     assert_eq!(storage.operations.swap(0, Ordering::Relaxed), 1);
 
     let Request::QueryInfo(query) = &mut requests[1] else { panic!("no query") };
     query.file_info_class = FileInformationClass::STREAM.0;
-    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert_eq!(send_related(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
     assert!(storage.operations.load(Ordering::Relaxed) > 1, "streams are not in the entry");
 }
 
@@ -80,12 +82,12 @@ async fn the_lookup_of_the_name_answers_queries_for_attributes() {
 async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
     let (storage, mut reader, mut holder) = set_up().await;
     let counter = Arc::clone(&storage);
-    *storage.interlude.lock() = Some(Box::pin(async move {
+    *storage.after_next_operation.lock() = Some(Box::pin(async move {
         open_file(&mut holder, "g").await;
         counter.operations.store(0, Ordering::Relaxed);
     }));
     let requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
-    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert_eq!(send_related(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
     assert!(storage.operations.load(Ordering::Relaxed) > 0, "the file was not looked at again");
 }
 
@@ -96,12 +98,12 @@ async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireC
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::CREATE,
         create_options: CreateOptions::DIRECTORY_FILE,
-        ..open("d")
+        ..open_request("d")
     };
     let (header, response) = mover.call(request).await;
     let Response::Create(directory) = response else { panic!("{:?}", header.status) };
-    *storage.interlude.lock() = Some(Box::pin(async move {
-        let (header, _) = mover.call(rename(directory.file_id, "moved", false)).await;
+    *storage.after_next_operation.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename_request(directory.file_id, "moved", false)).await;
         assert_eq!(header.status, NtStatus::SUCCESS);
         let close = CloseRequest { file_id: directory.file_id, ..Default::default() };
         assert_eq!(mover.call(close).await.0.status, NtStatus::SUCCESS);
@@ -112,7 +114,8 @@ async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireC
 async fn a_create_finds_no_path_if_its_directory_moves_after_the_lookup() {
     let (storage, mut client, mover) = set_up().await;
     move_directory_after_lookup(&storage, mover).await;
-    let request = CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open("d\\g") };
+    let request =
+        CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open_request("d\\g") };
     assert_eq!(client.call(request).await.0.status, NtStatus::OBJECT_PATH_NOT_FOUND);
 }
 
@@ -121,7 +124,7 @@ async fn a_rename_finds_no_path_if_its_destination_moves_after_the_lookup() {
     let (storage, mut client, mover) = set_up().await;
     let file_id = open_file(&mut client, "g").await;
     move_directory_after_lookup(&storage, mover).await;
-    let (header, _) = client.call(rename(file_id, "d\\g", false)).await;
+    let (header, _) = client.call(rename_request(file_id, "d\\g", false)).await;
     assert_eq!(header.status, NtStatus::OBJECT_PATH_NOT_FOUND);
 }
 
@@ -131,11 +134,11 @@ async fn a_rename_keeps_its_spelling_if_the_file_to_replace_moves_after_the_look
     let options = CreateOptions::NON_DIRECTORY_FILE;
     let source = open_with(&mut client, "g", AccessMask::DELETE, options).await;
     let target = open_with(&mut mover, "B", AccessMask::DELETE, options).await;
-    *storage.interlude.lock() = Some(Box::pin(async move {
-        let (header, _) = mover.call(rename(target, "moved", false)).await;
+    *storage.after_next_operation.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename_request(target, "moved", false)).await;
         assert_eq!(header.status, NtStatus::SUCCESS);
     }));
-    assert_eq!(client.call(rename(source, "b", true)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(rename_request(source, "b", true)).await.0.status, NtStatus::SUCCESS);
     assert_eq!(names(&mut client, "b").await, ["b"]);
 }
 
@@ -144,7 +147,7 @@ async fn a_lease_key_is_not_refused_for_a_file_that_was_created_with_it_after_th
     let (storage, mut client, mut other) = set_up().await;
     let request = leased("g", LeaseState::READ, true);
     let first = request.clone();
-    *storage.interlude.lock() = Some(Box::pin(async move {
+    *storage.after_next_operation.lock() = Some(Box::pin(async move {
         assert_eq!(other.call(first).await.0.status, NtStatus::SUCCESS);
     }));
     assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);

@@ -2,76 +2,82 @@
 //! connects, protection.
 
 #[cfg(test)]
-pub mod absent;
+pub mod alternative_names;
 #[cfg(test)]
-pub mod admission;
-#[cfg(test)]
-pub mod application;
-#[cfg(test)]
-pub mod attribute;
+pub mod app_instance;
 #[cfg(test)]
 pub mod barrier;
-#[cfg(test)]
-pub mod bounds;
 mod break_delivery;
 #[cfg(test)]
 pub mod breaks;
 #[cfg(test)]
-pub mod channel;
+pub mod change_notify;
+#[cfg(test)]
+pub mod channel_sequence;
 #[cfg(test)]
 pub mod compound;
 #[cfg(test)]
-pub mod context;
+pub mod concurrent_io;
 #[cfg(test)]
-pub mod data;
+pub mod create;
 #[cfg(test)]
-pub mod descriptor;
+pub mod create_contexts;
+#[cfg(test)]
+pub mod descriptor_cache;
 #[cfg(test)]
 pub mod dialect;
 #[cfg(test)]
+pub mod directory_leases;
+#[cfg(test)]
 pub mod directory_rename;
+#[cfg(test)]
+pub mod disconnected_holder;
 #[cfg(test)]
 pub mod durable;
 mod duties;
 #[cfg(test)]
 pub mod empty_output;
 #[cfg(test)]
+pub mod extended_attributes;
+#[cfg(test)]
+pub mod file_info;
+#[cfg(test)]
+pub mod file_times;
+#[cfg(test)]
+pub mod hard_links;
+#[cfg(test)]
 pub mod host_tree;
 #[cfg(test)]
-pub mod hostile;
+pub mod hung_storage;
 #[cfg(test)]
-pub mod hung;
-#[cfg(test)]
-pub mod info;
+pub mod interrupted_create;
 #[cfg(test)]
 pub mod kerberos;
 #[cfg(test)]
-pub mod link;
+pub mod large_directories;
 #[cfg(test)]
-pub mod listing;
+pub mod logging;
 #[cfg(test)]
-pub mod log;
+pub mod logon_and_unix_rights;
 mod lookup;
 #[cfg(test)]
-pub mod many_names;
+pub mod malformed_input;
 #[cfg(test)]
-pub mod naming;
+pub mod message_limits;
 #[cfg(test)]
-pub mod notify;
+pub mod multichannel;
 #[cfg(test)]
-pub mod opening;
+pub mod pipelining;
 #[cfg(test)]
-pub mod order;
-#[cfg(test)]
-pub mod past;
+pub mod previous_versions;
 #[cfg(test)]
 pub mod protection;
 #[cfg(test)]
+pub mod refusal_statuses;
+#[cfg(test)]
 pub mod resilient;
 #[cfg(test)]
-pub mod rights;
-#[cfg(test)]
-pub mod sequence;
+pub mod security_descriptors;
 #[cfg(test)]
 pub mod session;
 mod session_end;
@@ -82,17 +88,11 @@ pub mod slow_storage;
 #[cfg(test)]
 pub mod sparse;
 #[cfg(test)]
-pub mod stable;
-#[cfg(test)]
-pub mod status;
+pub mod stable_writes;
 #[cfg(test)]
 pub mod storage_outage;
 #[cfg(test)]
 pub mod stream;
-#[cfg(test)]
-pub mod time;
-#[cfg(test)]
-pub mod unanswered;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ use bytes::Bytes;
 use holdfast_node::Node;
 use holdfast_node::ports::{Cluster, Vfs};
 use holdfast_node::testing;
-use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
+use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::Smb1Negotiate;
 use holdfast_proto::frame::smb1_negotiate::SMB_2_WILDCARD;
@@ -124,7 +124,7 @@ use holdfast_vfs::memory::MemoryVolume;
 
 use crate::wire_client::WireClient;
 
-pub(super) fn node() -> (Arc<Node>, Arc<LocalCluster>) {
+pub(super) fn node() -> (Arc<Node>, Arc<SingleNodeCluster>) {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
     testing::node(BTreeMap::from([(VolumeId(1), volume)]))
 }
@@ -135,19 +135,19 @@ pub(super) async fn open_file(client: &mut WireClient, name: &str) -> FileId {
         desired_access: AccessMask::FILE_ALL,
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::OPEN_IF,
-        ..open(name)
+        ..open_request(name)
     };
     let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     created.file_id
 }
 
-pub(super) fn lock(file_id: FileId, flags: LockFlags) -> LockRequest {
+pub(super) fn lock_request(file_id: FileId, flags: LockFlags) -> LockRequest {
     let locks = vec![LockElement { offset: 0, length: 10, flags }];
     LockRequest { lock_sequence_number: 0, lock_sequence_index: 0, file_id, locks }
 }
 
-pub(super) fn open(name: &str) -> CreateRequest {
+pub(super) fn open_request(name: &str) -> CreateRequest {
     CreateRequest {
         security_flags: 0,
         requested_oplock_level: OplockLevel::NONE,
@@ -198,7 +198,7 @@ async fn a_logon_is_in_the_log_and_ends_with_its_connection() {
 #[tokio::test]
 async fn a_wrong_password_is_refused_after_a_delay() {
     let (node, cluster) = node();
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     let attempt = async |user: &str, password: &str| {
         let mut client = WireClient::connect(&node);
         client.negotiate().await;
@@ -206,7 +206,7 @@ async fn a_wrong_password_is_refused_after_a_delay() {
     };
     let (wrong, unknown) = tokio::join!(attempt(USER, "Secret"), attempt("nobody", PASSWORD));
     assert_eq!((wrong, unknown), (NtStatus::LOGON_FAILURE, NtStatus::LOGON_FAILURE));
-    assert!(begun.elapsed() >= holdfast_node::limits::LOGON_DELAY);
+    assert!(started_at.elapsed() >= holdfast_node::limits::LOGON_DELAY);
     assert_eq!(cluster.state().sessions().count(), 0);
 }
 
@@ -249,7 +249,7 @@ async fn related_requests_inherit_the_open_or_its_failure() {
         close.session_id = SessionId(u64::MAX);
         close.form = create.form;
         let request = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
-        client.send(vec![(create, open(name).into()), (close, request.into())]).await;
+        client.send(vec![(create, open_request(name).into()), (close, request.into())]).await;
         let (first, _) = client.receive().await.unwrap();
         let (second, _) = client.receive().await.unwrap();
         assert_eq!((first.status, second.status), (expected, expected));
@@ -270,7 +270,7 @@ async fn a_client_can_bind_to_a_pipe() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "IPC$").await;
     client.encrypt = true;
-    let (_, response) = client.call(open("srvsvc")).await;
+    let (_, response) = client.call(open_request("srvsvc")).await;
     let Response::Create(created) = response else { panic!("{response:?}") };
     let file_id = created.file_id;
     let bind = Bind {
@@ -303,18 +303,18 @@ async fn a_waiting_lock_gets_an_interim_and_a_final_response() {
     let mut waiter = WireClient::on_share(&node, "data").await;
     let held = open_file(&mut holder, "f").await;
     let wanted = open_file(&mut waiter, "f").await;
-    let (header, _) = holder.call(lock(held, LockFlags::EXCLUSIVE_LOCK)).await;
+    let (header, _) = holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
 
     let header = waiter.header(Opcode::LOCK);
-    waiter.send(vec![(header, lock(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
+    waiter.send(vec![(header, lock_request(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
     let (interim, _) = waiter.receive().await.unwrap();
     assert_eq!((interim.status, interim.message_id), (NtStatus::PENDING, header.message_id));
     assert!(!interim.flags.contains(HeaderFlags::SIGNED) && interim.credits > 0);
     // Other requests are answered meanwhile.
     assert_eq!(waiter.call(EchoRequest).await.0.status, NtStatus::SUCCESS);
 
-    let (header, _) = holder.call(lock(held, LockFlags::UNLOCK)).await;
+    let (header, _) = holder.call(lock_request(held, LockFlags::UNLOCK)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
     let (last, _) = waiter.receive().await.unwrap();
     assert_eq!((last.status, last.credits), (NtStatus::SUCCESS, 0));
@@ -329,9 +329,9 @@ async fn a_waiting_lock_can_be_cancelled() {
     let mut waiter = WireClient::on_share(&node, "data").await;
     let held = open_file(&mut holder, "f").await;
     let wanted = open_file(&mut waiter, "f").await;
-    holder.call(lock(held, LockFlags::EXCLUSIVE_LOCK)).await;
+    holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
     let header = waiter.header(Opcode::LOCK);
-    waiter.send(vec![(header, lock(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
+    waiter.send(vec![(header, lock_request(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
     let (interim, _) = waiter.receive().await.unwrap();
     // CANCEL has the id of the interim response, and no message id of its own.
     let mut cancel = interim;
@@ -355,7 +355,7 @@ async fn a_compound_can_open_read_and_close_a_file() {
     let mut close = client.header(Opcode::CLOSE);
     read.flags |= HeaderFlags::RELATED_OPERATIONS;
     close.flags |= HeaderFlags::RELATED_OPERATIONS;
-    let request = CreateRequest { share_access: ShareAccess(7), ..open("f") };
+    let request = CreateRequest { share_access: ShareAccess(7), ..open_request("f") };
     let from = ReadRequest { file_id: FileId::ANY, length: 100, ..Default::default() };
     let last = CloseRequest { file_id: FileId::ANY, ..Default::default() };
     client.send(vec![(create, request.into()), (read, from.into()), (close, last.into())]).await;
@@ -383,7 +383,7 @@ async fn a_lost_connection_keeps_only_persistent_opens() {
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         contexts,
-        ..open("lasting")
+        ..open_request("lasting")
     };
     let (header, _) = client.call(request).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
@@ -394,7 +394,7 @@ async fn a_lost_connection_keeps_only_persistent_opens() {
         tokio::task::yield_now().await;
     }
     assert_eq!(cluster.state().open_count(), 1, "the persistent open waits for its client");
-    cluster.pass(Duration::from_secs(200));
+    cluster.advance_time(Duration::from_secs(200));
     assert_eq!(cluster.state().open_count(), 0, "but not for ever");
 }
 
@@ -404,7 +404,8 @@ async fn without_a_leader_connections_close_instead_of_refusing_requests() {
     let mut client = WireClient::on_share(&node, "data").await;
     let mut other = WireClient::on_share(&node, "data").await;
     cluster.set_leaderless(true);
-    let request = CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open("f") };
+    let request =
+        CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open_request("f") };
     assert!(client.try_call(request).await.is_none(), "the connection is closed");
     // The share may just have been added, and the password may just have been changed.
     let request = TreeConnectRequest { path: r"\\h\new".to_owned(), ..Default::default() };

@@ -42,7 +42,7 @@ async fn a_cluster_that_demands_encryption_gets_it_from_every_session() {
     assert_eq!(header.status, NtStatus::SUCCESS);
     // A client without a cipher is refused at once. An earlier session continues.
     let mut bare = WireClient::connect(&node);
-    let mut offer = WireClient::offer();
+    let mut offer = WireClient::negotiate_request();
     offer.contexts.encryption = None;
     bare.call(offer).await;
     assert_eq!(bare.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::ACCESS_DENIED);
@@ -73,7 +73,7 @@ async fn forged_requests_are_refused_or_close_the_connection() {
     let mut client = WireClient::connect(&node);
     client.negotiate().await;
     let header = client.header(Opcode::NEGOTIATE);
-    client.send(vec![(header, WireClient::offer().into())]).await;
+    client.send(vec![(header, WireClient::negotiate_request().into())]).await;
     assert!(client.receive().await.is_none());
     // TREE_CONNECT without a signature.
     let mut client = WireClient::logged_on(&node).await;
@@ -152,7 +152,7 @@ async fn a_negotiate_cannot_be_signed() {
     let mut client = WireClient::connect(&node);
     let mut header = client.header(Opcode::NEGOTIATE);
     header.flags |= HeaderFlags::SIGNED;
-    client.send(vec![(header, WireClient::offer().into())]).await;
+    client.send(vec![(header, WireClient::negotiate_request().into())]).await;
     assert_eq!(client.receive().await.unwrap().0.status, NtStatus::INVALID_PARAMETER);
 }
 

@@ -14,11 +14,11 @@ use holdfast_proto::msg::{CreateRequest, FileId, Response};
 use holdfast_proto::types::Dialect;
 use holdfast_proto::wire::Reader;
 
-use crate::tests::info::{encoded, set};
-use crate::tests::{lock, node, open, open_file};
+use crate::tests::file_info::{encoded, set_info_request};
+use crate::tests::{lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
-async fn ask(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus {
+async fn request_resiliency(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus {
     let request = IoctlRequest {
         ctl_code: CtlCode::LMR_REQUEST_RESILIENCY,
         file_id,
@@ -29,7 +29,11 @@ async fn ask(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus
     client.call(request).await.0.status
 }
 
-async fn query<T: Information>(client: &mut WireClient, file_id: FileId, class: Class) -> T {
+async fn query_file_info<T: Information>(
+    client: &mut WireClient,
+    file_id: FileId,
+    class: Class,
+) -> T {
     let request = QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: class.0,
@@ -49,30 +53,34 @@ async fn a_resilient_open_keeps_locks_position_and_mode_for_its_client() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let at = FilePositionInformation { current_byte_offset: 4096 };
-    client.call(set(file_id, Class::POSITION, encoded(&at))).await;
-    assert_eq!(ask(&mut client, file_id, 301_000).await, NtStatus::INVALID_PARAMETER);
-    assert_eq!(ask(&mut client, file_id, 20_000).await, NtStatus::SUCCESS);
+    client.call(set_info_request(file_id, Class::POSITION, encoded(&at))).await;
+    assert_eq!(
+        request_resiliency(&mut client, file_id, 301_000).await,
+        NtStatus::INVALID_PARAMETER
+    );
+    assert_eq!(request_resiliency(&mut client, file_id, 20_000).await, NtStatus::SUCCESS);
     let mode = FileModeInformation { mode: 2 };
-    client.call(set(file_id, Class::MODE, encoded(&mode))).await;
-    let exclusive = lock(file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
+    client.call(set_info_request(file_id, Class::MODE, encoded(&mode))).await;
+    let exclusive = lock_request(file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
     assert_eq!(client.call(exclusive).await.0.status, NtStatus::SUCCESS);
     let session = client.session;
-    client.hang_up().await;
+    client.disconnect().await;
     while cluster.state().session(session).is_some() {
         tokio::task::yield_now().await;
     }
     let mut client = WireClient::on_share(&node, "data").await;
     let durable_reconnect = Some(DurableHandleReconnect { file_id });
     let contexts = CreateContexts { durable_reconnect, ..CreateContexts::default() };
-    let (header, response) = client.call(CreateRequest { contexts, ..open("f") }).await;
+    let (header, response) = client.call(CreateRequest { contexts, ..open_request("f") }).await;
     let Response::Create(back) = response else { panic!("{:?}", header.status) };
     assert_eq!(back.file_id.persistent, file_id.persistent);
-    let found: FilePositionInformation = query(&mut client, back.file_id, Class::POSITION).await;
+    let found: FilePositionInformation =
+        query_file_info(&mut client, back.file_id, Class::POSITION).await;
     assert_eq!(found, at);
-    let found: FileModeInformation = query(&mut client, back.file_id, Class::MODE).await;
+    let found: FileModeInformation = query_file_info(&mut client, back.file_id, Class::MODE).await;
     assert_eq!(found, mode);
     let other = open_file(&mut client, "f").await;
-    let shared = lock(other, LockFlags::SHARED_LOCK | LockFlags::FAIL_IMMEDIATELY);
+    let shared = lock_request(other, LockFlags::SHARED_LOCK | LockFlags::FAIL_IMMEDIATELY);
     assert_eq!(client.call(shared).await.0.status, NtStatus::LOCK_NOT_GRANTED);
 }
 
@@ -83,9 +91,9 @@ async fn dialect_2_0_2_has_no_resilient_handles() {
         (Dialect::SMB_2_0_2, NtStatus::INVALID_DEVICE_REQUEST),
         (Dialect::SMB_2_1, NtStatus::SUCCESS),
     ] {
-        let mut client = WireClient::speaking(&node, dialect).await;
+        let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
         let file_id = open_file(&mut client, "f").await;
-        assert_eq!(ask(&mut client, file_id, 0).await, expected, "{dialect:?}");
+        assert_eq!(request_resiliency(&mut client, file_id, 0).await, expected, "{dialect:?}");
     }
 }

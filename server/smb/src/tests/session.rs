@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{Command, UserSettings};
 use holdfast_node::Node;
-use holdfast_node::ports::{Clock, Cluster, Random, Vfs};
-use holdfast_node::tasks::reconciler::Reconciler;
+use holdfast_node::ports::{Clock, Cluster, RandomSource, Vfs};
+use holdfast_node::tasks::reconciler::WorkReconciler;
 use holdfast_node::testing;
-use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
+use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::header::HeaderFlags;
@@ -27,10 +27,10 @@ use holdfast_proto::types::{
 };
 use holdfast_vfs::memory::MemoryVolume;
 
-use crate::tests::{node, open};
+use crate::tests::{node, open_request};
 use crate::wire_client::WireClient;
 
-fn put_user(cluster: &LocalCluster, name: &str, password: &str, disabled: bool) {
+fn put_user(cluster: &SingleNodeCluster, name: &str, password: &str, disabled: bool) {
     let nt_hash = *NtHash::of_password(password).expose();
     let settings =
         UserSettings { name: name.to_owned(), nt_hash, disabled, ..UserSettings::default() };
@@ -59,7 +59,7 @@ async fn a_session_is_replaced_by_its_own_user_alone() {
     for previous in [alice.session, unknown] {
         let (bob, status) = log_on(&node, "bob", "other", previous).await;
         assert_eq!(status, NtStatus::SUCCESS);
-        bob.hang_up().await;
+        bob.disconnect().await;
         assert_eq!(alice.call(EchoRequest).await.0.status, NtStatus::SUCCESS);
     }
     let (_again, status) = log_on(&node, USER, PASSWORD, alice.session).await;
@@ -72,8 +72,8 @@ async fn an_expired_session_can_still_log_off() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     cluster.apply(Command::RemoveUser { name: USER.to_owned() });
-    testing::move_clocks(Duration::from_secs(1));
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
+    testing::advance_clocks(Duration::from_secs(1));
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
     assert_eq!(client.call(LogoffRequest).await.0.status, NtStatus::SUCCESS);
     assert!(node.sessions.is_empty());
 }
@@ -84,14 +84,14 @@ async fn sessions_of_a_disabled_user_end_with_everything_that_they_have_open() {
     put_user(&cluster, "bob", "other", false);
     let mut client = WireClient::on_share(&node, "data").await;
     let create_disposition = CreateDisposition::CREATE;
-    let created = client.call(CreateRequest { create_disposition, ..open("f") }).await;
+    let created = client.call(CreateRequest { create_disposition, ..open_request("f") }).await;
     assert_eq!(created.0.status, NtStatus::SUCCESS);
     let (_bob, status) = log_on(&node, "bob", "other", SessionId(0)).await;
     assert_eq!(status, NtStatus::SUCCESS);
 
     let session = node.sessions.get(client.session).expect("a session");
     put_user(&cluster, USER, PASSWORD, true);
-    Reconciler::default().scan(&node);
+    WorkReconciler::default().scan(&node);
     session.wait_ended().await;
     assert_eq!((node.sessions.len(), cluster.state().open_count()), (1, 0));
 }
@@ -124,15 +124,15 @@ async fn a_user_whose_password_was_changed_meanwhile_finds_its_open_with_the_new
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { durable_request_v2: Some(durable), ..Default::default() },
-        ..open("f")
+        ..open_request("f")
     };
     let (_, response) = client.call(request.clone()).await;
     let Response::Create(created) = response else { panic!("{response:?}") };
-    client.hang_up().await;
+    client.disconnect().await;
     let refused = async |password| {
         let (client, status) = log_on(&node, USER, password, SessionId(0)).await;
         assert_eq!(status, NtStatus::LOGON_FAILURE);
-        client.hang_up().await;
+        client.disconnect().await;
     };
     put_user(&cluster, USER, "changed", true);
     refused("changed").await;
@@ -151,7 +151,7 @@ async fn a_user_whose_password_was_changed_meanwhile_finds_its_open_with_the_new
         assert_eq!(status, NtStatus::SUCCESS);
         assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
         assert_eq!(client.call(request.clone()).await.0.status, expected);
-        client.hang_up().await;
+        client.disconnect().await;
     }
 }
 
@@ -168,7 +168,7 @@ async fn a_replay_does_not_take_an_open_from_a_live_session() {
     let request = CreateRequest {
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { durable_request_v2: Some(durable), ..Default::default() },
-        ..open("f")
+        ..open_request("f")
     };
     assert_eq!(client.call(request.clone()).await.0.status, NtStatus::SUCCESS);
     let mut other = WireClient::on_share(&node, "data").await;
@@ -180,9 +180,9 @@ async fn a_replay_does_not_take_an_open_from_a_live_session() {
 }
 
 /// Clock and random numbers of another node.
-struct Other;
+struct OtherNodeEnvironment;
 
-impl Clock for Other {
+impl Clock for OtherNodeEnvironment {
     fn boot(&self) -> Duration {
         Duration::from_secs(7)
     }
@@ -192,7 +192,7 @@ impl Clock for Other {
     }
 }
 
-impl Random for Other {
+impl RandomSource for OtherNodeEnvironment {
     fn fill(&self, out: &mut [u8]) {
         out.fill(0x5A);
     }
@@ -203,10 +203,16 @@ impl Random for Other {
 async fn all_nodes_negotiate_alike() {
     let (first, _cluster) = node();
     // This cluster is created like the first one, so that it has the same state as a replica.
-    let cluster = Arc::new(LocalCluster::new());
+    let cluster = Arc::new(SingleNodeCluster::new());
     let volume = |id| (VolumeId(id), Arc::new(MemoryVolume::new(VolumeId(id))) as Arc<dyn Vfs>);
     let volumes = BTreeMap::from([volume(1), volume(2)]);
-    let second = Node::new(cluster, volumes, Arc::new(Other), Arc::new(Other), 1);
+    let second = Node::new(
+        cluster,
+        volumes,
+        Arc::new(OtherNodeEnvironment),
+        Arc::new(OtherNodeEnvironment),
+        1,
+    );
     let second = Arc::new(second);
     let told = async |node: &Arc<Node>, dialect| {
         let mut client = WireClient::connect(node);
@@ -217,7 +223,7 @@ async fn all_nodes_negotiate_alike() {
         if let Some(preauth) = &mut told.contexts.preauth {
             preauth.salt.clear();
         }
-        client.hang_up().await;
+        client.disconnect().await;
         told
     };
     for dialect in [

@@ -7,9 +7,9 @@ use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::access::SHARE_READ;
-use holdfast_node::auth::user_sid;
+use holdfast_node::auth::cluster_sid;
 use holdfast_node::ports::Cluster;
-use holdfast_node::testing::{self, LocalCluster, PASSWORD, USER};
+use holdfast_node::testing::{self, PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::info::FileInformationClass;
@@ -27,10 +27,10 @@ use holdfast_proto::types::{
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 
-use crate::tests::{node, open};
+use crate::tests::{node, open_request};
 use crate::wire_client::WireClient;
 
-fn add_user(cluster: &LocalCluster, name: &str) {
+fn add_user(cluster: &SingleNodeCluster, name: &str) {
     let nt_hash = *NtHash::of_password(PASSWORD).expose();
     let settings = UserSettings { name: name.to_owned(), nt_hash, ..UserSettings::default() };
     cluster.apply(Command::PutUser { settings, replace: false });
@@ -44,17 +44,17 @@ async fn log_on(node: &Arc<Node>, name: &str) -> WireClient {
 }
 
 /// Changes the entry of a user or group of the cluster on the share `data`.
-fn set_entry(cluster: &LocalCluster, name: &str, access: AccessMask, denied: bool) {
+fn set_entry(cluster: &SingleNodeCluster, name: &str, access: AccessMask, denied: bool) {
     let state = cluster.state();
     let rid = match state.user_by_name(name) {
         Some(user) => user.rid,
         None => state.group_by_name(name).expect("a user or group").rid,
     };
-    let sid = user_sid(state.cluster().expect("a cluster").cluster_id, rid);
+    let sid = cluster_sid(state.cluster().expect("a cluster").cluster_id, rid);
     let entries = vec![ShareEntry { sid, access, denied }];
     let share = "data".to_owned();
     let removed = Vec::new();
-    let change = Command::ChangeShareAccess { share, entries, removed, opened: false };
+    let change = Command::ChangeShareAccess { share, entries, removed, allow_everyone: false };
     assert_eq!(cluster.apply(change), Outcome::Done);
 }
 
@@ -68,7 +68,7 @@ async fn status(client: &mut WireClient, request: CreateRequest) -> NtStatus {
 }
 
 fn request(name: &str, access: AccessMask, disposition: CreateDisposition) -> CreateRequest {
-    CreateRequest { desired_access: access, create_disposition: disposition, ..open(name) }
+    CreateRequest { desired_access: access, create_disposition: disposition, ..open_request(name) }
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn rights_to_a_share_limit_connects_and_opens_also_after_a_change() {
 
 async fn listed(client: &mut WireClient, pattern: &str) -> Vec<String> {
     let options = CreateOptions::DIRECTORY_FILE;
-    let request = CreateRequest { create_options: options, ..open("") };
+    let request = CreateRequest { create_options: options, ..open_request("") };
     let (_, Response::Create(created)) = client.call(request).await else { panic!("no folder") };
     let mut names = Vec::new();
     loop {
@@ -148,7 +148,7 @@ async fn listed(client: &mut WireClient, pattern: &str) -> Vec<String> {
 }
 
 /// Lists a folder in which every second file is closed to others.
-async fn check_hidden_entries(node: &Arc<Node>, cluster: &LocalCluster) {
+async fn check_hidden_entries(node: &Arc<Node>, cluster: &SingleNodeCluster) {
     add_user(cluster, "bob");
     for (name, hide_unreadable) in [("open", false), ("hiding", true)] {
         let settings = ShareSettings {

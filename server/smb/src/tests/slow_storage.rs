@@ -30,27 +30,29 @@ use holdfast_proto::types::{
     AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileTime, OplockLevel,
     ShareAccess, VolumeId,
 };
-use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
+use holdfast_vfs::memory::{
+    ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, SubmittedOperation,
+};
 use tokio::time::sleep;
 
-use crate::tests::info::rename;
+use crate::tests::file_info::rename_request;
 use crate::tests::stream::write;
-use crate::tests::{lock, open, open_file};
+use crate::tests::{lock_request, open_file, open_request};
 use crate::wire_client::WireClient;
 
 /// Storage without latency until a test has prepared its files.
 #[derive(Default)]
 struct SlowStorage {
-    clock: Immediate,
+    clock: ImmediateEnvironment,
     is_slow: AtomicBool,
 }
 
-impl World for SlowStorage {
+impl StorageEnvironment for SlowStorage {
     fn now(&self) -> FileTime {
         self.clock.now()
     }
 
-    fn submit(&self, _operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+    fn submit(&self, _operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         apply();
         let is_slow = self.is_slow.load(Ordering::Relaxed);
         Box::pin(async move {
@@ -64,7 +66,7 @@ impl World for SlowStorage {
     }
 }
 
-struct Scene {
+struct SlowStorageFixture {
     node: Arc<Node>,
     storage: Arc<SlowStorage>,
     client: WireClient,
@@ -73,18 +75,18 @@ struct Scene {
     file_id: FileId,
 }
 
-impl Scene {
-    async fn new(encrypt: bool) -> Scene {
+impl SlowStorageFixture {
+    async fn new(encrypt: bool) -> SlowStorageFixture {
         let storage = Arc::new(SlowStorage::default());
         let volume: Arc<dyn Vfs> =
-            Arc::new(MemoryVolume::in_world(VolumeId(1), 1 << 30, storage.clone()));
+            Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone()));
         let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
         let mut client = WireClient::on_share(&node, "data").await;
         client.encrypt = encrypt;
         let other = WireClient::on_share(&node, "data").await;
         let file_id = open_file(&mut client, "f").await;
         assert_eq!(write(&mut client, file_id, 0, b"data").await, NtStatus::SUCCESS);
-        Scene { node, storage, client, other, file_id }
+        SlowStorageFixture { node, storage, client, other, file_id }
     }
 
     async fn open(&mut self, request: CreateRequest) -> FileId {
@@ -96,7 +98,7 @@ impl Scene {
     /// Opens a file whose deletion makes the end of the tree connect or session wait for the storage.
     async fn open_temporary_file(&mut self) {
         let create_options = CreateOptions::DELETE_ON_CLOSE;
-        self.open(CreateRequest { create_options, ..create("temporary") }).await;
+        self.open(CreateRequest { create_options, ..create_request("temporary") }).await;
     }
 
     /// A request that depends on the storage, if the opcode has one.
@@ -115,14 +117,14 @@ impl Scene {
                 self.open_temporary_file().await;
                 LogoffRequest.into()
             }
-            Opcode::CREATE => create("new").into(),
+            Opcode::CREATE => create_request("new").into(),
             Opcode::CLOSE => close_and_query(file_id),
             Opcode::FLUSH => FlushRequest { file_id, reserved1: 0 }.into(),
             Opcode::READ => ReadRequest { file_id, length: 4, ..Default::default() }.into(),
             Opcode::WRITE => {
                 WriteRequest { file_id, data: "x".into(), ..Default::default() }.into()
             }
-            Opcode::LOCK => lock(file_id, LockFlags::EXCLUSIVE_LOCK).into(),
+            Opcode::LOCK => lock_request(file_id, LockFlags::EXCLUSIVE_LOCK).into(),
             Opcode::IOCTL => {
                 let ctl_code = CtlCode::SET_SPARSE;
                 let flags = IoctlFlags::IS_FSCTL;
@@ -131,24 +133,24 @@ impl Scene {
             Opcode::ECHO => EchoRequest.into(),
             Opcode::QUERY_DIRECTORY => Request::from(QueryDirectoryRequest {
                 file_information_class: Class::ID_BOTH_DIRECTORY.0,
-                file_id: self.open(root()).await,
+                file_id: self.open(root_request()).await,
                 file_name: "*".to_owned(),
                 output_buffer_length: 4096,
                 ..Default::default()
             }),
             Opcode::CHANGE_NOTIFY => Request::from(ChangeNotifyRequest {
-                file_id: self.open(root()).await,
+                file_id: self.open(root_request()).await,
                 output_buffer_length: 4096,
                 completion_filter: CompletionFilter::NAMES,
                 ..Default::default()
             }),
-            Opcode::QUERY_INFO => query(file_id),
-            Opcode::SET_INFO => rename(file_id, "g", false).into(),
+            Opcode::QUERY_INFO => query_request(file_id),
+            Opcode::SET_INFO => rename_request(file_id, "g", false).into(),
             Opcode::OPLOCK_BREAK => {
                 let requested_oplock_level = OplockLevel::BATCH;
-                let cached = CreateRequest { requested_oplock_level, ..create("cached") };
+                let cached = CreateRequest { requested_oplock_level, ..create_request("cached") };
                 let file_id = self.open(cached).await;
-                send(&mut self.other, create("cached").into()).await;
+                send_request(&mut self.other, create_request("cached").into()).await;
                 let (notification, _) = self.client.receive().await.expect("a break");
                 assert_eq!(notification.command, Opcode::OPLOCK_BREAK);
                 let acknowledgment = OplockBreak { oplock_level: OplockLevel::NONE, file_id };
@@ -163,11 +165,12 @@ impl Scene {
         match opcode {
             Opcode::LOCK => {
                 let held = open_file(&mut self.other, "f").await;
-                let (header, _) = self.other.call(lock(held, LockFlags::EXCLUSIVE_LOCK)).await;
+                let (header, _) =
+                    self.other.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
                 assert_eq!(header.status, NtStatus::SUCCESS);
                 Some(close_and_query(held))
             }
-            Opcode::CHANGE_NOTIFY => Some(create("new").into()),
+            Opcode::CHANGE_NOTIFY => Some(create_request("new").into()),
             _ => None,
         }
     }
@@ -177,20 +180,20 @@ impl Scene {
     }
 }
 
-fn create(name: &str) -> CreateRequest {
+fn create_request(name: &str) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::FILE_ALL,
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::OPEN_IF,
-        ..open(name)
+        ..open_request(name)
     }
 }
 
-fn root() -> CreateRequest {
-    CreateRequest { share_access: ShareAccess(7), ..open("") }
+fn root_request() -> CreateRequest {
+    CreateRequest { share_access: ShareAccess(7), ..open_request("") }
 }
 
-fn query(file_id: FileId) -> Request {
+fn query_request(file_id: FileId) -> Request {
     Request::from(QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: Class::ALL_INFORMATION.0,
@@ -204,7 +207,7 @@ fn close_and_query(file_id: FileId) -> Request {
     CloseRequest { file_id, flags: CloseFlags::POSTQUERY_ATTRIB }.into()
 }
 
-async fn send(client: &mut WireClient, request: Request) -> Header {
+async fn send_request(client: &mut WireClient, request: Request) -> Header {
     let header = client.header(request.opcode());
     client.send(vec![(header, request)]).await;
     header
@@ -231,19 +234,19 @@ async fn receive_success(client: &mut WireClient, request: &Header) -> Header {
 }
 
 async fn check_late_response(opcode: Opcode, encrypt: bool) {
-    let mut scene = Scene::new(encrypt).await;
-    let request = scene.request(opcode).await;
-    let awaited = scene.awaited_request(opcode).await;
-    scene.slow_down();
-    let header = send(&mut scene.client, request).await;
+    let mut fixture = SlowStorageFixture::new(encrypt).await;
+    let request = fixture.request(opcode).await;
+    let awaited = fixture.awaited_request(opcode).await;
+    fixture.slow_down();
+    let header = send_request(&mut fixture.client, request).await;
     if let Some(awaited) = awaited {
-        send(&mut scene.other, awaited).await;
+        send_request(&mut fixture.other, awaited).await;
     }
-    let response = receive_success(&mut scene.client, &header).await;
+    let response = receive_success(&mut fixture.client, &header).await;
     match opcode {
         Opcode::TREE_CONNECT => {
-            scene.client.tree = response.tree_id().expect("a TreeId");
-            open_file(&mut scene.client, "f").await;
+            fixture.client.tree = response.tree_id().expect("a TreeId");
+            open_file(&mut fixture.client, "f").await;
         }
         // These make no storage call. A continuously available share has nothing to flush.
         Opcode::ECHO | Opcode::OPLOCK_BREAK | Opcode::FLUSH => {}
@@ -263,32 +266,33 @@ async fn every_opcode_gets_its_response_from_slow_storage() {
 
 #[tokio::test]
 async fn a_logon_that_waits_for_slow_storage_derives_the_right_keys() {
-    let mut scene = Scene::new(false).await;
-    scene.open_temporary_file().await;
-    scene.slow_down();
-    let mut returning = WireClient::connect(&scene.node);
+    let mut fixture = SlowStorageFixture::new(false).await;
+    fixture.open_temporary_file().await;
+    fixture.slow_down();
+    let mut returning = WireClient::connect(&fixture.node);
     returning.negotiate().await;
-    assert_eq!(returning.log_on(USER, PASSWORD, scene.client.session).await, NtStatus::SUCCESS);
+    assert_eq!(returning.log_on(USER, PASSWORD, fixture.client.session).await, NtStatus::SUCCESS);
     assert_eq!(returning.tree_connect("data").await, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
 async fn a_compound_passes_its_open_on_across_interim_responses() {
-    let mut scene = Scene::new(false).await;
-    scene.slow_down();
-    let requests = [create("f").into(), query(FileId::ANY), close_and_query(FileId::ANY)];
+    let mut fixture = SlowStorageFixture::new(false).await;
+    fixture.slow_down();
+    let requests =
+        [create_request("f").into(), query_request(FileId::ANY), close_and_query(FileId::ANY)];
     let mut members: Vec<(Header, Request)> = Vec::new();
     for request in requests {
-        let mut header = scene.client.header(request.opcode());
+        let mut header = fixture.client.header(request.opcode());
         if !members.is_empty() {
             header.flags |= HeaderFlags::RELATED_OPERATIONS;
         }
         members.push((header, request));
     }
     let headers: Vec<Header> = members.iter().map(|(header, _)| *header).collect();
-    scene.client.send(members).await;
+    fixture.client.send(members).await;
     for header in &headers {
-        receive_success(&mut scene.client, header).await;
+        receive_success(&mut fixture.client, header).await;
     }
-    assert_eq!(scene.node.cluster.state().open_count(), 1);
+    assert_eq!(fixture.node.cluster.state().open_count(), 1);
 }

@@ -21,13 +21,14 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::tests::info::{query, set};
+use crate::tests::file_info::{query_info, set_info_request};
 use crate::tests::stream::{ioctl, read, write};
-use crate::tests::{lock, node, open, open_file};
+use crate::tests::{lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 async fn open_for(client: &mut WireClient, name: &str, desired_access: AccessMask) -> FileId {
-    let request = CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) };
+    let request =
+        CreateRequest { desired_access, share_access: ShareAccess(7), ..open_request(name) };
     let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     created.file_id
@@ -67,7 +68,7 @@ async fn zeroing_a_range_frees_its_space() {
 
     let mut other = WireClient::on_share(&node, "data").await;
     let held = open_file(&mut other, "f").await;
-    other.call(lock(held, LockFlags::EXCLUSIVE_LOCK)).await;
+    other.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(zero(&mut client, file, 4, 6).await, NtStatus::FILE_LOCK_CONFLICT);
     assert_eq!(zero(&mut client, file, 10, 20).await, NtStatus::SUCCESS, "nothing is there");
 }
@@ -95,7 +96,8 @@ async fn sparse_file_controls_check_access_and_object_type() {
         assert_eq!(zero(&mut client, file, 0, 1).await, expected(zeros), "{access:?}");
         assert_eq!(allocated(&mut client, file, 0, 1).await.0, expected(asks), "{access:?}");
     }
-    let request = CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open("") };
+    let request =
+        CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open_request("") };
     let (_, Response::Create(root)) = client.call(request).await else { panic!("no root") };
     let (status, _) = ioctl(&mut client, root.file_id, CtlCode::SET_SPARSE, set).await;
     assert_eq!(status, NtStatus::INVALID_PARAMETER);
@@ -132,7 +134,7 @@ async fn client_of_local_volume(scratch: &TempDir) -> WireClient {
 }
 
 async fn set_size(client: &mut WireClient, file: FileId, class: Class, size: u64) -> NtStatus {
-    client.call(set(file, class, size.to_le_bytes().to_vec())).await.0.status
+    client.call(set_info_request(file, class, size.to_le_bytes().to_vec())).await.0.status
 }
 
 #[tokio::test]
@@ -147,7 +149,7 @@ async fn extending_a_file_reserves_space_unless_it_is_sparse() {
         assert_eq!(write(&mut client, file, 0, b"kept").await, NtStatus::SUCCESS);
         assert_eq!(set_size(&mut client, file, Class::END_OF_FILE, SIZE).await, NtStatus::SUCCESS);
         let sizes: FileStandardInformation =
-            query(&mut client, file, InfoType::FILE, Class::STANDARD.0).await;
+            query_info(&mut client, file, InfoType::FILE, Class::STANDARD.0).await;
         assert_eq!(sizes.end_of_file, SIZE, "{name}");
         assert_eq!(sizes.allocation_size >= SIZE, !sparse, "{name}: {sizes:?}");
         assert_eq!(read(&mut client, file).await[..6], *b"kept\0\0", "{name}");

@@ -21,8 +21,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid};
 use holdfast_proto::wire::Reader;
 
-use crate::tests::info::{encoded, rename, set};
-use crate::tests::{lock, node, open, open_file};
+use crate::tests::file_info::{encoded, rename_request, set_info_request};
+use crate::tests::{lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 pub(super) async fn write(
@@ -63,15 +63,15 @@ async fn streams(client: &mut WireClient, file_id: FileId) -> Vec<(String, u64)>
     told.0.into_iter().map(|stream| (stream.name, stream.size)).collect()
 }
 
-async fn try_open(client: &mut WireClient, name: &str) -> NtStatus {
-    client.call(open(name)).await.0.status
+async fn open_status(client: &mut WireClient, name: &str) -> NtStatus {
+    client.call(open_request(name)).await.0.status
 }
 
 #[tokio::test]
 async fn creating_a_stream_creates_its_file_and_lists_both() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    assert_eq!(try_open(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
+    assert_eq!(open_status(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
     let stream = open_file(&mut client, "f:s").await;
     assert_eq!(write(&mut client, stream, 0, b"beside").await, NtStatus::SUCCESS);
     let file = open_file(&mut client, "F::$data").await;
@@ -81,14 +81,15 @@ async fn creating_a_stream_creates_its_file_and_lists_both() {
     assert_eq!(streams(&mut client, stream).await, both);
     let same = open_file(&mut client, "f:S:$DATA").await;
     assert_eq!(read(&mut client, same).await, "beside");
-    let directory = CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open("f:s") };
+    let directory =
+        CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open_request("f:s") };
     assert_eq!(client.call(directory).await.0.status, NtStatus::NOT_A_DIRECTORY);
-    let refused = client.call(rename(stream, "g", false)).await.0.status;
+    let refused = client.call(rename_request(stream, "g", false)).await.0.status;
     assert_eq!(refused, NtStatus::SHARING_VIOLATION);
-    assert_eq!(client.call(rename(stream, ":t", false)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(rename_request(stream, ":t", false)).await.0.status, NtStatus::SUCCESS);
     assert_eq!(read(&mut client, same).await, "beside");
-    assert_eq!(try_open(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
-    let refused = client.call(rename(file, "g", false)).await.0.status;
+    assert_eq!(open_status(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
+    let refused = client.call(rename_request(file, "g", false)).await.0.status;
     assert_eq!(refused, NtStatus::ACCESS_DENIED, "a stream is open");
 }
 
@@ -99,18 +100,18 @@ async fn a_deleted_file_exists_until_its_last_stream_is_closed() {
     let stream = open_file(&mut client, "f:s").await;
     let file = open_file(&mut client, "f").await;
     let delete = encoded(&FileDispositionInformation { delete_pending: true });
-    let deleted = client.call(set(file, Class::DISPOSITION, delete)).await.0.status;
+    let deleted = client.call(set_info_request(file, Class::DISPOSITION, delete)).await.0.status;
     assert_eq!(deleted, NtStatus::SUCCESS);
     close(&mut client, file).await;
     assert_eq!(write(&mut client, stream, 0, b"still").await, NtStatus::SUCCESS);
     for name in ["f", "f:s", "f:t"] {
         let create_disposition = CreateDisposition::OPEN_IF;
-        let request = CreateRequest { create_disposition, ..open(name) };
+        let request = CreateRequest { create_disposition, ..open_request(name) };
         assert_eq!(client.call(request).await.0.status, NtStatus::DELETE_PENDING, "{name}");
     }
     close(&mut client, stream).await;
     for name in ["f", "f:s"] {
-        assert_eq!(try_open(&mut client, name).await, NtStatus::OBJECT_NAME_NOT_FOUND, "{name}");
+        assert_eq!(open_status(&mut client, name).await, NtStatus::OBJECT_NAME_NOT_FOUND, "{name}");
     }
     assert_eq!(cluster.state().files().count(), 0);
 }
@@ -126,22 +127,22 @@ async fn a_client_can_reconnect_to_a_persistent_open_of_a_stream() {
         create_disposition: CreateDisposition::CREATE,
         desired_access: holdfast_proto::types::AccessMask::FILE_ALL,
         contexts: CreateContexts { durable_request_v2: Some(durable), ..Default::default() },
-        ..open("f:s")
+        ..open_request("f:s")
     };
     let (header, response) = first.call(create).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     assert_eq!(write(&mut first, created.file_id, 0, b"kept").await, NtStatus::SUCCESS);
-    first.hang_up().await;
+    first.disconnect().await;
     while !node.sessions.is_empty() {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
     let mut second = WireClient::on_share(&node, "data").await;
-    assert_eq!(try_open(&mut second, "f:s").await, NtStatus::FILE_NOT_AVAILABLE);
-    assert_eq!(try_open(&mut second, "f").await, NtStatus::SUCCESS);
+    assert_eq!(open_status(&mut second, "f:s").await, NtStatus::FILE_NOT_AVAILABLE);
+    assert_eq!(open_status(&mut second, "f").await, NtStatus::SUCCESS);
     let reconnect = DurableHandleReconnectV2 { file_id: created.file_id, create_guid, flags };
     let again = CreateRequest {
         contexts: CreateContexts { durable_reconnect_v2: Some(reconnect), ..Default::default() },
-        ..open("f:s")
+        ..open_request("f:s")
     };
     let (header, response) = second.call(again).await;
     let Response::Create(given) = response else { panic!("{:?}", header.status) };
@@ -220,7 +221,7 @@ async fn ranges_are_copied_in_order_and_within_limits() {
     let mut other = WireClient::on_share(&node, "data").await;
     let others = open_file(&mut other, "g:s").await;
     assert_eq!(copy(&mut other, key, others, &[(0, 0, 1)]).await, nothing, "another session's");
-    other.call(lock(others, LockFlags::EXCLUSIVE_LOCK)).await;
+    other.call(lock_request(others, LockFlags::EXCLUSIVE_LOCK)).await;
     let locked = copy(&mut client, key, to, &[(0, 20, 1), (0, 0, 1)]).await;
     assert_eq!(locked, (NtStatus::FILE_LOCK_CONFLICT, [1, 0, 1]));
 }

@@ -16,7 +16,7 @@ use tracing::warn;
 
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.
-static TRANSFERS: OnceLock<Option<Runtime>> = OnceLock::new();
+static TRANSFER_RUNTIME: OnceLock<Option<Runtime>> = OnceLock::new();
 
 struct ClientThread {
     runtime: Handle,
@@ -37,9 +37,9 @@ where
     };
     let connections = |thread: &&ClientThread| thread.connections.load(Ordering::Relaxed);
     let thread = threads.iter().min_by_key(connections).ok_or(io::ErrorKind::NotFound)?;
-    let counted = Counted::new(&thread.connections);
+    let guard = ConnectionCountGuard::new(&thread.connections);
     thread.runtime.spawn(async move {
-        let _counted = counted;
+        let _guard = guard;
         serve.await;
     });
     Ok(())
@@ -57,7 +57,7 @@ where
         let started = threads.max_blocking_threads(BLOCKING_THREADS_MAX).build();
         started.inspect_err(|error| warn!(%error, "cannot start threads for transfers")).ok()
     };
-    match TRANSFERS.get_or_init(start) {
+    match TRANSFER_RUNTIME.get_or_init(start) {
         Some(threads) => drop(threads.spawn(request)),
         None => drop(tokio::spawn(request)),
     }
@@ -84,16 +84,16 @@ impl ClientThread {
 }
 
 /// Counts a connection until it is dropped.
-struct Counted(&'static AtomicUsize);
+struct ConnectionCountGuard(&'static AtomicUsize);
 
-impl Counted {
-    fn new(connections: &'static AtomicUsize) -> Counted {
+impl ConnectionCountGuard {
+    fn new(connections: &'static AtomicUsize) -> ConnectionCountGuard {
         connections.fetch_add(1, Ordering::Relaxed);
-        Counted(connections)
+        ConnectionCountGuard(connections)
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -15,15 +15,15 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::join;
-use holdfast_cluster::command::EndHow;
+use holdfast_cluster::command::SessionEndReason;
 use holdfast_cluster::gap::{self, Gap};
-use holdfast_cluster::observe::{self, Observed};
+use holdfast_cluster::observe::{self, NodeEvent};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::Node;
 use holdfast_node::connection::{Connection, OutboundFrame};
 use holdfast_node::framing::{
-    Frame, Inbound, InboundProtection, Misuse, Outgoing, OutgoingProtection, Violation, open_frame,
-    seal,
+    ClientMisuse, InboundFrame, InboundProtection, InboundRequest, OutgoingProtection,
+    OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
 };
 use holdfast_node::limits;
 use holdfast_node::session::end_session;
@@ -33,7 +33,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::dispatch::run_chain;
+use crate::dispatch::run_compound;
 use crate::handlers::negotiate;
 
 /// CreditCharge up to which a READ or WRITE counts as small: 64 KiB.
@@ -43,19 +43,19 @@ const READ_CHUNK: usize = 64 << 10;
 
 /// Why reading stopped.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+enum ReadStopReason {
     #[error("the client closed the connection")]
     Eof,
     #[error("the server closed the connection")]
     Closed,
     #[error("no user logged on in time")]
-    NobodyLoggedOn,
+    LogonTimeout,
     #[error("the client supports only old dialects")]
     OldDialects,
     #[error("{0}")]
     Socket(#[from] io::Error),
     #[error("{0}")]
-    Violation(#[from] Violation),
+    Violation(#[from] ProtocolViolation),
 }
 
 /// Serves one connection to its end. Returns when its sessions have ended, too.
@@ -66,12 +66,12 @@ where
     let (reader, writer) = tokio::io::split(stream);
     // Each loop owns its half of the stream: the client sees the end of the connection before its sessions have ended.
     let reading = async {
-        let arrived = BytesMut::new();
+        let received = BytesMut::new();
         let has_cancelled = Cell::new(false);
         let mut reading =
-            Reading { node: &node, connection: &connection, reader, arrived, has_cancelled };
+            FrameReader { node: &node, connection: &connection, reader, received, has_cancelled };
         let stop = reading.run().await;
-        if let Stop::Violation(violation) = &stop {
+        if let ReadStopReason::Violation(violation) = &stop {
             warn!(peer = %connection.peer, client = %connection.client_guid(),
                 user = %connection.users(), %violation,
                 "closing a connection: the client violated the protocol");
@@ -89,34 +89,34 @@ where
     for session in connection.sessions() {
         // 3.3.7.1: a session continues as long as it has another connection.
         if session.remove_channel(&connection) {
-            end_session(&node, &session, EndHow::ConnectionLost).await;
+            end_session(&node, &session, SessionEndReason::ConnectionLost).await;
         }
     }
     node.remove_connection(connection.id);
 }
 
-struct Reading<'a, R> {
+struct FrameReader<'a, R> {
     node: &'a Arc<Node>,
     connection: &'a Arc<Connection>,
     reader: R,
-    arrived: BytesMut,
+    received: BytesMut,
     /// The last frame has cancelled a request.
     has_cancelled: Cell<bool>,
 }
 
-impl<R: AsyncRead + Unpin> Reading<'_, R> {
-    async fn run(&mut self) -> Stop {
+impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
+    async fn run(&mut self) -> ReadStopReason {
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         loop {
-            self.connection.wait_room().await;
+            self.connection.wait_for_capacity().await;
             let reading =
-                read_frame(&mut self.reader, &mut self.arrived, self.connection, deadline);
+                read_frame(&mut self.reader, &mut self.received, self.connection, deadline);
             let next = tokio::select! {
                 biased;
-                () = self.connection.wait_closed() => Err(Stop::Closed),
+                () = self.connection.wait_closed() => Err(ReadStopReason::Closed),
                 frame = reading => frame,
             };
-            if let Err(stop) = next.and_then(|frame| self.take(frame)) {
+            if let Err(stop) = next.and_then(|frame| self.process_frame(frame)) {
                 return stop;
             }
             // The response of a cancelled request comes before that of the next request.
@@ -128,71 +128,73 @@ impl<R: AsyncRead + Unpin> Reading<'_, R> {
     }
 
     /// Begins to process a frame.
-    fn take(&self, frame: BytesMut) -> Result<(), Stop> {
+    fn process_frame(&self, frame: BytesMut) -> Result<(), ReadStopReason> {
         let connection = self.connection;
-        match open_frame(frame, |session| connection.security(session))? {
-            Frame::Smb1Negotiate(request) => {
+        match decode_frame(frame, |session| connection.security(session))? {
+            InboundFrame::Smb1Negotiate(request) => {
                 connection.core(|core| core.admit_smb1_negotiate())?;
-                let credits = connection.grant(1);
-                let answer = negotiate::answer_smb1(self.node, connection, &request, credits);
-                let (header, response) = answer.ok_or(Stop::OldDialects)?;
-                for pieces in
-                    seal(vec![Outgoing { header, response, sealing: OutgoingProtection::Clear }])
-                {
-                    let frame = OutboundFrame { pieces, about: Vec::new(), written: None };
-                    connection.enqueue(frame).map_err(|_| Stop::Closed)?;
+                let credits = connection.grant_credits(1);
+                let answer = negotiate::respond_to_smb1(self.node, connection, &request, credits);
+                let (header, response) = answer.ok_or(ReadStopReason::OldDialects)?;
+                for pieces in encode_frames(vec![OutgoingResponse {
+                    header,
+                    response,
+                    protection: OutgoingProtection::Clear,
+                }]) {
+                    let frame = OutboundFrame { pieces, opens: Vec::new(), written: None };
+                    connection.enqueue(frame).map_err(|_| ReadStopReason::Closed)?;
                 }
                 Ok(())
             }
-            Frame::Requests(requests) => self.start(requests),
+            InboundFrame::Requests(requests) => self.start_requests(requests),
         }
     }
 
-    fn start(&self, requests: Vec<Inbound>) -> Result<(), Stop> {
-        let alone = requests.len() == 1;
+    fn start_requests(&self, requests: Vec<InboundRequest>) -> Result<(), ReadStopReason> {
+        let is_single = requests.len() == 1;
         // The responses of a compound wait for each other.
-        let charge: u32 = requests.iter().map(Inbound::charge).sum();
-        if !alone && charge > limits::CHARGES_IN_FLIGHT_MAX {
-            return Err(Violation::CompoundTooLarge.into());
+        let charge: u32 = requests.iter().map(InboundRequest::charge).sum();
+        if !is_single && charge > limits::CHARGES_IN_FLIGHT_MAX {
+            return Err(ProtocolViolation::CompoundTooLarge.into());
         }
-        let mut begun = Vec::with_capacity(requests.len());
+        let mut accepted = Vec::with_capacity(requests.len());
         for mut request in requests {
             let opcode = request.header.command;
-            if !alone && matches!(opcode, Opcode::NEGOTIATE | Opcode::SESSION_SETUP) {
-                return Err(Violation::SetupInCompound.into());
+            if !is_single && matches!(opcode, Opcode::NEGOTIATE | Opcode::SESSION_SETUP) {
+                return Err(ProtocolViolation::SetupInCompound.into());
             }
             if opcode == Opcode::CANCEL {
                 self.cancel(&request);
                 continue;
             }
-            let pending = self.connection.begin(&mut request)?;
-            begun.push((request, pending));
+            let pending = self.connection.register_request(&mut request)?;
+            accepted.push((request, pending));
         }
-        let Some((first, _)) = begun.first() else { return Ok(()) };
+        let Some((first, _)) = accepted.first() else { return Ok(()) };
         // Several large requests of one connection are signed or encrypted by several threads.
         let is_large = matches!(first.header.command, Opcode::READ | Opcode::WRITE)
             && charge > SMALL_CHARGE_MAX;
-        let chain = run_chain(self.node.clone(), self.connection.clone(), begun);
+        let compound = run_compound(self.node.clone(), self.connection.clone(), accepted);
         if is_large {
             #[cfg(madsim)]
-            tokio::spawn(chain);
+            tokio::spawn(compound);
             #[cfg(not(madsim))]
-            super::client_threads::spawn_transfer(chain);
+            super::client_threads::spawn_transfer(compound);
             return Ok(());
         }
         // The first part of a request runs before the next frame is read. It has then taken its place in a queue, or has
         // passed the gate, where a CLOSE waits for it. Clients send a CLOSE behind a search or a control without waiting,
         // and a CREATE of the name that a rename gives. Responses come in the order of the requests (3.3.1.3).
-        let mut chain = Box::pin(chain);
+        let mut compound = Box::pin(compound);
         // A handler that panics has closed the connection. This task still has to end its sessions.
-        if AssertUnwindSafe(&mut chain).catch_unwind().now_or_never().is_none() {
-            tokio::spawn(chain);
+        if AssertUnwindSafe(&mut compound).catch_unwind().now_or_never().is_none() {
+            tokio::spawn(compound);
         }
         Ok(())
     }
 
     /// Processes a CANCEL. It has no response, so one without the required protection is ignored.
-    fn cancel(&self, request: &Inbound) {
+    fn cancel(&self, request: &InboundRequest) {
         let security = self.connection.security(request.header.session_id);
         let trusted = match (request.protection, security) {
             (InboundProtection::Encrypted(_), _) => true,
@@ -209,76 +211,76 @@ impl<R: AsyncRead + Unpin> Reading<'_, R> {
             self.connection.cancel(&request.header);
             self.has_cancelled.set(true);
         } else {
-            self.connection.note_misuse(Opcode::CANCEL, Misuse::UnprotectedCancel);
+            self.connection.log_misuse(Opcode::CANCEL, ClientMisuse::UnprotectedCancel);
         }
     }
 }
 
 /// Reads the next frame into an allocation of its own, because a waiting request keeps its message
-/// and must not keep others. Bytes of the following frame stay in `arrived`.
+/// and must not keep others. Bytes of the following frame stay in `received`.
 async fn read_frame<R: AsyncRead + Unpin>(
     reader: &mut R,
-    arrived: &mut BytesMut,
+    received: &mut BytesMut,
     connection: &Connection,
     deadline: Instant,
-) -> Result<BytesMut, Stop> {
+) -> Result<BytesMut, ReadStopReason> {
     let length = loop {
-        if let Some(prefix) = arrived.first_chunk::<PREFIX_SIZE>() {
+        if let Some(prefix) = received.first_chunk::<PREFIX_SIZE>() {
             let limit = connection.core(|core| core.frame_max());
-            break decode_prefix(*prefix, limit).map_err(Violation::Malformed)?;
+            break decode_prefix(*prefix, limit).map_err(ProtocolViolation::Malformed)?;
         }
-        arrived.reserve(READ_CHUNK);
-        fill(reader, arrived, usize::MAX, connection, deadline).await?;
+        received.reserve(READ_CHUNK);
+        read_more(reader, received, usize::MAX, connection, deadline).await?;
     };
-    arrived.advance(PREFIX_SIZE);
+    received.advance(PREFIX_SIZE);
     if planted::is(PlantedBug::FramePerRead) {
-        return Ok(arrived.split_to(arrived.len()));
+        return Ok(received.split_to(received.len()));
     }
-    let there = arrived.len().min(length);
-    let mut frame = BytesMut::with_capacity(room(connection, length));
-    frame.extend_from_slice(&arrived[..there]);
-    arrived.advance(there);
+    let buffered = received.len().min(length);
+    let mut frame = BytesMut::with_capacity(allocation_size(connection, length));
+    frame.extend_from_slice(&received[..buffered]);
+    received.advance(buffered);
     while frame.len() < length {
         let missing = length - frame.len();
-        frame.reserve(room(connection, missing));
-        fill(reader, &mut frame, missing, connection, deadline).await?;
+        frame.reserve(allocation_size(connection, missing));
+        read_more(reader, &mut frame, missing, connection, deadline).await?;
     }
     Ok(frame)
 }
 
 /// Number of bytes to allocate for so many expected ones. A client that has not logged on must not
 /// cause large allocations.
-fn room(connection: &Connection, bytes: usize) -> usize {
+fn allocation_size(connection: &Connection, bytes: usize) -> usize {
     if connection.core(|core| core.is_authenticated()) { bytes } else { bytes.min(READ_CHUNK) }
 }
 
-/// Reads more bytes, but at most `most`.
-async fn fill<R: AsyncRead + Unpin>(
+/// Reads more bytes, but at most `limit`.
+async fn read_more<R: AsyncRead + Unpin>(
     reader: &mut R,
     buffer: &mut BytesMut,
-    most: usize,
+    limit: usize,
     connection: &Connection,
     deadline: Instant,
-) -> Result<(), Stop> {
+) -> Result<(), ReadStopReason> {
     let is_authenticated = || connection.core(|core| core.is_authenticated());
-    let mut buffer = buffer.limit(most);
+    let mut buffer = buffer.limit(limit);
     let mut reading = pin!(reader.read_buf(&mut buffer));
     let read = if is_authenticated() {
         reading.await?
     } else {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
             // This also ends a connection that never stops sending.
-            return Err(Stop::NobodyLoggedOn);
+            return Err(ReadStopReason::LogonTimeout);
         }
-        match timeout(left, &mut reading).await {
+        match timeout(remaining, &mut reading).await {
             Ok(read) => read?,
             // The logon was completed while this task waited for more data.
             Err(_) if is_authenticated() => reading.await?,
-            Err(_) => return Err(Stop::NobodyLoggedOn),
+            Err(_) => return Err(ReadStopReason::LogonTimeout),
         }
     };
-    if read == 0 { Err(Stop::Eof) } else { Ok(()) }
+    if read == 0 { Err(ReadStopReason::Eof) } else { Ok(()) }
 }
 
 async fn write_frames<W: AsyncWrite + Unpin>(node: &Node, connection: &Connection, mut writer: W) {
@@ -286,19 +288,19 @@ async fn write_frames<W: AsyncWrite + Unpin>(node: &Node, connection: &Connectio
         tokio::select! {
             biased;
             () = connection.wait_closed() => return,
-            spoken = node.gate.wait_to_speak() => if let Err(error) = spoken {
+            allowed = node.gate.wait_until_may_send() => if let Err(error) = allowed {
                 return connection.close(&error.to_string());
             },
         }
-        for open in &frame.about {
-            if node.gate.wait_to_answer(*open).await.is_err() {
+        for open in &frame.opens {
+            if node.gate.wait_until_may_respond(*open).await.is_err() {
                 return connection
                     .close("another node has taken over an open of a pending response");
             }
         }
-        if !frame.about.is_empty() {
+        if !frame.opens.is_empty() {
             gap::pass(Gap::GateToReply).await;
-            observe::tell(Observed::Replied { life: node.cluster.life() });
+            observe::report(NodeEvent::Replied { incarnation: node.cluster.incarnation() });
         }
         let length = frame.len();
         let written = tokio::select! {
@@ -309,7 +311,7 @@ async fn write_frames<W: AsyncWrite + Unpin>(node: &Node, connection: &Connectio
         if let Err(error) = written {
             return connection.close(&format!("writing failed: {error}"));
         }
-        connection.note_written(length);
+        connection.record_written(length);
         if let Some(written) = frame.written {
             // The receiver may have stopped waiting.
             let _ = written.send(());
@@ -359,20 +361,20 @@ mod tests {
         let (mut client, mut reader) = tokio::io::duplex(64);
         let short = Duration::from_millis(30);
         let deadline = Instant::now() + short;
-        let mut arrived = BytesMut::new();
+        let mut received = BytesMut::new();
         let logs_on = async {
             connection.core(|core| core.set_authenticated());
             tokio::time::sleep(2 * short).await;
             client.write_all(&[0, 0, 0, 1, 7]).await.unwrap();
         };
-        let reading = read_frame(&mut reader, &mut arrived, &connection, deadline);
+        let reading = read_frame(&mut reader, &mut received, &connection, deadline);
         let (frame, ()) = tokio::join!(reading, logs_on);
         assert_eq!(frame.unwrap()[..], [7]);
 
         let stranger = Connection::new(ConnectionId(2), "test".to_owned(), None, Arc::default());
         let deadline = Instant::now() + short;
-        let frame = read_frame(&mut reader, &mut arrived, &stranger, deadline).await;
-        assert!(matches!(frame, Err(Stop::NobodyLoggedOn)));
+        let frame = read_frame(&mut reader, &mut received, &stranger, deadline).await;
+        assert!(matches!(frame, Err(ReadStopReason::LogonTimeout)));
     }
 
     #[tokio::test]
@@ -388,16 +390,17 @@ mod tests {
             })
             .collect();
         let mut reader = sent.as_slice();
-        let mut arrived = BytesMut::new();
+        let mut received = BytesMut::new();
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         for length in lengths {
-            let frame = read_frame(&mut reader, &mut arrived, &connection, deadline).await.unwrap();
+            let frame =
+                read_frame(&mut reader, &mut received, &connection, deadline).await.unwrap();
             assert!(frame.iter().copied().eq((0..length).map(|n| n as u8)), "{length}");
             assert!(frame.capacity() <= length.max(64), "{length}");
             assert!(length == 0 || frame.freeze().is_unique(), "{length}");
         }
-        let end = read_frame(&mut reader, &mut arrived, &connection, deadline).await;
-        assert!(matches!(end, Err(Stop::Eof)));
-        assert!(arrived.capacity() <= 4 * READ_CHUNK);
+        let end = read_frame(&mut reader, &mut received, &connection, deadline).await;
+        assert!(matches!(end, Err(ReadStopReason::Eof)));
+        assert!(received.capacity() <= 4 * READ_CHUNK);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
 use holdfast_cluster::shared_ticks;
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_node::Node;
 use holdfast_node::connection::Connection;
 use tokio::net::{TcpListener, TcpStream};
@@ -19,7 +19,7 @@ use super::serve;
 use super::{client_threads, quick_ack::QuickAckStream};
 
 /// How often the node lease is checked.
-const LEASE_POLL: Duration = Duration::from_millis(50);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before another attempt to listen on an address.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -29,18 +29,18 @@ const BACKLOG: u32 = 1024;
 
 /// The SMB listener of one node.
 #[derive(Clone, Debug)]
-pub struct Listener {
+pub struct SmbListener {
     node: Arc<Node>,
     address: SocketAddr,
-    stop: Arc<Signal>,
+    stop: Arc<OnceSignal>,
     /// If set, every connection of the node ends with this listener. Otherwise only those end that
     /// came through its address.
-    alone: bool,
+    owns_all_connections: bool,
 }
 
 /// Why a listener was closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Closed {
+enum ListenerCloseReason {
     /// No quorum is reached, but it may be reached again.
     NoQuorum,
     /// An administrator has withdrawn the node from service for now.
@@ -51,16 +51,20 @@ enum Closed {
     ForGood,
 }
 
-impl Listener {
+impl SmbListener {
     /// A listener on `address` that serves `node` until `stop` is raised or the incarnation is
     /// fenced.
-    pub fn new(node: Arc<Node>, address: SocketAddr, stop: Arc<Signal>) -> Listener {
-        Listener { node, address, stop, alone: true }
+    pub fn new(node: Arc<Node>, address: SocketAddr, stop: Arc<OnceSignal>) -> SmbListener {
+        SmbListener { node, address, stop, owns_all_connections: true }
     }
 
     /// Creates the listener for one floating address, besides the others of the node.
-    pub fn of_floating(node: Arc<Node>, address: SocketAddr, stop: Arc<Signal>) -> Listener {
-        Listener { node, address, stop, alone: false }
+    pub fn for_floating_address(
+        node: Arc<Node>,
+        address: SocketAddr,
+        stop: Arc<OnceSignal>,
+    ) -> SmbListener {
+        SmbListener { node, address, stop, owns_all_connections: false }
     }
 
     /// Listens whenever the node may serve clients. Returns when it never may again. All
@@ -69,9 +73,9 @@ impl Listener {
         self.run_with(None).await;
     }
 
-    /// Listens like [`Listener::run`]. `bound`: a socket that listens at the address already.
+    /// Listens like [`SmbListener::run`]. `bound`: a socket that listens at the address already.
     pub async fn run_with(self, mut bound: Option<TcpListener>) {
-        while self.may_listen_soon().await {
+        while self.wait_until_may_listen().await {
             let listening = match bound.take() {
                 Some(listener) => Ok(listener),
                 None => TcpListener::bind(self.address).await,
@@ -79,8 +83,8 @@ impl Listener {
             let listener = match listening {
                 Ok(listener) => listener,
                 Err(error) => {
-                    let why = refusal(&error);
-                    if self.node.service.cannot_listen(self.address, &why) {
+                    let why = explain_bind_error(&error);
+                    if self.node.service.record_listen_error(self.address, &why) {
                         warn!(address = %self.address, why, "cannot listen for clients");
                     }
                     self.pause(RETRY_PAUSE).await;
@@ -88,11 +92,11 @@ impl Listener {
                 }
             };
             info!(address = %self.address, "listening for clients");
-            let listening = self.node.service.listens(self.address);
+            let listening = self.node.service.register_listener(self.address);
             let closed = self.accept_all(&listener).await;
             drop(listener);
             info!(address = %self.address, ?closed, "stopped listening for clients");
-            let connections = match self.alone {
+            let connections = match self.owns_all_connections {
                 true => self.node.connections(),
                 false => self.node.connections_through(self.address.ip()),
             };
@@ -107,18 +111,18 @@ impl Listener {
 
     /// Waits until the node reaches a quorum and is to serve clients. False if that will never
     /// happen again.
-    async fn may_listen_soon(&self) -> bool {
+    async fn wait_until_may_listen(&self) -> bool {
         loop {
             let lease = self.node.cluster.node_lease();
-            let over = lease.is_fenced() || self.stop.is_raised();
-            if !over && lease.is_connected() && !self.node.turns_clients_away() {
+            let has_ended = lease.is_fenced() || self.stop.is_raised();
+            if !has_ended && lease.is_connected() && !self.node.rejects_clients() {
                 return true;
             }
-            self.node.service.need_not_listen(self.address);
-            if over {
+            self.node.service.clear_listen_error(self.address);
+            if has_ended {
                 return false;
             }
-            self.pause(LEASE_POLL).await;
+            self.pause(LEASE_POLL_INTERVAL).await;
         }
     }
 
@@ -130,43 +134,43 @@ impl Listener {
         }
     }
 
-    async fn accept_all(&self, listener: &TcpListener) -> Closed {
+    async fn accept_all(&self, listener: &TcpListener) -> ListenerCloseReason {
         let lease = self.node.cluster.node_lease();
         loop {
             if lease.is_fenced() || self.stop.is_raised() {
-                return Closed::ForGood;
+                return ListenerCloseReason::ForGood;
             }
             if !lease.is_connected() {
-                return Closed::NoQuorum;
+                return ListenerCloseReason::NoQuorum;
             }
             if self.node.service.is_withdrawn() {
-                return Closed::Withdrawn;
+                return ListenerCloseReason::Withdrawn;
             }
-            if self.node.storage.turns_clients_away() {
-                return Closed::NoStorage;
+            if self.node.storage_health.rejects_clients() {
+                return ListenerCloseReason::NoStorage;
             }
             tokio::select! {
                 biased;
                 accepted = listener.accept() => match accepted {
-                    Ok((stream, peer)) => self.take(stream, peer),
+                    Ok((stream, peer)) => self.accept_connection(stream, peer),
                     Err(error) => {
                         // There are no file descriptors left, or the client has disconnected.
                         warn!(%error, "cannot accept a connection");
                         self.pause(RETRY_PAUSE).await;
                     }
                 },
-                () = self.pause(LEASE_POLL) => {}
+                () = self.pause(LEASE_POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn take(&self, stream: TcpStream, peer: SocketAddr) {
-        if let Err(error) = prepare(&stream) {
+    fn accept_connection(&self, stream: TcpStream, peer: SocketAddr) {
+        if let Err(error) = set_socket_options(&stream) {
             warn!(%peer, %error, "closing a connection: its socket options cannot be set");
             return;
         }
-        let path = stream.local_addr().ok().map(|local| path_of(local, peer));
-        if path.is_some_and(|path| self.node.addresses.refuses(path.address)) {
+        let path = stream.local_addr().ok().map(|local| client_path(local, peer));
+        if path.is_some_and(|path| self.node.addresses.is_releasing(path.address)) {
             // The floating address is about to move to another node, where the client will find it.
             return;
         }
@@ -176,7 +180,7 @@ impl Listener {
         };
         info!(%peer, "connection accepted");
         let id = connection.id;
-        if let Err(error) = begin(self.node.clone(), connection, stream) {
+        if let Err(error) = spawn_connection(self.node.clone(), connection, stream) {
             warn!(%peer, %error, "cannot serve a connection");
             self.node.remove_connection(id);
         }
@@ -186,7 +190,7 @@ impl Listener {
 /// Begins to listen at an address that this host is about to get, so that no client is refused there. `None` if that fails:
 /// the listener tries again when the host has the address, and reports what is wrong.
 #[cfg(not(madsim))]
-pub fn bind_before(address: SocketAddr) -> Option<TcpListener> {
+pub fn bind_in_advance(address: SocketAddr) -> Option<TcpListener> {
     use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
     use tokio::net::TcpSocket;
 
@@ -205,19 +209,27 @@ pub fn bind_before(address: SocketAddr) -> Option<TcpListener> {
 
 /// The simulated network has no addresses that move.
 #[cfg(madsim)]
-pub fn bind_before(_address: SocketAddr) -> Option<TcpListener> {
+pub fn bind_in_advance(_address: SocketAddr) -> Option<TcpListener> {
     None
 }
 
 #[cfg(madsim)]
-fn begin(node: Arc<Node>, connection: Arc<Connection>, stream: TcpStream) -> io::Result<()> {
+fn spawn_connection(
+    node: Arc<Node>,
+    connection: Arc<Connection>,
+    stream: TcpStream,
+) -> io::Result<()> {
     tokio::spawn(serve(node, connection, stream));
     Ok(())
 }
 
 /// Serves a connection on one of the threads for clients.
 #[cfg(not(madsim))]
-fn begin(node: Arc<Node>, connection: Arc<Connection>, stream: TcpStream) -> io::Result<()> {
+fn spawn_connection(
+    node: Arc<Node>,
+    connection: Arc<Connection>,
+    stream: TcpStream,
+) -> io::Result<()> {
     // A socket is polled by the runtime that registers it.
     let stream = stream.into_std()?;
     client_threads::spawn(async move {
@@ -232,7 +244,7 @@ fn begin(node: Arc<Node>, connection: Arc<Connection>, stream: TcpStream) -> io:
 }
 
 /// Explains to an administrator why an address cannot be listened on.
-pub(crate) fn refusal(error: &io::Error) -> String {
+pub(crate) fn explain_bind_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => format!(
             "{error}; below port 1024 a node that is not root needs CAP_NET_BIND_SERVICE (systemd: \
@@ -244,7 +256,7 @@ pub(crate) fn refusal(error: &io::Error) -> String {
 
 /// Both ends of a connection. An IPv4 client of a listener on all IPv6 addresses gets its IPv4
 /// address.
-fn path_of(local: SocketAddr, peer: SocketAddr) -> ClientPath {
+fn client_path(local: SocketAddr, peer: SocketAddr) -> ClientPath {
     ClientPath {
         address: local.ip().to_canonical(),
         port: local.port(),
@@ -254,14 +266,14 @@ fn path_of(local: SocketAddr, peer: SocketAddr) -> ClientPath {
 }
 
 #[cfg(madsim)]
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
 /// Lets the kernel notice clients that have vanished: by data that is not acknowledged, and by
 /// keepalive probes if there is no data.
 #[cfg(not(madsim))]
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     use holdfast_node::limits;
     use rustix::net::sockopt;
 

@@ -9,6 +9,6 @@ mod listener;
 mod quick_ack;
 
 pub use connection_task::serve;
-pub use listener::{Listener, bind_before};
+pub use listener::{SmbListener, bind_in_advance};
 #[cfg(not(madsim))]
-pub(crate) use listener::{prepare, refusal};
+pub(crate) use listener::{explain_bind_error, set_socket_options};

@@ -23,29 +23,29 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, FileTime, Guid, SessionId};
 
-use super::{Ciphers, Keys, WireClient};
+use super::{ClientCiphers, ClientKeys, WireClient};
 
 /// Flags that the client sends in NTLM: UNICODE, NTLM, SIGN, KEY_EXCH, KEY_128 and
 /// EXTENDED_SESSION_SECURITY.
-const NTLM: NegotiateFlags = NegotiateFlags(0x6008_0211);
+const NTLM_FLAGS: NegotiateFlags = NegotiateFlags(0x6008_0211);
 
 /// The key that every client chooses. The keys of its session are derived from it.
 pub const SESSION_KEY: [u8; 16] =
     *b"\xA7\x3C\x91\x5E\xD8\x24\xB6\x4F\xE1\x9A\x73\x0D\xC5\x68\xF2\x1B";
 
 /// As whom a client logs on.
-enum Who<'a> {
+enum Credentials<'a> {
     /// A user with a password.
     User(&'a str, &'a str),
-    Nobody,
+    Anonymous,
 }
 
-impl Who<'_> {
+impl Credentials<'_> {
     /// The last message of NTLM, and the session key that results from it.
-    fn answer(&self, negotiate: &[u8], challenge: &[u8]) -> (Vec<u8>, Key128) {
-        let Who::User(user, password) = self else {
+    fn authenticate_message(&self, negotiate: &[u8], challenge: &[u8]) -> (Vec<u8>, Key128) {
+        let Credentials::User(user, password) = self else {
             let nobody = Authenticate {
-                flags: NTLM,
+                flags: NTLM_FLAGS,
                 lm_response: &[0],
                 nt_response: &[],
                 domain: String::new(),
@@ -65,7 +65,7 @@ impl Who<'_> {
             hash: NtHash::of_password(password),
         };
         let random = ClientRandom { challenge: [3; 8], session_key: Key128::new(SESSION_KEY) };
-        let answer = logon.answer(NTLM, negotiate, challenge, FileTime(1), &random);
+        let answer = logon.answer(NTLM_FLAGS, negotiate, challenge, FileTime(1), &random);
         let answer = answer.expect("an answer");
         (answer.message, answer.session_key)
     }
@@ -73,20 +73,20 @@ impl Who<'_> {
 
 /// Dialect and algorithms that a server has chosen.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Agreed {
+pub(super) struct NegotiatedAlgorithms {
     dialect: Dialect,
     signing: SigningAlgorithm,
     cipher: Option<Cipher>,
 }
 
-impl Default for Agreed {
-    fn default() -> Agreed {
-        Agreed::from(&NegotiateResponse::default())
+impl Default for NegotiatedAlgorithms {
+    fn default() -> NegotiatedAlgorithms {
+        NegotiatedAlgorithms::from(&NegotiateResponse::default())
     }
 }
 
-impl From<&NegotiateResponse> for Agreed {
-    fn from(response: &NegotiateResponse) -> Agreed {
+impl From<&NegotiateResponse> for NegotiatedAlgorithms {
+    fn from(response: &NegotiateResponse) -> NegotiatedAlgorithms {
         let dialect = response.dialect_revision;
         let (signing, cipher) = match dialect {
             Dialect::SMB_3_1_1 => {
@@ -105,13 +105,17 @@ impl From<&NegotiateResponse> for Agreed {
             }
             _ => (Some(SigningAlgorithm::HmacSha256), None),
         };
-        Agreed { dialect, signing: signing.unwrap_or(SigningAlgorithm::AesCmac), cipher }
+        NegotiatedAlgorithms {
+            dialect,
+            signing: signing.unwrap_or(SigningAlgorithm::AesCmac),
+            cipher,
+        }
     }
 }
 
 impl WireClient {
     /// The NEGOTIATE of a modern client.
-    pub fn offer() -> NegotiateRequest {
+    pub fn negotiate_request() -> NegotiateRequest {
         NegotiateRequest {
             dialects: vec![Dialect::SMB_2_1, Dialect::SMB_3_1_1],
             capabilities: GlobalCapabilities(0x7F),
@@ -136,12 +140,12 @@ impl WireClient {
         }
     }
 
-    /// Negotiates with [`WireClient::offer`].
+    /// Negotiates with [`WireClient::negotiate_request`].
     pub async fn negotiate(&mut self) -> NegotiateResponse {
         let offer = NegotiateRequest {
             client_guid: self.client_guid,
             dialects: self.dialects.clone(),
-            ..WireClient::offer()
+            ..WireClient::negotiate_request()
         };
         let (header, response) = self.call(offer).await;
         assert_eq!(header.status, NtStatus::SUCCESS);
@@ -166,13 +170,13 @@ impl WireClient {
         self.session = SessionId(0);
         self.keys = None;
         let request = SessionSetupRequest { previous_session_id: previous, ..Default::default() };
-        self.authenticate(Who::User(user, password), request, WireClient::derive).await
+        self.authenticate(Credentials::User(user, password), request, WireClient::derive_keys).await
     }
 
     /// Logs on with a Kerberos token, or reauthenticates if there is a session. The session key must
     /// begin with [`SESSION_KEY`].
-    pub async fn show_ticket(&mut self, ticket: &[u8], previous: SessionId) -> NtStatus {
-        self.preauth = self.negotiation.clone();
+    pub async fn log_on_with_ticket(&mut self, ticket: &[u8], previous: SessionId) -> NtStatus {
+        self.preauth = self.negotiation_hash.clone();
         let init = NegTokenInit {
             mech_types: vec![Mechanism::MS_KERBEROS, Mechanism::KERBEROS, Mechanism::NTLMSSP],
             mech_types_der: &[],
@@ -187,9 +191,9 @@ impl WireClient {
         let header = self.header(Opcode::SESSION_SETUP);
         self.send(vec![(header, request.into())]).await;
         let keys = self.keys.clone();
-        self.coming_keys = Some(match keys {
+        self.pending_keys = Some(match keys {
             Some(keys) => keys,
-            None => self.derive(&Key128::new(SESSION_KEY)),
+            None => self.derive_keys(&Key128::new(SESSION_KEY)),
         });
         let (header, _) = self.receive().await.expect("an answer");
         self.session = header.session_id;
@@ -197,21 +201,21 @@ impl WireClient {
     }
 
     /// Reauthenticates within the session.
-    pub async fn log_on_again(&mut self, user: &str, password: &str) -> NtStatus {
-        self.again(Who::User(user, password)).await
+    pub async fn reauthenticate(&mut self, user: &str, password: &str) -> NtStatus {
+        self.reauthenticate_with(Credentials::User(user, password)).await
     }
 
     /// Reauthenticates anonymously within the session.
-    pub async fn log_on_as_nobody(&mut self) -> NtStatus {
-        self.again(Who::Nobody).await
+    pub async fn reauthenticate_anonymously(&mut self) -> NtStatus {
+        self.reauthenticate_with(Credentials::Anonymous).await
     }
 
-    async fn again(&mut self, who: Who<'_>) -> NtStatus {
+    async fn reauthenticate_with(&mut self, credentials: Credentials<'_>) -> NtStatus {
         let keys = self.keys.clone();
         let request = SessionSetupRequest::default();
-        let status = self.authenticate(who, request, |client, key| match keys {
+        let status = self.authenticate(credentials, request, |client, key| match keys {
             Some(keys) => keys,
-            None => client.derive(key),
+            None => client.derive_keys(key),
         });
         status.await.expect("an answer")
     }
@@ -224,12 +228,12 @@ impl WireClient {
         self.keys = other.keys.clone();
         let flags = SessionSetupFlags::BINDING;
         let request = SessionSetupRequest { flags, ..Default::default() };
-        let who = Who::User(user, password);
-        let status = self.authenticate(who, request, |client, session_key| {
-            let key = client.schedule().signing_key(session_key);
-            let signing = SigningKey::new(client.agreed.signing, &key);
+        let credentials = Credentials::User(user, password);
+        let status = self.authenticate(credentials, request, |client, session_key| {
+            let key = client.key_schedule().signing_key(session_key);
+            let signing = SigningKey::new(client.algorithms.signing, &key);
             let session = client.keys.as_ref().expect("a session");
-            Arc::new(Keys { signing, ciphers: session.ciphers.clone() })
+            Arc::new(ClientKeys { signing, ciphers: session.ciphers.clone() })
         });
         status.await.expect("an answer")
     }
@@ -238,12 +242,12 @@ impl WireClient {
     /// success.
     async fn authenticate(
         &mut self,
-        who: Who<'_>,
+        credentials: Credentials<'_>,
         request: SessionSetupRequest,
-        keys: impl FnOnce(&mut WireClient, &Key128) -> Arc<Keys>,
+        keys: impl FnOnce(&mut WireClient, &Key128) -> Arc<ClientKeys>,
     ) -> Option<NtStatus> {
-        self.preauth = self.negotiation.clone();
-        let negotiate = Negotiate { flags: NTLM, version: None }.encode();
+        self.preauth = self.negotiation_hash.clone();
+        let negotiate = Negotiate { flags: NTLM_FLAGS, version: None }.encode();
         let init = NegTokenInit {
             mech_types: vec![Mechanism::NTLMSSP],
             mech_types_der: &[],
@@ -261,13 +265,13 @@ impl WireClient {
             panic!("no challenge")
         };
         let challenge = token.response_token.expect("a challenge");
-        let (message, session_key) = who.answer(&negotiate, challenge);
+        let (message, session_key) = credentials.authenticate_message(&negotiate, challenge);
         let resp = NegTokenResp { response_token: Some(&message), ..Default::default() };
         let last = Request::from(with(Bytes::from(resp.encode())));
         let header = self.header(Opcode::SESSION_SETUP);
         self.send(vec![(header, last)]).await;
         // The response is already signed with the keys that this request leads to.
-        self.coming_keys = Some(keys(self, &session_key));
+        self.pending_keys = Some(keys(self, &session_key));
         let (header, response) = self.receive().await?;
         if let Response::SessionSetup(response) = response {
             self.session_flags = response.session_flags;
@@ -278,8 +282,8 @@ impl WireClient {
         Some(header.status)
     }
 
-    fn schedule(&self) -> KeySchedule<'_> {
-        match self.agreed.dialect {
+    fn key_schedule(&self) -> KeySchedule<'_> {
+        match self.algorithms.dialect {
             Dialect::SMB_3_1_1 => KeySchedule::Smb311(&self.preauth),
             Dialect::SMB_3_0 | Dialect::SMB_3_0_2 => KeySchedule::Smb30,
             _ => KeySchedule::Smb2,
@@ -287,20 +291,23 @@ impl WireClient {
     }
 
     /// Derives the keys of a session, and stores them in `derived_keys`.
-    fn derive(&mut self, session_key: &Key128) -> Arc<Keys> {
-        let keys = SessionKeys::derive(session_key, self.schedule(), self.agreed.cipher);
+    fn derive_keys(&mut self, session_key: &Key128) -> Arc<ClientKeys> {
+        let keys = SessionKeys::derive(session_key, self.key_schedule(), self.algorithms.cipher);
         self.derived_keys =
             vec![keys.signing.expose().to_vec(), keys.application.expose().to_vec()];
         let ciphers = keys.ciphers.as_ref().map(|keys| {
             let used = |key: &[u8; 32]| key[..keys.cipher.key_len()].to_vec();
             self.derived_keys.push(used(keys.client_to_server.expose()));
             self.derived_keys.push(used(keys.server_to_client.expose()));
-            Arc::new(Ciphers {
+            Arc::new(ClientCiphers {
                 outbound: EncryptionKey::new(keys.cipher, &keys.client_to_server),
                 inbound: EncryptionKey::new(keys.cipher, &keys.server_to_client),
                 nonces: AtomicU64::new(0),
             })
         });
-        Arc::new(Keys { signing: SigningKey::new(self.agreed.signing, &keys.signing), ciphers })
+        Arc::new(ClientKeys {
+            signing: SigningKey::new(self.algorithms.signing, &keys.signing),
+            ciphers,
+        })
     }
 }

@@ -17,7 +17,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, Guid, SessionId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use self::logon::Agreed;
+use self::logon::NegotiatedAlgorithms;
 pub use self::logon::SESSION_KEY;
 use holdfast_node::Node;
 use holdfast_node::testing::{PASSWORD, USER};
@@ -25,27 +25,27 @@ use holdfast_node::testing::{PASSWORD, USER};
 use crate::transport::serve;
 
 /// Offset of the lowest byte of a header's flags.
-const HEADER_FLAGS: usize = 16;
+const HEADER_FLAGS_OFFSET: usize = 16;
 
 /// A connection to a node.
 pub struct WireClient {
     stream: DuplexStream,
-    arrived: BytesMut,
+    received: BytesMut,
     next_id: u64,
     /// Credits that were granted and not used.
     pub credits: u64,
     preauth: PreauthHash,
     /// Preauthentication hash after the negotiation, with which every authentication begins.
-    negotiation: PreauthHash,
+    negotiation_hash: PreauthHash,
     pub session: SessionId,
     /// SessionFlags of the last logon.
     pub session_flags: SessionFlags,
     pub tree: u32,
     /// What the last NEGOTIATE agreed on.
-    agreed: Agreed,
-    keys: Option<Arc<Keys>>,
+    algorithms: NegotiatedAlgorithms,
+    keys: Option<Arc<ClientKeys>>,
     /// Keys that apply after the next successful SESSION_SETUP.
-    coming_keys: Option<Arc<Keys>>,
+    pending_keys: Option<Arc<ClientKeys>>,
     /// Keys of the last session, or of the one that was refused.
     pub derived_keys: Vec<Vec<u8>>,
     /// Encrypt requests instead of signing them.
@@ -57,18 +57,18 @@ pub struct WireClient {
     /// Dialects for the NEGOTIATE.
     pub dialects: Vec<Dialect>,
     /// If set, notifications are collected here instead of being received in order.
-    pub aside: Option<Vec<Response>>,
+    pub notifications: Option<Vec<Response>>,
     /// The bytes of the message that was received last, with its header.
     pub last_message: Bytes,
 }
 
-struct Keys {
+struct ClientKeys {
     signing: SigningKey,
     /// None in dialects without encryption.
-    ciphers: Option<Arc<Ciphers>>,
+    ciphers: Option<Arc<ClientCiphers>>,
 }
 
-struct Ciphers {
+struct ClientCiphers {
     outbound: EncryptionKey,
     inbound: EncryptionKey,
     nonces: AtomicU64,
@@ -83,23 +83,23 @@ impl WireClient {
         tokio::spawn(serve(node.clone(), connection, theirs));
         WireClient {
             stream: ours,
-            arrived: BytesMut::new(),
+            received: BytesMut::new(),
             next_id: 0,
             credits: 1,
             preauth: PreauthHash::ZERO,
-            negotiation: PreauthHash::ZERO,
+            negotiation_hash: PreauthHash::ZERO,
             session: SessionId(0),
             session_flags: SessionFlags::NONE,
             tree: 0,
-            agreed: Agreed::default(),
+            algorithms: NegotiatedAlgorithms::default(),
             keys: None,
-            coming_keys: None,
+            pending_keys: None,
             derived_keys: Vec::new(),
             encrypt: false,
             signs: true,
-            client_guid: WireClient::offer().client_guid,
-            dialects: WireClient::offer().dialects,
-            aside: None,
+            client_guid: WireClient::negotiate_request().client_guid,
+            dialects: WireClient::negotiate_request().dialects,
+            notifications: None,
             last_message: Bytes::new(),
         }
     }
@@ -124,7 +124,7 @@ impl WireClient {
     }
 
     /// Like [`WireClient::logged_on`], with this dialect.
-    pub async fn speaking(node: &Arc<Node>, dialect: Dialect) -> WireClient {
+    pub async fn logged_on_with_dialect(node: &Arc<Node>, dialect: Dialect) -> WireClient {
         let mut client = WireClient::negotiated(node, dialect).await;
         let status = client.log_on(USER, PASSWORD, SessionId(0)).await;
         assert_eq!(status, NtStatus::SUCCESS);
@@ -210,7 +210,7 @@ impl WireClient {
     /// Signs a message, which may be invalid.
     pub fn sign(&self, message: &mut [u8]) {
         let keys = self.keys.as_ref().expect("a session to sign for");
-        message[HEADER_FLAGS] |= HeaderFlags::SIGNED.0 as u8;
+        message[HEADER_FLAGS_OFFSET] |= HeaderFlags::SIGNED.0 as u8;
         assert!(keys.signing.sign_message(Sender::Client, message));
     }
 
@@ -262,27 +262,29 @@ impl WireClient {
     pub async fn receive(&mut self) -> Option<(Header, Response)> {
         loop {
             let (header, response) = self.next_message().await?;
-            match &mut self.aside {
-                Some(aside) if header.message_id == UNSOLICITED => aside.push(response),
+            match &mut self.notifications {
+                Some(notifications) if header.message_id == UNSOLICITED => {
+                    notifications.push(response)
+                }
                 _ => return Some((header, response)),
             }
         }
     }
 
     async fn next_message(&mut self) -> Option<(Header, Response)> {
-        if self.arrived.is_empty() {
-            self.arrived = self.read_frame().await?;
+        if self.received.is_empty() {
+            self.received = self.read_frame().await?;
         }
-        let header = Header::decode(&self.arrived).expect("a header");
+        let header = Header::decode(&self.received).expect("a header");
         let length = match header.next_command {
-            0 => self.arrived.len(),
+            0 => self.received.len(),
             next => next as usize,
         };
-        let message = self.arrived.split_to(length).freeze();
+        let message = self.received.split_to(length).freeze();
         self.last_message = message.clone();
         self.credits += u64::from(header.credits);
         if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
-            self.keys = self.coming_keys.take();
+            self.keys = self.pending_keys.take();
         }
         // Without the session there is no key, and the response only looks signed.
         if header.flags.contains(HeaderFlags::SIGNED)
@@ -298,7 +300,7 @@ impl WireClient {
         let response = Response::decode(&header, &message).expect("a response");
         let chained = match &response {
             Response::Negotiate(response) => {
-                self.agreed = Agreed::from(response);
+                self.algorithms = NegotiatedAlgorithms::from(response);
                 // The response that asks for another NEGOTIATE is not part of the negotiation that
                 // follows.
                 response.dialect_revision == Dialect::SMB_3_1_1
@@ -310,13 +312,13 @@ impl WireClient {
             self.preauth.update(&message);
         }
         if matches!(response, Response::Negotiate(_)) {
-            self.negotiation = self.preauth.clone();
+            self.negotiation_hash = self.preauth.clone();
         }
         Some((header, response))
     }
 
     /// Closes the client's side, and waits until the node has closed its own.
-    pub async fn hang_up(mut self) {
+    pub async fn disconnect(mut self) {
         // The node may have closed the connection first.
         let _ = self.stream.shutdown().await;
         let mut rest = Vec::new();

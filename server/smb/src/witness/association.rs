@@ -14,11 +14,11 @@ use holdfast_proto::rpc::{
     Pdu, PduBody, RequestAssembler, SyntaxId, epm, fragment_secured_response, witness,
 };
 
-use super::security::Security;
+use super::security::RpcSecurity;
 
 /// Why the connection has to be closed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum AssociationError {
     #[error("the client has violated the protocol")]
     Malformed,
     #[error("a signature is wrong or missing")]
@@ -36,7 +36,7 @@ pub(super) struct CallId {
 
 /// What the caller has to do after a packet.
 #[derive(Debug)]
-pub(super) enum Incoming {
+pub(super) enum CallEvent {
     /// Carry out a method of an interface.
     Call { id: CallId, interface: SyntaxId, opnum: u16, stub: Vec<u8> },
     /// Do not send the results of the call with this number.
@@ -45,7 +45,7 @@ pub(super) enum Incoming {
 
 /// The server's end of a connection.
 #[derive(Debug)]
-pub(super) struct Association {
+pub(super) struct RpcAssociation {
     node: Arc<Node>,
     /// Port of the witness service, which the client gets as secondary address.
     port: u16,
@@ -54,12 +54,12 @@ pub(super) struct Association {
     contexts: Vec<AcceptedContext>,
     assembler: RequestAssembler,
     /// The largest packet that the client accepts.
-    fragment: u16,
-    security: Security,
+    fragment_size: u16,
+    security: RpcSecurity,
     outbound: Vec<u8>,
 }
 
-impl Drop for Association {
+impl Drop for RpcAssociation {
     fn drop(&mut self) {
         if let Some(group) = self.group {
             self.node.witness.leave_group(group);
@@ -67,16 +67,16 @@ impl Drop for Association {
     }
 }
 
-impl Association {
-    pub(super) fn new(node: Arc<Node>, port: u16) -> Association {
-        Association {
+impl RpcAssociation {
+    pub(super) fn new(node: Arc<Node>, port: u16) -> RpcAssociation {
+        RpcAssociation {
             node,
             port,
             group: None,
             contexts: Vec::new(),
             assembler: RequestAssembler::new(limits::RPC_CALL_MAX),
-            fragment: MIN_FRAGMENT,
-            security: Security::None,
+            fragment_size: MIN_FRAGMENT,
+            security: RpcSecurity::None,
             outbound: Vec::new(),
         }
     }
@@ -100,18 +100,18 @@ impl Association {
     pub(super) async fn receive(
         &mut self,
         mut packet: Vec<u8>,
-    ) -> Result<Option<Incoming>, Broken> {
-        let verifier = Verifier::of(&packet).map_err(|_| Broken::Malformed)?;
+    ) -> Result<Option<CallEvent>, AssociationError> {
+        let verifier = Verifier::of(&packet).map_err(|_| AssociationError::Malformed)?;
         let is_request = packet.get(2) == Some(&PduType::REQUEST.0);
         if is_request {
             if packet.len() > usize::from(MAX_FRAGMENT) {
-                return Err(Broken::Malformed);
+                return Err(AssociationError::Malformed);
             }
             if !self.security.open(&mut packet, verifier.as_ref()) {
-                return Err(Broken::Signature);
+                return Err(AssociationError::Signature);
             }
         }
-        let pdu = Pdu::decode(&packet).map_err(|_| Broken::Malformed)?;
+        let pdu = Pdu::decode(&packet).map_err(|_| AssociationError::Malformed)?;
         let token = verifier.as_ref().map(|verifier| (verifier, &packet[verifier.value..]));
         match &pdu.body {
             PduBody::Bind(bind) if self.group.is_none() => {
@@ -123,14 +123,14 @@ impl Association {
             }
             // There is no response to the last token of a logon with three.
             PduBody::Other(PduType::AUTH3) => {
-                let (verifier, token) = token.ok_or(Broken::Malformed)?;
+                let (verifier, token) = token.ok_or(AssociationError::Malformed)?;
                 self.security.step(&self.node, verifier.trailer, token).await?;
             }
             PduBody::Other(PduType::CO_CANCEL | PduType::ORPHANED) => {
-                return Ok(Some(Incoming::Cancelled(pdu.call_id)));
+                return Ok(Some(CallEvent::Cancelled(pdu.call_id)));
             }
             PduBody::Request(request) => return Ok(self.request(pdu.flags, pdu.call_id, request)),
-            _ => return Err(Broken::Malformed),
+            _ => return Err(AssociationError::Malformed),
         }
         Ok(None)
     }
@@ -141,7 +141,7 @@ impl Association {
         pdu: &Pdu<'_>,
         bind: &Bind,
         token: Option<(&Verifier, &[u8])>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), AssociationError> {
         let is_first = matches!(pdu.body, PduBody::Bind(_));
         let reply = match token {
             None => None,
@@ -158,13 +158,13 @@ impl Association {
         let address = if is_first { self.port.to_string() } else { String::new() };
         let interfaces = [witness::INTERFACE, epm::INTERFACE];
         let (ack, accepted) = bind.answer(&interfaces, self.group(), &address);
-        self.fragment = ack.max_xmit_frag;
+        self.fragment_size = ack.max_xmit_frag;
         for context in accepted {
             self.contexts.retain(|known| known.id != context.id);
             self.contexts.push(context);
         }
         if self.contexts.len() > MAX_CONTEXTS {
-            return Err(Broken::Malformed);
+            return Err(AssociationError::Malformed);
         }
         // Signatures always cover the headers, and calls may wait side by side.
         let ours = PduFlags::SUPPORT_HEADER_SIGN | PduFlags::CONC_MPX;
@@ -190,7 +190,12 @@ impl Association {
         self.outbound.extend(Pdu::whole(call_id, body).encode());
     }
 
-    fn request(&mut self, flags: PduFlags, number: u32, request: &Request<'_>) -> Option<Incoming> {
+    fn request(
+        &mut self,
+        flags: PduFlags,
+        number: u32,
+        request: &Request<'_>,
+    ) -> Option<CallEvent> {
         let id = CallId { number, context: request.context_id };
         let call = match self.assembler.push(flags, number, request) {
             Ok(call) => call?,
@@ -205,17 +210,17 @@ impl Association {
             return None;
         };
         let interface = context.interface;
-        Some(Incoming::Call { id, interface, opnum: call.opnum, stub: call.stub })
+        Some(CallEvent::Call { id, interface, opnum: call.opnum, stub: call.stub })
     }
 
     /// Sends the results of a call.
-    pub(super) fn respond(&mut self, call: CallId, stub: &[u8]) -> Result<(), Broken> {
-        let room = self.security.room();
+    pub(super) fn respond(&mut self, call: CallId, stub: &[u8]) -> Result<(), AssociationError> {
+        let room = self.security.overhead();
         for mut packet in
-            fragment_secured_response(call.number, call.context, stub, self.fragment, room)
+            fragment_secured_response(call.number, call.context, stub, self.fragment_size, room)
         {
             if !self.security.protect(&mut packet) {
-                return Err(Broken::Signature);
+                return Err(AssociationError::Signature);
             }
             self.outbound.extend(packet);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_node::Node;
 use holdfast_node::session::LoggedOnUser;
-use holdfast_node::witness::{Interface, Reach, Registrant};
+use holdfast_node::witness::{NodeAvailability, WitnessClient, WitnessInterface};
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::witness::{
     InterfaceInfo, RegisterFlags, RegisterRequest, Request, VERSION_1, VERSION_2, interface_list,
@@ -14,41 +14,41 @@ use holdfast_proto::rpc::witness::{
 use holdfast_proto::rpc::{NetStatus, SyntaxId, epm, witness};
 use holdfast_proto::types::{Guid, Sid};
 
-use super::association::Association;
-use super::connection::Ends;
+use super::association::RpcAssociation;
+use super::connection::ConnectionEndpoints;
 
 /// The longest name of a client or of the cluster.
 const NAME_MAX: usize = 255;
 
 /// How a call is answered.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum CallResponse {
     /// Now, with these encoded results.
-    Now(Vec<u8>),
+    Immediate(Vec<u8>),
     /// With the next notification of a registration.
     Notification { key: Guid, user: Sid },
 }
 
 /// Carries out a method of an interface. Only the endpoint mapper answers clients without a logon.
-pub(super) fn answer(
+pub(super) fn execute_call(
     node: &Node,
-    ends: Ends,
-    association: &Association,
+    endpoints: ConnectionEndpoints,
+    association: &RpcAssociation,
     (interface, opnum): (SyntaxId, u16),
     stub: &[u8],
-) -> Result<Answer, FaultStatus> {
+) -> Result<CallResponse, FaultStatus> {
     if interface.uuid == epm::INTERFACE.uuid {
-        return map_endpoint(opnum, stub, ends).map(Answer::Now);
+        return map_endpoint(opnum, stub, endpoints).map(CallResponse::Immediate);
     }
     let user = association.user().ok_or(FaultStatus::ACCESS_DENIED)?;
     let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    Ok(Answer::Now(match request {
+    Ok(CallResponse::Immediate(match request {
         Request::GetInterfaceList => interface_list(&interfaces(node)),
         Request::Register(request) => {
-            registered(register(node, ends, association.group(), user, &request, VERSION_1))
+            registered(register(node, endpoints, association.group(), user, &request, VERSION_1))
         }
         Request::RegisterEx(request) => {
-            registered(register(node, ends, association.group(), user, &request, VERSION_2))
+            registered(register(node, endpoints, association.group(), user, &request, VERSION_2))
         }
         Request::UnRegister(key) => unregistered(unregister(node, key, user)),
         // A null handle is returned with success, and with a failure, too.
@@ -57,39 +57,48 @@ pub(super) fn answer(
             status => registered(Err(status)),
         },
         Request::AsyncNotify(key) => {
-            return Ok(Answer::Notification { key, user: user.sid.clone() });
+            return Ok(CallResponse::Notification { key, user: user.sid.clone() });
         }
         Request::Unknown(_) => return Err(FaultStatus::OP_RANGE_ERROR),
     }))
 }
 
 /// The port of the witness service. The client has reached this node at an address that leads there, too.
-fn map_endpoint(opnum: u16, stub: &[u8], ends: Ends) -> Result<Vec<u8>, FaultStatus> {
+fn map_endpoint(
+    opnum: u16,
+    stub: &[u8],
+    endpoints: ConnectionEndpoints,
+) -> Result<Vec<u8>, FaultStatus> {
     if opnum != epm::EPT_MAP {
         return Err(FaultStatus::OP_RANGE_ERROR);
     }
     let request = epm::MapRequest::decode(stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    let is_known = |asked: &SyntaxId| {
+    let is_known = |requested: &SyntaxId| {
         let known = witness::INTERFACE;
-        request.over_tcp && asked.uuid == known.uuid && asked.major == known.major
+        request.over_tcp && requested.uuid == known.uuid && requested.major == known.major
     };
-    let found = request.interface.filter(is_known).map(|asked| (asked, ends.local, ends.port));
+    let found = request
+        .interface
+        .filter(is_known)
+        .map(|requested| (requested, endpoints.local, endpoints.port));
     Ok(epm::MapResponse { found }.encode(&request))
 }
 
 /// The addresses of the cluster for clients. Floating ones replace the fixed ones of their node.
 fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
     let state = node.cluster.state();
-    let me = Some(node.cluster.life().node);
+    let this_node = Some(node.cluster.incarnation().node);
     let all = node.witness.interfaces(&state);
-    let floats = |at: &Interface| all.iter().any(|other| other.floating && other.node == at.node);
-    let listed = all.iter().filter(|at| at.floating || !floats(at));
-    let info = |at: &Interface| InterfaceInfo {
-        group: at.name.clone(),
-        available: at.reach == Reach::Serves,
-        address: at.address,
+    let floats = |interface: &WitnessInterface| {
+        all.iter().any(|other| other.floating && other.node == interface.node)
+    };
+    let listed = all.iter().filter(|interface| interface.floating || !floats(interface));
+    let info = |interface: &WitnessInterface| InterfaceInfo {
+        group: interface.name.clone(),
+        available: interface.availability == NodeAvailability::Serving,
+        address: interface.address,
         // The loss of this node cannot be reported by the node itself.
-        witness: at.witnesses && at.node != me,
+        witness: interface.accepts_registrations && interface.node != this_node,
     };
     listed.map(info).collect()
 }
@@ -98,7 +107,7 @@ fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
 /// address need not be known, because no share is a scale-out share ([MS-SWN] 3.1.4.2, 3.1.4.5).
 fn register(
     node: &Node,
-    ends: Ends,
+    endpoints: ConnectionEndpoints,
     group: u32,
     user: &LoggedOnUser,
     request: &RegisterRequest,
@@ -115,9 +124,9 @@ fn register(
         (name(&request.net_name)?, name(&request.ip_address)?, name(&request.client_name)?);
     let address: IpAddr = address.parse().map_err(|_| NetStatus::INVALID_STATE)?;
     let keep_alive = Some(request.keep_alive_seconds).filter(|seconds| *seconds > 0);
-    let by = Registrant {
+    let registrant = WitnessClient {
         group,
-        client: ends.client,
+        client: endpoints.client,
         client_name,
         user: user.sid.clone(),
         address: address.to_canonical(),
@@ -126,7 +135,7 @@ fn register(
     };
     let mut key = Guid::ZERO;
     node.random.fill(&mut key.0);
-    node.witness.register(&node.cluster.state(), key, by, node.clock.boot())?;
+    node.witness.register(&node.cluster.state(), key, registrant, node.clock.boot())?;
     Ok(key)
 }
 

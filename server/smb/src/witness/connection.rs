@@ -16,17 +16,17 @@ use holdfast_proto::rpc::{NetStatus, Pdu};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::association::{Association, Broken, CallId, Incoming};
-use super::calls::{self, Answer};
+use super::association::{AssociationError, CallEvent, CallId, RpcAssociation};
+use super::calls::{self, CallResponse};
 
 /// How long a client may read nothing while a response waits for it.
-const SEND_MAX: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read at a time.
 const READ_CHUNK: usize = 4096;
 
 /// The addresses of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ends {
+pub(super) struct ConnectionEndpoints {
     pub(super) client: IpAddr,
     /// The address at which the client has reached this node.
     pub(super) local: IpAddr,
@@ -36,7 +36,7 @@ pub(super) struct Ends {
 
 /// Why a connection was closed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Closed {
+pub(super) enum ConnectionCloseReason {
     #[error("the client closed it")]
     Eof,
     #[error("the client has not logged on in time, or was idle")]
@@ -46,19 +46,19 @@ pub(super) enum Closed {
     #[error("{0}")]
     Socket(#[from] io::Error),
     #[error("{0}")]
-    Broken(#[from] Broken),
+    Broken(#[from] AssociationError),
 }
 
 /// A call that waits for its results. There are none if the client has cancelled it.
-type Waiting = BoxFuture<'static, (CallId, Option<Vec<u8>>)>;
+type PendingCall = BoxFuture<'static, (CallId, Option<Vec<u8>>)>;
 
-struct Connection {
+struct RpcConnection {
     node: Arc<Node>,
-    ends: Ends,
+    endpoints: ConnectionEndpoints,
     /// When the client has connected.
-    since: Instant,
-    association: Association,
-    waiting: FuturesUnordered<Waiting>,
+    connected_at: Instant,
+    association: RpcAssociation,
+    waiting: FuturesUnordered<PendingCall>,
     /// The calls in `waiting`, and how they are cancelled.
     cancels: Vec<(CallId, AbortHandle)>,
 }
@@ -67,13 +67,13 @@ struct Connection {
 pub(super) async fn serve(
     node: &Arc<Node>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    ends: Ends,
-) -> Closed {
-    let mut connection = Connection {
+    endpoints: ConnectionEndpoints,
+) -> ConnectionCloseReason {
+    let mut connection = RpcConnection {
         node: Arc::clone(node),
-        ends,
-        since: Instant::now(),
-        association: Association::new(Arc::clone(node), ends.port),
+        endpoints,
+        connected_at: Instant::now(),
+        association: RpcAssociation::new(Arc::clone(node), endpoints.port),
         waiting: FuturesUnordered::new(),
         cancels: Vec::new(),
     };
@@ -85,16 +85,16 @@ pub(super) async fn serve(
     }
 }
 
-impl Connection {
+impl RpcConnection {
     /// Waits for bytes of the client or for the results of a call, and processes them.
     async fn step(
         &mut self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         inbound: &mut Vec<u8>,
-    ) -> Result<(), Closed> {
-        let end = match self.association.user() {
+    ) -> Result<(), ConnectionCloseReason> {
+        let deadline = match self.association.user() {
             Some(_) => Instant::now() + limits::RPC_IDLE_MAX,
-            None => self.since + limits::RPC_LOGON_TIME_MAX,
+            None => self.connected_at + limits::RPC_LOGON_TIME_MAX,
         };
         let mut chunk = [0; READ_CHUNK];
         tokio::select! {
@@ -107,7 +107,7 @@ impl Connection {
                 }
             }
             read = stream.read(&mut chunk) => match read? {
-                0 => return Err(Closed::Eof),
+                0 => return Err(ConnectionCloseReason::Eof),
                 count => {
                     inbound.extend_from_slice(&chunk[..count]);
                     let processed = self.process(inbound).await;
@@ -116,24 +116,27 @@ impl Connection {
                     return processed;
                 }
             },
-            () = sleep_until(end), if self.waiting.is_empty() => return Err(Closed::Idle),
+            () = sleep_until(deadline), if self.waiting.is_empty() => return Err(ConnectionCloseReason::Idle),
         }
         self.send(stream).await
     }
 
-    async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
+    async fn send(
+        &mut self,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), ConnectionCloseReason> {
         let outbound = self.association.take_outbound();
-        match timeout(SEND_MAX, stream.write_all(&outbound)).await {
+        match timeout(SEND_TIMEOUT, stream.write_all(&outbound)).await {
             Ok(written) => Ok(written?),
-            Err(_) => Err(Closed::Stalled),
+            Err(_) => Err(ConnectionCloseReason::Stalled),
         }
     }
 
     /// Processes every packet that is complete.
-    async fn process(&mut self, inbound: &mut Vec<u8>) -> Result<(), Closed> {
+    async fn process(&mut self, inbound: &mut Vec<u8>) -> Result<(), ConnectionCloseReason> {
         while let Some(length) = Pdu::length(inbound) {
             if length < HEADER {
-                return Err(Broken::Malformed.into());
+                return Err(AssociationError::Malformed.into());
             }
             if inbound.len() < length {
                 break;
@@ -142,17 +145,17 @@ impl Connection {
             let packet = std::mem::replace(inbound, rest);
             match self.association.receive(packet).await? {
                 None => {}
-                Some(Incoming::Call { id, interface, opnum, stub }) => {
-                    let answer = calls::answer(
+                Some(CallEvent::Call { id, interface, opnum, stub }) => {
+                    let response = calls::execute_call(
                         &self.node,
-                        self.ends,
+                        self.endpoints,
                         &self.association,
                         (interface, opnum),
                         &stub,
                     );
-                    self.take(id, answer)?;
+                    self.respond_or_defer(id, response)?;
                 }
-                Some(Incoming::Cancelled(number)) => {
+                Some(CallEvent::Cancelled(number)) => {
                     let cancelled = self.cancels.iter().filter(|(call, _)| call.number == number);
                     cancelled.for_each(|(_, cancel)| cancel.abort());
                 }
@@ -161,21 +164,25 @@ impl Connection {
         Ok(())
     }
 
-    fn take(&mut self, id: CallId, answer: Result<Answer, FaultStatus>) -> Result<(), Broken> {
-        match answer {
+    fn respond_or_defer(
+        &mut self,
+        id: CallId,
+        response: Result<CallResponse, FaultStatus>,
+    ) -> Result<(), AssociationError> {
+        match response {
             Err(status) => self.association.fault(id, status),
-            Ok(Answer::Now(stub)) => self.association.respond(id, &stub)?,
-            Ok(Answer::Notification { .. })
+            Ok(CallResponse::Immediate(stub)) => self.association.respond(id, &stub)?,
+            Ok(CallResponse::Notification { .. })
                 if self.waiting.len() >= limits::RPC_CALLS_WAITING_MAX =>
             {
                 let stub = notified(Err(NetStatus::NO_SYSTEM_RESOURCES));
                 self.association.respond(id, &stub)?;
             }
-            Ok(Answer::Notification { key, user }) => {
+            Ok(CallResponse::Notification { key, user }) => {
                 let node = Arc::clone(&self.node);
                 let (results, cancel) = abortable(async move {
-                    let told = node.witness.notification(key, &user, &*node.clock).await;
-                    notified(told.as_ref().map_err(|status| *status))
+                    let notification = node.witness.notification(key, &user, &*node.clock).await;
+                    notified(notification.as_ref().map_err(|status| *status))
                 });
                 self.cancels.push((id, cancel));
                 self.waiting.push(Box::pin(async move { (id, results.await.ok()) }));

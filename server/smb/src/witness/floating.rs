@@ -10,25 +10,25 @@ use holdfast_host::config::WitnessSettings;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::Shared;
-use super::listener::{Listener, ListenerRole};
+use super::WitnessServiceState;
+use super::listener::{ListenerRole, RpcListener};
 
 /// How often the listeners are compared with the addresses that the node holds.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts listeners for each floating address that the node gets, until the service stops.
-pub(super) async fn run(shared: Arc<Shared>, settings: WitnessSettings) {
+pub(super) async fn run(service: Arc<WitnessServiceState>, settings: WitnessSettings) {
     let ports = [Some(settings.listen.port()), settings.endpoint_mapper_port];
     let mut listeners: BTreeMap<SocketAddr, JoinHandle<()>> = BTreeMap::new();
-    while !shared.stop.is_raised() {
+    while !service.stop.is_raised() {
         listeners.retain(|_, listener| !listener.is_finished());
-        let held = shared.node.addresses.held();
+        let held = service.node.addresses.assigned();
         for ip in held.into_iter().filter(|ip| !covers(settings.listen.ip(), *ip)) {
             for port in ports.into_iter().flatten() {
                 let address = SocketAddr::new(ip, port);
                 listeners.entry(address).or_insert_with(|| {
                     let role = ListenerRole::FloatingAddress;
-                    tokio::spawn(Listener { shared: Arc::clone(&shared), address, role }.run())
+                    tokio::spawn(RpcListener { service: Arc::clone(&service), address, role }.run())
                 });
             }
         }
@@ -75,14 +75,14 @@ mod tests {
         let ports = [probe().await, probe().await].map(|free| free.local_addr().unwrap().port());
         let listen = SocketAddr::new(FIXED, ports[0]);
         let settings = WitnessSettings { listen, endpoint_mapper_port: Some(ports[1]) };
-        let _service = WitnessService::begin(Arc::clone(&node), &settings);
+        let _service = WitnessService::start(Arc::clone(&node), &settings);
         for _ in 0..2 {
-            node.addresses.note(BTreeSet::from([FLOATING]), BTreeSet::new());
+            node.addresses.set_floating(BTreeSet::from([FLOATING]), BTreeSet::new());
             wait_until_open(ports, true).await;
-            node.addresses.note(BTreeSet::new(), BTreeSet::new());
+            node.addresses.set_floating(BTreeSet::new(), BTreeSet::new());
             wait_until_open(ports, false).await;
         }
-        assert!(node.witness.is_on());
+        assert!(node.witness.is_listening());
     }
 
     #[test]

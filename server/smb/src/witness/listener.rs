@@ -5,22 +5,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_node::Node;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{Shared, connection};
-use crate::transport::{prepare, refusal};
+use super::{WitnessServiceState, connection};
+use crate::transport::{explain_bind_error, set_socket_options};
 
 /// How often the node lease is checked.
-const LEASE_POLL: Duration = Duration::from_millis(100);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause before another attempt to listen on an address.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) struct Listener {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct RpcListener {
+    pub(super) service: Arc<WitnessServiceState>,
     pub(super) address: SocketAddr,
     pub(super) role: ListenerRole,
 }
@@ -37,85 +37,87 @@ pub(super) enum ListenerRole {
 }
 
 /// Returns once a floating address is about to move to another node.
-async fn leaving(node: &Node, address: IpAddr) {
-    while !node.addresses.refuses(address) {
-        sleep(LEASE_POLL).await;
+async fn wait_until_leaving(node: &Node, address: IpAddr) {
+    while !node.addresses.is_releasing(address) {
+        sleep(LEASE_POLL_INTERVAL).await;
     }
 }
 
-impl Listener {
+impl RpcListener {
     /// Listens whenever the node reaches a quorum, until the service stops.
     pub(super) async fn run(self) {
-        let node = &self.shared.node;
-        while !self.is_over() {
+        let node = &self.service.node;
+        while !self.has_ended() {
             if !node.cluster.node_lease().is_connected() {
-                sleep(LEASE_POLL).await;
+                sleep(LEASE_POLL_INTERVAL).await;
                 continue;
             }
             let listener = match TcpListener::bind(self.address).await {
                 Ok(listener) => listener,
                 Err(error) => {
-                    let why = refusal(&error);
-                    if node.service.cannot_listen(self.address, &why) {
+                    let why = explain_bind_error(&error);
+                    if node.service.record_listen_error(self.address, &why) {
                         warn!(address = %self.address, why, "cannot listen for the witness service");
                     }
                     sleep(RETRY_PAUSE).await;
                     continue;
                 }
             };
-            node.service.need_not_listen(self.address);
+            node.service.clear_listen_error(self.address);
             info!(address = %self.address, "listening for the witness service");
-            let _on = (self.role == ListenerRole::Service).then(|| node.witness.listens());
-            let closed = Arc::new(Signal::new());
+            let _listening =
+                (self.role == ListenerRole::Service).then(|| node.witness.register_listener());
+            let closed = Arc::new(OnceSignal::new());
             self.accept_all(&listener, &closed).await;
             closed.raise();
         }
-        node.service.need_not_listen(self.address);
+        node.service.clear_listen_error(self.address);
     }
 
-    fn is_over(&self) -> bool {
-        let node = &self.shared.node;
+    fn has_ended(&self) -> bool {
+        let node = &self.service.node;
         let has_lost_address = self.role == ListenerRole::FloatingAddress
-            && !node.addresses.held().contains(&self.address.ip());
-        has_lost_address || self.shared.stop.is_raised() || node.cluster.node_lease().is_fenced()
+            && !node.addresses.assigned().contains(&self.address.ip());
+        has_lost_address || self.service.stop.is_raised() || node.cluster.node_lease().is_fenced()
     }
 
-    async fn accept_all(&self, listener: &TcpListener, closed: &Arc<Signal>) {
-        while !self.is_over() && self.shared.node.cluster.node_lease().is_connected() {
+    async fn accept_all(&self, listener: &TcpListener, closed: &Arc<OnceSignal>) {
+        while !self.has_ended() && self.service.node.cluster.node_lease().is_connected() {
             tokio::select! {
                 biased;
                 accepted = listener.accept() => match accepted {
-                    Ok((stream, peer)) => self.take(stream, peer, closed),
+                    Ok((stream, peer)) => self.accept_connection(stream, peer, closed),
                     Err(error) => {
                         warn!(%error, "cannot accept a connection to the witness service");
                         sleep(RETRY_PAUSE).await;
                     }
                 },
-                () = sleep(LEASE_POLL) => {}
+                () = sleep(LEASE_POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn take(&self, stream: TcpStream, peer: SocketAddr, closed: &Arc<Signal>) {
+    fn accept_connection(&self, stream: TcpStream, peer: SocketAddr, closed: &Arc<OnceSignal>) {
         let client = peer.ip().to_canonical();
-        let Some(admitted) = self.shared.admit(client) else {
+        let Some(slot) = self.service.admit(client) else {
             info!(%peer, "refused a connection to the witness service: there are too many");
             return;
         };
         let local = stream.local_addr();
-        let Ok(local) = prepare(&stream).and(local) else { return };
-        let node = Arc::clone(&self.shared.node);
-        let port = self.shared.port;
+        let Ok(local) = set_socket_options(&stream).and(local) else { return };
+        let node = Arc::clone(&self.service.node);
+        let port = self.service.port;
         let closed = Arc::clone(closed);
         tokio::spawn(async move {
-            let _admitted = admitted;
-            let ends = connection::Ends { client, local: local.ip().to_canonical(), port };
+            let _slot = slot;
+            let endpoints =
+                connection::ConnectionEndpoints { client, local: local.ip().to_canonical(), port };
             tokio::select! {
                 biased;
                 () = closed.wait() => {}
                 // The client would not notice that the address has gone.
-                () = leaving(&node, ends.local) => {}
-                why = connection::serve(&node, stream, ends) => {
+                () = wait_until_leaving(&node, endpoints.local) => {}
+                why = connection::serve(&node, stream, endpoints) => {
                     info!(%peer, %why, "closed a connection to the witness service");
                 }
             }

@@ -8,8 +8,8 @@ mod association;
 mod calls;
 mod connection;
 mod floating;
-mod follower;
 mod listener;
+mod report_exchange;
 mod security;
 
 use std::collections::BTreeMap;
@@ -17,95 +17,97 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::signal::Signal;
+use holdfast_cluster::signal::OnceSignal;
 use holdfast_host::config::WitnessSettings;
 use holdfast_node::Node;
 use holdfast_node::limits;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use listener::{Listener, ListenerRole};
+use listener::{ListenerRole, RpcListener};
 
 /// How long the other nodes may take to learn that this one stops serving clients.
-const LEAVE_WAIT: Duration = Duration::from_millis(300);
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The service of one life of a node. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct WitnessService {
-    shared: Arc<Shared>,
+    state: Arc<WitnessServiceState>,
 }
 
 /// What the listeners and connections share.
 #[derive(Debug)]
-struct Shared {
+struct WitnessServiceState {
     node: Arc<Node>,
     /// The port of the service, for the endpoint mapper.
     port: u16,
-    stop: Signal,
+    stop: OnceSignal,
     /// Number of connections from each address.
     connections: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
 impl WitnessService {
     /// Begins to listen, and to follow the other nodes.
-    pub fn begin(node: Arc<Node>, settings: &WitnessSettings) -> WitnessService {
-        let shared = Arc::new(Shared {
+    pub fn start(node: Arc<Node>, settings: &WitnessSettings) -> WitnessService {
+        let state = Arc::new(WitnessServiceState {
             node,
             port: settings.listen.port(),
-            stop: Signal::new(),
+            stop: OnceSignal::new(),
             connections: Mutex::default(),
         });
         let listen = |address, role| {
-            tokio::spawn(Listener { shared: Arc::clone(&shared), address, role }.run());
+            tokio::spawn(RpcListener { service: Arc::clone(&state), address, role }.run());
         };
         listen(settings.listen, ListenerRole::Service);
         if let Some(port) = settings.endpoint_mapper_port {
             listen(SocketAddr::new(settings.listen.ip(), port), ListenerRole::EndpointMapper);
         }
-        tokio::spawn(floating::run(Arc::clone(&shared), *settings));
-        tokio::spawn(follower::run(Arc::clone(&shared)));
-        WitnessService { shared }
+        tokio::spawn(floating::run(Arc::clone(&state), *settings));
+        tokio::spawn(report_exchange::run(Arc::clone(&state)));
+        WitnessService { state }
     }
 
     /// Announces to the other nodes that this one stops serving clients. They send its clients elsewhere.
     pub async fn leave(&self) {
-        self.shared.node.witness.leave();
+        self.state.node.witness.announce_leaving();
         // Nodes that do not hear this notice the end of this one.
-        let _ = timeout(LEAVE_WAIT, follower::exchange(&self.shared.node)).await;
+        let _ = timeout(LEAVE_TIMEOUT, report_exchange::exchange_reports(&self.state.node)).await;
     }
 }
 
 impl Drop for WitnessService {
     fn drop(&mut self) {
-        self.shared.stop.raise();
+        self.state.stop.raise();
     }
 }
 
-impl Shared {
+impl WitnessServiceState {
     /// Counts a connection until the returned value is dropped. None if there are too many.
-    fn admit(self: &Arc<Shared>, client: IpAddr) -> Option<Admitted> {
+    fn admit(self: &Arc<WitnessServiceState>, client: IpAddr) -> Option<ConnectionSlot> {
         let mut connections = self.connections.lock();
         let all: usize = connections.values().sum();
-        let own = connections.get(&client).copied().unwrap_or_default();
-        if all >= limits::RPC_CONNECTIONS_MAX || own >= limits::RPC_CONNECTIONS_PER_CLIENT_MAX {
+        let from_client = connections.get(&client).copied().unwrap_or_default();
+        if all >= limits::RPC_CONNECTIONS_MAX
+            || from_client >= limits::RPC_CONNECTIONS_PER_CLIENT_MAX
+        {
             return None;
         }
-        connections.insert(client, own + 1);
-        Some(Admitted { shared: Arc::clone(self), client })
+        connections.insert(client, from_client + 1);
+        Some(ConnectionSlot { service: Arc::clone(self), client })
     }
 }
 
 /// A connection that counts.
-struct Admitted {
-    shared: Arc<Shared>,
+struct ConnectionSlot {
+    service: Arc<WitnessServiceState>,
     client: IpAddr,
 }
 
-impl Drop for Admitted {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut connections = self.shared.connections.lock();
+        let mut connections = self.service.connections.lock();
         match connections.get_mut(&self.client) {
-            Some(own) if *own > 1 => *own -= 1,
+            Some(from_client) if *from_client > 1 => *from_client -= 1,
             _ => drop(connections.remove(&self.client)),
         }
     }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use holdfast_node::Node;
-use holdfast_node::auth::{Acceptor, AuthError, Signatures, Step};
+use holdfast_node::auth::{AuthAcceptor, AuthError, AuthStep, TicketSigner};
 use holdfast_node::limits;
 use holdfast_node::logon;
 use holdfast_node::server_identity::ServerIdentity;
@@ -13,44 +13,44 @@ use holdfast_proto::auth::ntlmv2::SessionSecurity;
 use holdfast_proto::rpc::pdu::{AuthLevel, AuthType, SecTrailer, Verifier};
 use tracing::info;
 
-use super::association::Broken;
+use super::association::AssociationError;
 
 /// Length of an NTLM signature.
-const NTLM_SIGNATURE: usize = 16;
+const NTLM_SIGNATURE_LENGTH: usize = 16;
 
 /// State of the security context.
 #[derive(Debug)]
-pub(super) enum Security {
+pub(super) enum RpcSecurity {
     /// The client has sent no token.
     None,
     /// The client has to send another token.
-    Begun { trailer: SecTrailer, acceptor: Acceptor },
+    InProgress { trailer: SecTrailer, acceptor: AuthAcceptor },
     /// The user has logged on.
-    On(Box<Context>),
+    Established(Box<SecurityContext>),
 }
 
 /// A user who has logged on, and the keys for the packets.
 #[derive(Debug)]
-pub(super) struct Context {
+pub(super) struct SecurityContext {
     trailer: SecTrailer,
     user: LoggedOnUser,
-    keys: Keys,
+    keys: PacketKeys,
 }
 
 #[derive(Debug)]
-enum Keys {
+enum PacketKeys {
     /// The keys for packets of the client, and for those to the client.
     Ntlm(SessionSecurity, SessionSecurity),
     /// The key of a ticket, and the length of its signatures: that of the client's last one.
-    Kerberos(Box<dyn Signatures>, usize),
+    Kerberos(Box<dyn TicketSigner>, usize),
 }
 
-impl Keys {
+impl PacketKeys {
     fn open(&mut self, message: &mut [u8], sealed: Option<Range<usize>>, signature: &[u8]) -> bool {
         match (self, sealed) {
-            (Keys::Ntlm(inbound, _), Some(part)) => inbound.unseal(message, part, signature),
-            (Keys::Ntlm(inbound, _), None) => inbound.verify(message, signature),
-            (Keys::Kerberos(keys, length), sealed) => {
+            (PacketKeys::Ntlm(inbound, _), Some(part)) => inbound.unseal(message, part, signature),
+            (PacketKeys::Ntlm(inbound, _), None) => inbound.verify(message, signature),
+            (PacketKeys::Kerberos(keys, length), sealed) => {
                 *length = signature.len();
                 match sealed {
                     Some(part) => keys.unseal(message, part, signature),
@@ -62,39 +62,47 @@ impl Keys {
 
     fn protect(&mut self, message: &mut [u8], sealed: Option<Range<usize>>) -> Option<Vec<u8>> {
         match (self, sealed) {
-            (Keys::Ntlm(_, outbound), Some(part)) => outbound.seal(message, part).map(Vec::from),
-            (Keys::Ntlm(_, outbound), None) => Some(outbound.sign(message).to_vec()),
-            (Keys::Kerberos(keys, _), Some(part)) => keys.seal(message, part),
-            (Keys::Kerberos(keys, _), None) => keys.sign(message),
+            (PacketKeys::Ntlm(_, outbound), Some(part)) => {
+                outbound.seal(message, part).map(Vec::from)
+            }
+            (PacketKeys::Ntlm(_, outbound), None) => Some(outbound.sign(message).to_vec()),
+            (PacketKeys::Kerberos(keys, _), Some(part)) => keys.seal(message, part),
+            (PacketKeys::Kerberos(keys, _), None) => keys.sign(message),
         }
     }
 
     fn signature_length(&self) -> usize {
         match self {
-            Keys::Ntlm(..) => NTLM_SIGNATURE,
-            Keys::Kerberos(_, length) => *length,
+            PacketKeys::Ntlm(..) => NTLM_SIGNATURE_LENGTH,
+            PacketKeys::Kerberos(_, length) => *length,
         }
     }
 }
 
-impl Security {
+impl RpcSecurity {
     /// Processes a token, and returns that for the client. After a refusal the connection has to be closed.
     pub(super) async fn step(
         &mut self,
         node: &Node,
         trailer: SecTrailer,
         token: &[u8],
-    ) -> Result<Vec<u8>, Broken> {
-        let acceptor = match std::mem::replace(self, Security::None) {
-            Security::None => Acceptor::default(),
-            Security::Begun { trailer: begun, acceptor } if begun == trailer => acceptor,
-            Security::Begun { .. } | Security::On(_) => return Err(Broken::Malformed),
+    ) -> Result<Vec<u8>, AssociationError> {
+        let acceptor = match std::mem::replace(self, RpcSecurity::None) {
+            RpcSecurity::None => AuthAcceptor::default(),
+            RpcSecurity::InProgress { trailer: first_trailer, acceptor }
+                if first_trailer == trailer =>
+            {
+                acceptor
+            }
+            RpcSecurity::InProgress { .. } | RpcSecurity::Established(_) => {
+                return Err(AssociationError::Malformed);
+            }
         };
         let is_known = [AuthType::GSS_NEGOTIATE, AuthType::WINNT, AuthType::GSS_KERBEROS]
             .contains(&trailer.auth_type);
         let levels = [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY];
         if !is_known || !levels.contains(&trailer.level) {
-            return Err(Broken::Refused("the packets would not be signed".to_owned()));
+            return Err(AssociationError::Refused("the packets would not be signed".to_owned()));
         }
         match accept(node, trailer, acceptor, token).await {
             Ok((security, reply)) => {
@@ -104,7 +112,7 @@ impl Security {
             Err(why) => {
                 // Somebody who guesses passwords has to wait for each result.
                 tokio::time::sleep(limits::LOGON_DELAY).await;
-                Err(Broken::Refused(why))
+                Err(AssociationError::Refused(why))
             }
         }
     }
@@ -112,8 +120,8 @@ impl Security {
     /// The user who has logged on.
     pub(super) fn user(&self) -> Option<&LoggedOnUser> {
         match self {
-            Security::On(context) => Some(&context.user),
-            Security::None | Security::Begun { .. } => None,
+            RpcSecurity::Established(context) => Some(&context.user),
+            RpcSecurity::None | RpcSecurity::InProgress { .. } => None,
         }
     }
 
@@ -121,8 +129,10 @@ impl Security {
     #[must_use]
     pub(super) fn open(&mut self, packet: &mut [u8], verifier: Option<&Verifier>) -> bool {
         match (self, verifier) {
-            (Security::None, None) => true,
-            (Security::On(context), Some(verifier)) if verifier.trailer == context.trailer => {
+            (RpcSecurity::None, None) => true,
+            (RpcSecurity::Established(context), Some(verifier))
+                if verifier.trailer == context.trailer =>
+            {
                 let (message, signature) = packet.split_at_mut(verifier.value);
                 let sealed = context.sealed(&verifier.stub);
                 context.keys.open(message, sealed, signature)
@@ -132,17 +142,17 @@ impl Security {
     }
 
     /// Room that the protection of a response needs.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn overhead(&self) -> usize {
         match self {
-            Security::On(context) => Verifier::ROOM + context.keys.signature_length(),
-            Security::None | Security::Begun { .. } => 0,
+            RpcSecurity::Established(context) => Verifier::ROOM + context.keys.signature_length(),
+            RpcSecurity::None | RpcSecurity::InProgress { .. } => 0,
         }
     }
 
     /// Signs a response, and encrypts it if the client requested that. False if the key cannot do so.
     #[must_use]
     pub(super) fn protect(&mut self, packet: &mut Vec<u8>) -> bool {
-        let Security::On(context) = self else { return true };
+        let RpcSecurity::Established(context) = self else { return true };
         let length = context.keys.signature_length();
         let verifier = Verifier::append(packet, context.trailer, length);
         let signature = context.keys.protect(packet, context.sealed(&verifier.stub));
@@ -151,7 +161,7 @@ impl Security {
     }
 }
 
-impl Context {
+impl SecurityContext {
     /// The part of a packet that is encrypted.
     fn sealed(&self, stub: &Range<usize>) -> Option<Range<usize>> {
         (self.trailer.level == AuthLevel::PACKET_PRIVACY).then(|| stub.clone())
@@ -161,35 +171,38 @@ impl Context {
 async fn accept(
     node: &Node,
     trailer: SecTrailer,
-    mut acceptor: Acceptor,
+    mut acceptor: AuthAcceptor,
     token: &[u8],
-) -> Result<(Security, Vec<u8>), String> {
+) -> Result<(RpcSecurity, Vec<u8>), String> {
     let text = |error: AuthError| error.to_string();
-    let identity = ServerIdentity::of(&node.cluster.state()).ok_or("the cluster is not founded")?;
+    let identity =
+        ServerIdentity::from_state(&node.cluster.state()).ok_or("the cluster is not founded")?;
     let no_leader = |_| "the cluster has no leader";
     let step = logon::step(node, &identity, &mut acceptor, token).await;
     let (logged_on, keys) = match step.map_err(no_leader)?.map_err(text)? {
-        Step::Continue(reply) => return Ok((Security::Begun { trailer, acceptor }, reply)),
-        Step::Retry(error, reply) => {
+        AuthStep::Continue(reply) => {
+            return Ok((RpcSecurity::InProgress { trailer, acceptor }, reply));
+        }
+        AuthStep::Retry(error, reply) => {
             info!(%error, "logon to the witness service refused: the client may try again");
             tokio::time::sleep(limits::LOGON_DELAY).await;
-            return Ok((Security::Begun { trailer, acceptor }, reply));
+            return Ok((RpcSecurity::InProgress { trailer, acceptor }, reply));
         }
-        Step::Claim(claim) => {
-            let judged = logon::judge(node, &identity, &claim).await;
+        AuthStep::Claim(claim) => {
+            let judged = logon::authenticate_ntlm(node, &identity, &claim).await;
             let logged_on = judged.map_err(no_leader)?.map_err(text)?;
             let keys = claim.packet_security(&logged_on.verified);
             let keys = keys.ok_or("the client does not offer extended session security")?;
-            (logged_on, Keys::Ntlm(keys.0, keys.1))
+            (logged_on, PacketKeys::Ntlm(keys.0, keys.1))
         }
-        Step::Proven(ticket, token) => {
+        AuthStep::Authenticated(ticket, token) => {
             let judged = logon::judge_ticket(node, &identity, &ticket, &token).await;
-            (judged.map_err(no_leader)?.map_err(text)?, Keys::Kerberos(ticket.signatures, 0))
+            (judged.map_err(no_leader)?.map_err(text)?, PacketKeys::Kerberos(ticket.signer, 0))
         }
-        Step::Nobody(_) => return Err(text(AuthError::Anonymous)),
-        Step::Ticket(_) => return Err(text(AuthError::OutOfOrder)),
+        AuthStep::Anonymous(_) => return Err(text(AuthError::Anonymous)),
+        AuthStep::Ticket(_) => return Err(text(AuthError::OutOfOrder)),
     };
     info!(user = %logged_on.user.name, "logged on to the witness service");
-    let context = Context { trailer, user: logged_on.user, keys };
-    Ok((Security::On(Box::new(context)), logged_on.verified.token))
+    let context = SecurityContext { trailer, user: logged_on.user, keys };
+    Ok((RpcSecurity::Established(Box::new(context)), logged_on.verified.token))
 }

@@ -19,27 +19,27 @@ use holdfast_proto::types::FileTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 
-use super::connection::{Closed, Ends, serve};
+use super::connection::{ConnectionCloseReason, ConnectionEndpoints, serve};
 
 /// UNICODE, NTLM, SIGN, SEAL, KEY_EXCH, KEY_128 and EXTENDED_SESSION_SECURITY.
 const FLAGS: NegotiateFlags = NegotiateFlags(0x6008_0231);
-const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-struct Client {
+struct RpcTestClient {
     stream: DuplexStream,
-    served: JoinHandle<Closed>,
+    server_task: JoinHandle<ConnectionCloseReason>,
     trailer: SecTrailer,
     keys: Option<(SessionSecurity, SessionSecurity)>,
 }
 
-impl Client {
-    fn connect(node: &Arc<Node>, level: AuthLevel) -> Client {
+impl RpcTestClient {
+    fn connect(node: &Arc<Node>, level: AuthLevel) -> RpcTestClient {
         let (stream, server) = duplex(1 << 16);
         let node = Arc::clone(node);
-        let ends = Ends { client: HERE, local: HERE, port: 14_452 };
-        let served = tokio::spawn(async move { serve(&node, server, ends).await });
+        let endpoints = ConnectionEndpoints { client: LOCALHOST, local: LOCALHOST, port: 14_452 };
+        let server_task = tokio::spawn(async move { serve(&node, server, endpoints).await });
         let trailer = SecTrailer { auth_type: AuthType::WINNT, level, context_id: 7 };
-        Client { stream, served, trailer, keys: None }
+        RpcTestClient { stream, server_task, trailer, keys: None }
     }
 
     async fn send(&mut self, packet: &[u8]) {
@@ -147,7 +147,7 @@ fn bind() -> Bind {
 async fn users_call_signed_or_encrypted() {
     let (node, _cluster) = testing::node(BTreeMap::new());
     for level in [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY] {
-        let mut client = Client::connect(&node, level);
+        let mut client = RpcTestClient::connect(&node, level);
         client.log_on(PASSWORD).await;
         for _ in 0..3 {
             let list = client.call(0, &[]).await.unwrap();
@@ -158,7 +158,7 @@ async fn users_call_signed_or_encrypted() {
         let mut forged = client.request(0, &[]);
         forged[22] ^= 1;
         client.send(&forged).await;
-        assert!(client.served.await.unwrap().to_string().contains("signature"));
+        assert!(client.server_task.await.unwrap().to_string().contains("signature"));
     }
 }
 
@@ -183,7 +183,7 @@ fn version_and_texts(version: u32, texts: &[&str]) -> Vec<u8> {
 #[tokio::test]
 async fn a_cancelled_call_takes_no_notification() {
     let (node, cluster) = testing::node(BTreeMap::new());
-    let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    let mut client = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
     client.log_on(PASSWORD).await;
     let refused = client.call(1, &registration("no address")).await.unwrap();
     assert_eq!(refused[20..], NetStatus::INVALID_STATE.0.to_le_bytes());
@@ -194,53 +194,53 @@ async fn a_cancelled_call_takes_no_notification() {
     client.send(&Pdu::whole(2, PduBody::Other(PduType::CO_CANCEL)).encode()).await;
     assert_eq!(client.results().await, Err(FaultStatus::CANCEL));
     let state = cluster.state();
-    let own = cluster.life().node;
-    assert_eq!(node.witness.move_client(&state, HERE, own, own), 1);
+    let own = cluster.incarnation().node;
+    assert_eq!(node.witness.move_client(&state, LOCALHOST, own, own), 1);
     let told = client.call(3, &registered[..20]).await.unwrap();
     assert_eq!(told[4], 2, "CLIENT_MOVE_NOTIFICATION");
     client.stream.shutdown().await.unwrap();
-    assert!(matches!(client.served.await, Ok(Closed::Eof)));
+    assert!(matches!(client.server_task.await, Ok(ConnectionCloseReason::Eof)));
     assert!(node.witness.registrants().is_empty());
 }
 
 #[tokio::test]
 async fn strangers_get_nothing_from_the_witness() {
     let (node, _cluster) = testing::node(BTreeMap::new());
-    let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    let mut client = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
     client.send(&Pdu::whole(1, PduBody::Bind(bind())).encode()).await;
     client.receive().await;
     for opnum in 0..6 {
         assert_eq!(client.call(opnum, &[0; 64]).await, Err(FaultStatus::ACCESS_DENIED));
     }
-    let mut guesser = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    let mut guesser = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
     guesser.log_on("guess").await;
-    assert!(guesser.served.await.unwrap().to_string().contains("logon refused"));
-    let mut plain = Client::connect(&node, AuthLevel::CONNECT);
+    assert!(guesser.server_task.await.unwrap().to_string().contains("logon refused"));
+    let mut plain = RpcTestClient::connect(&node, AuthLevel::CONNECT);
     let negotiate = Negotiate { flags: FLAGS, version: None }.encode();
     plain.send(&plain.with_token(PduBody::Bind(bind()), &negotiate)).await;
-    assert!(plain.served.await.unwrap().to_string().contains("logon refused"));
+    assert!(plain.server_task.await.unwrap().to_string().contains("logon refused"));
 }
 
 /// Each byte of a conversation is changed in turn. The server answers, or closes the connection.
 #[tokio::test]
 async fn malformed_packets_end_only_their_connection() {
     let (node, _cluster) = testing::node(BTreeMap::new());
-    let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    let mut client = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
     let negotiate = Negotiate { flags: FLAGS, version: None }.encode();
     let first = client.with_token(PduBody::Bind(bind()), &negotiate);
     let call = client.request(0, &[0; 8]);
     let good = [first, call].concat();
-    let mut served = Vec::new();
+    let mut server_task = Vec::new();
     for (at, value) in (0..good.len()).flat_map(|at| [0, 0x7F, 0xFF].map(|value| (at, value))) {
         let mut bytes = good.clone();
         bytes[at] = value;
-        let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+        let mut client = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
         client.send(&bytes).await;
         client.stream.shutdown().await.unwrap();
-        served.push(client.served);
+        server_task.push(client.server_task);
     }
     // A refused logon is answered late. All connections wait for that at the same time.
-    for connection in served {
+    for connection in server_task {
         connection.await.expect("the server does not panic");
     }
 }
@@ -248,7 +248,7 @@ async fn malformed_packets_end_only_their_connection() {
 #[tokio::test]
 async fn clients_register_for_unknown_addresses_and_shares() {
     let (node, _cluster) = testing::node(BTreeMap::new());
-    let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    let mut client = RpcTestClient::connect(&node, AuthLevel::PACKET_INTEGRITY);
     client.log_on(PASSWORD).await;
     let registered = client.call(1, &registration("192.0.2.1")).await.unwrap();
     assert_eq!(registered[20..], [0; 4]);

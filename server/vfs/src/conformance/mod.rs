@@ -19,7 +19,8 @@ use bytes::Bytes;
 use holdfast_proto::types::{FileAttributes, FileKey, Incarnation, NodeId};
 
 use super::{
-    DirRef, FileKind, FileRef, Issuer, Named, NewNode, OpenAccess, Vfs, VfsFile, VolumePath,
+    CreateParams, DirRef, EntryRef, FileKind, FileRef, IoIssuer, OpenAccess, Vfs, VfsFile,
+    VolumePath,
 };
 
 /// Lists every case once. `$volume` is an empty volume with a value that must be kept alive.
@@ -27,7 +28,7 @@ macro_rules! conformance_suite {
     ($volume:expr) => {
         $crate::conformance::conformance_suite! { $volume,
             resolving: exact_and_folded short_names missing_parts_on_the_way refused_names hidden_staging
-                trials_have_a_hidden_folder
+                trials_have_a_hidden_directory
                 ancestors_reach_the_root_of_the_volume paths_have_a_depth
                 a_moved_directory_is_not_taken_for_another;
             names: exclusive_creation rename_within_and_between rename_is_idempotent
@@ -70,67 +71,67 @@ macro_rules! conformance_suite {
 pub(super) use conformance_suite;
 
 /// The issuer of the suite's operations.
-pub(super) const BY: Issuer = Issuer::node(NodeId(1), Incarnation(1));
+pub(super) const ISSUER: IoIssuer = IoIssuer::node(NodeId(1), Incarnation(1));
 
 /// A volume under test, with its root.
-pub(super) struct Bench {
+pub(super) struct TestVolume {
     pub(super) vfs: Arc<dyn Vfs>,
     pub(super) root: DirRef,
 }
 
-impl Bench {
-    pub(super) async fn new(vfs: Arc<dyn Vfs>) -> Bench {
-        let root = vfs.root(BY, &VolumePath::root()).await.unwrap();
-        Bench { vfs, root }
+impl TestVolume {
+    pub(super) async fn new(vfs: Arc<dyn Vfs>) -> TestVolume {
+        let root = vfs.share_root(ISSUER, &VolumePath::root()).await.unwrap();
+        TestVolume { vfs, root }
     }
 
     /// Makes a file that holds `data`.
-    pub(super) async fn file(&self, dir: &DirRef, name: &str, data: &str) -> FileKey {
-        let new = NewNode::new(FileKind::File, FileAttributes::ARCHIVE);
-        let key = self.vfs.create_exclusive(BY, dir, name, &new).await.unwrap();
+    pub(super) async fn create_file(&self, dir: &DirRef, name: &str, data: &str) -> FileKey {
+        let new = CreateParams::new(FileKind::File, FileAttributes::ARCHIVE);
+        let key = self.vfs.create_exclusive(ISSUER, dir, name, &new).await.unwrap();
         let file = self.open(&dir.child(name, key)).await;
         file.write_at(0, Bytes::copy_from_slice(data.as_bytes()), false).await.unwrap();
         key
     }
 
     /// Makes a directory.
-    pub(super) async fn dir(&self, dir: &DirRef, name: &str) -> DirRef {
-        let new = NewNode::new(FileKind::Directory, FileAttributes::NONE);
-        let key = self.vfs.create_exclusive(BY, dir, name, &new).await.unwrap();
+    pub(super) async fn create_dir(&self, dir: &DirRef, name: &str) -> DirRef {
+        let new = CreateParams::new(FileKind::Directory, FileAttributes::NONE);
+        let key = self.vfs.create_exclusive(ISSUER, dir, name, &new).await.unwrap();
         dir.child_dir(name, key)
     }
 
     /// Opens a file for reading and writing.
-    pub(super) async fn open(&self, place: &FileRef) -> Arc<dyn VfsFile> {
-        self.vfs.open(BY, place, OpenAccess::READ_WRITE).await.unwrap()
+    pub(super) async fn open(&self, location: &FileRef) -> Arc<dyn VfsFile> {
+        self.vfs.open(ISSUER, location, OpenAccess::READ_WRITE).await.unwrap()
     }
 
     /// Opens a directory.
     pub(super) async fn open_dir(&self, dir: &DirRef) -> Arc<dyn VfsFile> {
-        self.vfs.open(BY, &dir.place(), OpenAccess::METADATA).await.unwrap()
+        self.vfs.open(ISSUER, &dir.file_ref(), OpenAccess::METADATA).await.unwrap()
     }
 
     /// The key of what a name denotes.
     pub(super) async fn key(&self, dir: &DirRef, name: &str) -> Option<FileKey> {
-        let entry = self.vfs.lookup(BY, dir, name).await.unwrap();
+        let entry = self.vfs.lookup(ISSUER, dir, name).await.unwrap();
         entry.map(|entry| entry.stat.key)
     }
 
     /// The whole content of a file.
-    pub(super) async fn content(&self, place: &FileRef) -> String {
-        let data = self.open(place).await.read_at(0, 1 << 16).await.unwrap();
+    pub(super) async fn content(&self, location: &FileRef) -> String {
+        let data = self.open(location).await.read_at(0, 1 << 16).await.unwrap();
         String::from_utf8(data.to_vec()).unwrap()
     }
 
     /// The names in a directory.
     pub(super) async fn names(&self, dir: &DirRef) -> Vec<String> {
         let listing = self.open_dir(dir).await.list(None, 1000).await.unwrap();
-        assert!(listing.end);
+        assert!(listing.is_at_end);
         listing.entries.into_iter().map(|entry| entry.name).collect()
     }
 }
 
 /// A name with the key it must denote.
-pub(super) fn named<'a>(dir: &'a DirRef, name: &'a str, key: FileKey) -> Named<'a> {
-    Named { dir, name, key }
+pub(super) fn entry_ref<'a>(dir: &'a DirRef, name: &'a str, key: FileKey) -> EntryRef<'a> {
+    EntryRef { dir, name, key }
 }

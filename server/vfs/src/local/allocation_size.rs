@@ -3,25 +3,25 @@
 //! Clients expect to read back at least what they have asked for ([MS-FSA] 2.1.5.15.1). The request is therefore stored
 //! with the DOS attributes, which every stat reads anyway. As on ext4, it lasts until the file is truncated.
 
-use super::errno::on;
-use super::target::Target;
-use super::volume::{Volume, dos_attributes};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::volume::{VolumeState, dos_attributes};
 use crate::VfsResult;
 
 /// Unit to which a stored size is rounded up.
-const UNIT: u64 = 4096;
+const ALLOCATION_UNIT: u64 = 4096;
 
-impl Volume {
+impl VolumeState {
     /// What has to be stored with a file for which a client allocates `size` bytes; 0 for nothing.
     pub(super) fn uncounted_allocation(&self, size: u64) -> u64 {
         match self.profile.counts_preallocation() {
             true => 0,
-            false => size.checked_next_multiple_of(UNIT).unwrap_or(size),
+            false => size.checked_next_multiple_of(ALLOCATION_UNIT).unwrap_or(size),
         }
     }
 
     /// The size that is stored with a file; 0 if there is none.
-    pub(super) fn stored_allocation(&self, file: &Target<'_>) -> VfsResult<u64> {
+    pub(super) fn stored_allocation(&self, file: &FsObject<'_>) -> VfsResult<u64> {
         match self.profile.counts_preallocation() {
             true => Ok(0),
             false => Ok(dos_attributes(file)?.allocation),
@@ -29,25 +29,25 @@ impl Volume {
     }
 
     /// Stores that a client has set the allocation of a file to `size` bytes.
-    pub(super) fn store_allocation(&self, file: &Target<'_>, size: u64) -> VfsResult<()> {
+    pub(super) fn store_allocation(&self, file: &FsObject<'_>, size: u64) -> VfsResult<()> {
         let allocation = self.uncounted_allocation(size);
         if self.stored_allocation(file)? == allocation {
             return Ok(());
         }
-        self.change_dos(file, None, |kept| kept.allocation = allocation)
+        self.update_dos_attributes(file, None, |stored| stored.allocation = allocation)
     }
 
     /// Removes the stored size if setting the length to `new_len` truncates the file.
     pub(super) fn release_allocation_if_truncated(
         &self,
-        file: &Target<'_>,
+        file: &FsObject<'_>,
         new_len: u64,
     ) -> VfsResult<()> {
         if self.stored_allocation(file)? == 0
-            || new_len > file.statx().map_err(on("statx"))?.stx_size
+            || new_len > file.statx().map_err(os_error("statx"))?.stx_size
         {
             return Ok(());
         }
-        self.change_dos(file, None, |kept| kept.allocation = 0)
+        self.update_dos_attributes(file, None, |stored| stored.allocation = 0)
     }
 }

@@ -10,28 +10,28 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::ReadWriteFlags;
 
-use super::errno::on;
-use super::open_fd::lock;
+use super::errno::os_error;
+use super::open_fd::try_lock_file;
 use super::volume::retry;
 use crate::{VfsError, VfsResult};
 
-/// Appends if the file ends at `offset`, and returns the offset of the data. `appending` is the
+/// Appends if the file ends at `offset`, and returns the offset of the data. `append_mutex` is the
 /// mutex of the same descriptor.
-pub(super) fn run(
+pub(super) fn append_at(
     file: BorrowedFd<'_>,
-    appending: &Mutex<()>,
+    append_mutex: &Mutex<()>,
     offset: u64,
     data: &[u8],
 ) -> VfsResult<u64> {
     // The file's lock belongs to the descriptor. The mutex keeps the descriptor's own users apart.
-    let _one = appending.lock();
-    lock(file)?;
+    let _guard = append_mutex.lock();
+    try_lock_file(file)?;
     let appended = match rustix::fs::fstat(file) {
         Ok(stat) if stat.st_size as u64 == offset => write_at_end(file, offset, data),
         Ok(_) => Err(VfsError::EndMoved),
-        Err(errno) => Err(on("stat")(errno)),
+        Err(errno) => Err(os_error("stat")(errno)),
     };
-    flock(file, FlockOperation::Unlock).map_err(on("unlock a file"))?;
+    flock(file, FlockOperation::Unlock).map_err(os_error("unlock a file"))?;
     appended
 }
 
@@ -43,12 +43,12 @@ fn write_at_end(file: BorrowedFd<'_>, offset: u64, data: &[u8]) -> VfsResult<u64
     }
     // The descriptor's own position, which nothing else uses, shows where the data ended.
     let data = [IoSlice::new(data)];
-    let own_position = u64::MAX;
-    let append = || rustix::io::pwritev2(file, &data, own_position, ReadWriteFlags::APPEND);
-    let written = retry(append).map_err(on("append"))?;
+    let current_position = u64::MAX;
+    let append = || rustix::io::pwritev2(file, &data, current_position, ReadWriteFlags::APPEND);
+    let written = retry(append).map_err(os_error("append"))?;
     if written < data[0].len() {
         return Err(VfsError::NoSpace);
     }
-    let end = rustix::fs::tell(file).map_err(on("append"))?;
+    let end = rustix::fs::tell(file).map_err(os_error("append"))?;
     Ok(end - written as u64)
 }

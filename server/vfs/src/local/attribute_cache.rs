@@ -11,61 +11,62 @@ use holdfast_proto::types::FileTime;
 use parking_lot::Mutex;
 use rustix::fs::{Statx, XattrFlags};
 
+use super::fs_object::FsObject;
 use super::metadata::now;
-use super::target::Target;
 use super::volume::last_change;
 use crate::VfsResult;
 
 /// The most files whose values are cached, in each of two generations.
 const FILES_MAX: usize = 1 << 14;
 /// Longer than the steps in which file systems advance their clocks, in units of 100 ns.
-const TICK: u64 = 100 * 10_000;
+const CLOCK_TICK_MAX: u64 = 100 * 10_000;
 
 /// Device and inode number.
-type Inode = (u32, u32, u64);
+type InodeKey = (u32, u32, u64);
 
 /// A value for each file that was used lately.
 #[derive(Debug)]
 pub(super) struct AttributeCache<T> {
-    generations: Mutex<Generations<T>>,
-    /// Result of [`tells_changes_apart`].
-    tells_changes_apart: bool,
+    generations: Mutex<CacheGenerations<T>>,
+    /// Result of [`has_multigrain_timestamps`].
+    has_multigrain_timestamps: bool,
 }
 
 /// Values that were used lately, and those that were used before. The latter are dropped when there are too many.
 #[derive(Debug)]
-struct Generations<T> {
-    new: BTreeMap<Inode, Cached<T>>,
-    old: BTreeMap<Inode, Cached<T>>,
+struct CacheGenerations<T> {
+    current: BTreeMap<InodeKey, CacheEntry<T>>,
+    previous: BTreeMap<InodeKey, CacheEntry<T>>,
 }
 
 #[derive(Clone, Debug)]
-struct Cached<T> {
-    changed: FileTime,
+struct CacheEntry<T> {
+    change_time: FileTime,
     value: T,
 }
 
 impl<T: Clone> AttributeCache<T> {
-    pub(super) fn new(tells_changes_apart: bool) -> AttributeCache<T> {
-        let generations = Mutex::new(Generations { new: BTreeMap::new(), old: BTreeMap::new() });
-        AttributeCache { generations, tells_changes_apart }
+    pub(super) fn new(has_multigrain_timestamps: bool) -> AttributeCache<T> {
+        let generations =
+            Mutex::new(CacheGenerations { current: BTreeMap::new(), previous: BTreeMap::new() });
+        AttributeCache { generations, has_multigrain_timestamps }
     }
 
     /// The value of the file whose stat data is `statx`, if it is cached.
     pub(super) fn get(&self, statx: &Statx) -> Option<T> {
         let mut generations = self.generations.lock();
         let inode = inode(statx);
-        let is_new = generations.new.contains_key(&inode);
-        let cached = match is_new {
-            true => generations.new.get(&inode)?.clone(),
-            false => generations.old.remove(&inode)?,
+        let is_current = generations.current.contains_key(&inode);
+        let cached = match is_current {
+            true => generations.current.get(&inode)?.clone(),
+            false => generations.previous.remove(&inode)?,
         };
-        if cached.changed != last_change(statx) {
-            generations.new.remove(&inode);
+        if cached.change_time != last_change(statx) {
+            generations.current.remove(&inode);
             return None;
         }
         let value = cached.value.clone();
-        if !is_new {
+        if !is_current {
             generations.insert(inode, cached);
         }
         Some(value)
@@ -81,25 +82,28 @@ impl<T: Clone> AttributeCache<T> {
             return Ok(value);
         }
         let value = read()?;
-        let changed = last_change(statx);
-        if self.tells_changes_apart || changed.0.saturating_add(TICK) < now().0 {
-            self.generations.lock().insert(inode(statx), Cached { changed, value: value.clone() });
+        let change_time = last_change(statx);
+        if self.has_multigrain_timestamps || change_time.0.saturating_add(CLOCK_TICK_MAX) < now().0
+        {
+            self.generations
+                .lock()
+                .insert(inode(statx), CacheEntry { change_time, value: value.clone() });
         }
         Ok(value)
     }
 }
 
-impl<T> Generations<T> {
-    fn insert(&mut self, inode: Inode, cached: Cached<T>) {
-        if self.new.len() >= FILES_MAX {
-            self.old = std::mem::take(&mut self.new);
+impl<T> CacheGenerations<T> {
+    fn insert(&mut self, inode: InodeKey, cached: CacheEntry<T>) {
+        if self.current.len() >= FILES_MAX {
+            self.previous = std::mem::take(&mut self.current);
         }
-        self.new.insert(inode, cached);
+        self.current.insert(inode, cached);
     }
 }
 
 /// Changes an attribute of `target` many times within one step of the clock. True if each change has a time of its own.
-pub(super) fn tells_changes_apart(target: &Target<'_>, attribute: &str) -> bool {
+pub(super) fn has_multigrain_timestamps(target: &FsObject<'_>, attribute: &str) -> bool {
     const CHANGES: u8 = 32;
     let mut seen = BTreeSet::new();
     (0..CHANGES).all(|number| {
@@ -108,7 +112,7 @@ pub(super) fn tells_changes_apart(target: &Target<'_>, attribute: &str) -> bool 
     })
 }
 
-fn inode(statx: &Statx) -> Inode {
+fn inode(statx: &Statx) -> InodeKey {
     (statx.stx_dev_major, statx.stx_dev_minor, statx.stx_ino)
 }
 
@@ -120,21 +124,21 @@ mod tests {
 
     use tokio::time::{Instant, sleep};
 
-    use super::super::target::Target;
-    use super::super::tests::Scratch;
+    use super::super::tests::ScratchDirectory;
     use super::*;
+    use crate::local::fs_object::FsObject;
 
     #[tokio::test]
     async fn a_value_is_cached_until_the_file_changes() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let file = File::create(scratch.path().join("a")).unwrap();
-        let target = Target::Open(file.as_fd());
+        let target = FsObject::Open(file.as_fd());
         let cache = AttributeCache::new(false);
         let read = |value: u8| cache.get_or_read(&target.statx().unwrap(), || Ok(value)).unwrap();
         assert_eq!((read(1), read(2)), (1, 2), "the file has just changed");
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while read(3) != read(4) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "the value is never cached");
+            assert!(started_at.elapsed() < Duration::from_secs(30), "the value is never cached");
             sleep(Duration::from_millis(20)).await;
         }
         let changed = |attribute: &str| {
@@ -146,10 +150,10 @@ mod tests {
 
     #[test]
     fn values_are_cached_at_once_if_each_change_has_its_own_time() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let file = File::create(scratch.path().join("a")).unwrap();
-        let target = Target::Open(file.as_fd());
-        if !tells_changes_apart(&target, "user.a") {
+        let target = FsObject::Open(file.as_fd());
+        if !has_multigrain_timestamps(&target, "user.a") {
             // The kernel or the file system is older.
             return;
         }
@@ -164,8 +168,9 @@ mod tests {
 
     #[test]
     fn values_that_are_used_stay_longest() {
-        let scratch = Scratch::new();
-        let mut statx = Target::Open(File::open(scratch.path()).unwrap().as_fd()).statx().unwrap();
+        let scratch = ScratchDirectory::new();
+        let mut statx =
+            FsObject::Open(File::open(scratch.path()).unwrap().as_fd()).statx().unwrap();
         statx.stx_ctime.tv_sec -= 1;
         let cache = AttributeCache::new(false);
         for number in 0..3 * FILES_MAX as u64 {

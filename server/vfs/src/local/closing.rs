@@ -15,10 +15,10 @@ use rustix::fs::Statx;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::errno::on;
-use super::journal::{Device, device_of};
-use super::pool::run_at;
-use super::target::Target;
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::journal::{DeviceNumber, device_of};
+use super::pool::run_blocking;
 use super::thread_role;
 use crate::VfsResult;
 
@@ -32,18 +32,18 @@ const TEMPORARY_NAMES: [&str; 2] = [".nfs", ".fuse_hidden"];
 
 /// The close queues of a volume, one for each file system on which it has descriptors.
 #[derive(Debug, Default)]
-pub(super) struct CloseQueues(Mutex<BTreeMap<Device, Weak<CloseQueue>>>);
+pub(super) struct CloseQueues(Mutex<BTreeMap<DeviceNumber, Weak<CloseQueue>>>);
 
 #[derive(Debug)]
 struct CloseQueue {
     threads: Arc<Semaphore>,
-    tickets: Mutex<Tickets>,
+    tickets: Mutex<CloseTickets>,
     close_finished: Condvar,
 }
 
 /// Closes are numbered in the order in which they were requested.
 #[derive(Debug, Default)]
-struct Tickets {
+struct CloseTickets {
     next: u64,
     pending: BTreeSet<u64>,
 }
@@ -84,13 +84,13 @@ impl CloseQueues {
     /// Blocks until the files are closed that were dropped on the file system of `dir` before this call. Until then, a
     /// removed file may have a temporary name, which keeps its directory from being empty.
     pub(super) fn wait_for_closes(&self, dir: BorrowedFd<'_>) -> VfsResult<()> {
-        let statx = Target::Handle(dir).statx().map_err(on("statx"))?;
+        let statx = FsObject::Handle(dir).statx().map_err(os_error("statx"))?;
         self.wait_if_more_than(0, &statx);
         Ok(())
     }
 
     /// Blocks if the file system of the object with this stat data is far behind with its closes.
-    pub(super) fn wait_for_room(&self, statx: &Statx) {
+    pub(super) fn wait_if_backlogged(&self, statx: &Statx) {
         self.wait_if_more_than(BACKLOG_MAX, statx);
     }
 
@@ -99,9 +99,9 @@ impl CloseQueues {
             return;
         };
         let mut tickets = queue.tickets.lock();
-        let first_later = tickets.next;
+        let first_later_ticket = tickets.next;
         if tickets.pending.len() > backlog {
-            while tickets.pending.first().is_some_and(|oldest| *oldest < first_later) {
+            while tickets.pending.first().is_some_and(|oldest| *oldest < first_later_ticket) {
                 queue.close_finished.wait(&mut tickets);
             }
         }
@@ -120,7 +120,7 @@ impl StorageFd {
     }
 
     /// Closes the descriptor on this thread. Only for the `Drop` of its owner, which knows that this cannot block.
-    pub(super) fn close_in_place(&mut self) {
+    pub(super) fn close_on_this_thread(&mut self) {
         self.fd = None;
     }
 }
@@ -147,7 +147,7 @@ impl Drop for StorageFd {
                 Ok(())
             };
             // This fails only if the runtime ends, which drops the job and so closes the descriptor, too.
-            run_at(thread, job).await
+            run_blocking(thread, job).await
         });
     }
 }
@@ -199,12 +199,12 @@ mod tests {
         let queues = Arc::new(CloseQueues::default());
         let (dropped, mut peer) = UnixStream::pair().unwrap();
         peer.set_nonblocking(true).unwrap();
-        let statx = Target::Open(dropped.as_fd()).statx().unwrap();
+        let statx = FsObject::Open(dropped.as_fd()).statx().unwrap();
         drop(queues.adopt(dropped.into(), &statx));
         assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         let waiting = Arc::clone(&queues);
         let wait = move || waiting.wait_for_closes(peer.as_fd());
-        assert_eq!(run_at(None, wait).await, Ok(()));
+        assert_eq!(run_blocking(None, wait).await, Ok(()));
         let queue = queues.0.lock().get(&device_of(&statx)).and_then(Weak::upgrade);
         assert!(queue.is_none_or(|queue| queue.tickets.lock().pending.is_empty()));
     }

@@ -7,35 +7,36 @@ use holdfast_proto::types::FileKey;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use super::errno::on;
-use super::hidden_folders::give_to_owner;
-use super::open_fd::lock;
-use super::volume::{FILE_MODE, Volume, beneath};
+use super::errno::os_error;
+use super::hidden_directories::chown_to_volume_owner;
+use super::open_fd::try_lock_file;
+use super::volume::{FILE_MODE, VolumeState, open_beneath};
 use crate::VfsResult;
 
 /// Number of files that the directories of a volume share for their locks. None is ever removed:
 /// two nodes could lock a removed file and its successor at the same time.
-const FILES: u128 = 64;
+const LOCK_FILE_COUNT: u128 = 64;
 
-impl Volume {
+impl VolumeState {
     /// Takes the lock of a directory. Closing the returned descriptor releases it. Callers run by
     /// [`Pool::run_locking`](super::pool::Pool::run_locking) and hold one such lock at a time.
     pub(super) fn lock_directory(&self, directory: FileKey) -> VfsResult<OwnedFd> {
-        let file = self.open_lock_file(directory).map_err(on("open the lock of a directory"))?;
-        lock(file.as_fd())?;
+        let file =
+            self.open_lock_file(directory).map_err(os_error("open the lock of a directory"))?;
+        try_lock_file(file.as_fd())?;
         Ok(file)
     }
 
     fn open_lock_file(&self, directory: FileKey) -> Result<OwnedFd, Errno> {
         // The upper half of a key begins with the inode, the lower half is the birth time.
-        let number = ((directory.file >> 64) ^ directory.file) % FILES;
+        let number = ((directory.file >> 64) ^ directory.file) % LOCK_FILE_COUNT;
         let name = format!("directory-lock-{number:02}");
-        match beneath(self.staging(), &name, OFlags::RDWR, Mode::empty()) {
+        match open_beneath(self.staging(), &name, OFlags::RDWR, Mode::empty()) {
             Err(Errno::NOENT) => {
-                let made =
-                    beneath(self.staging(), &name, OFlags::RDWR | OFlags::CREATE, FILE_MODE)?;
-                give_to_owner(self.staging(), &name)?;
-                Ok(made)
+                let created =
+                    open_beneath(self.staging(), &name, OFlags::RDWR | OFlags::CREATE, FILE_MODE)?;
+                chown_to_volume_owner(self.staging(), &name)?;
+                Ok(created)
             }
             opened => opened,
         }

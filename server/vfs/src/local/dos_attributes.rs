@@ -28,24 +28,24 @@ pub(super) struct DosAttributes {
     /// CreationTime.
     pub creation: Option<FileTime>,
     /// ChangeTime.
-    pub change: Option<Changed>,
+    pub change: Option<StoredChangeTime>,
     /// AllocationSize that a client has set, if the file system does not count it; otherwise 0.
     pub allocation: u64,
 }
 
 /// ChangeTime, with the means to detect later writes. Those do not update it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Changed {
+pub(super) struct StoredChangeTime {
     /// Time of the change, or the value that a client has set.
-    pub at: FileTime,
+    pub change_time: FileTime,
     /// LastWriteTime at that moment. If the file has another one now, a write was the last change.
-    pub written: FileTime,
+    pub last_write_time: FileTime,
 }
 
-impl Changed {
+impl StoredChangeTime {
     /// ChangeTime of a file with this LastWriteTime.
-    pub(super) fn shown(self, write: FileTime) -> FileTime {
-        if write == self.written { self.at } else { write }
+    pub(super) fn effective(self, write: FileTime) -> FileTime {
+        if write == self.last_write_time { self.change_time } else { write }
     }
 }
 
@@ -63,7 +63,9 @@ impl DosAttributes {
         bytes.extend_from_slice(&u32::to_le_bytes(valid));
         bytes.extend_from_slice(&self.attributes.unwrap_or_default().bits().to_le_bytes());
         bytes.extend_from_slice(&self.creation.unwrap_or_default().0.to_le_bytes());
-        for time in self.change.iter().flat_map(|change| [change.at, change.written]) {
+        for time in
+            self.change.iter().flat_map(|change| [change.change_time, change.last_write_time])
+        {
             bytes.extend_from_slice(&time.0.to_le_bytes());
         }
         if self.change.is_some() && self.allocation > 0 {
@@ -76,27 +78,30 @@ impl DosAttributes {
     pub(super) fn decode(bytes: &[u8]) -> Option<DosAttributes> {
         let end = bytes.iter().position(|byte| *byte == 0)?;
         let digits = std::str::from_utf8(&bytes[..end]).ok()?;
-        let version_at = (end + 1).next_multiple_of(2);
-        let fields = Fields { bytes, at: (version_at + 4).next_multiple_of(4) };
+        let version_offset = (end + 1).next_multiple_of(2);
+        let fields = FieldReader { bytes, start: (version_offset + 4).next_multiple_of(4) };
         let attributes = |bits| Some(FileAttributes(bits));
-        match half(bytes, version_at) {
+        match u16_at(bytes, version_offset) {
             // The oldest format has no version: the digits are the whole value.
             None => {
                 Some(DosAttributes { attributes: from_digits(digits), ..DosAttributes::default() })
             }
             Some(1) => Some(DosAttributes {
-                attributes: attributes(fields.word(0)?),
-                creation: fields.time(24),
+                attributes: attributes(fields.u32_at(0)?),
+                creation: fields.time_at(24),
                 ..DosAttributes::default()
             }),
-            Some(2) => fields.flagged(4, 28),
-            Some(3) => fields.flagged(4, 28),
-            Some(4) => fields.flagged(4, 16),
+            Some(2) => fields.read_flagged(4, 28),
+            Some(3) => fields.read_flagged(4, 28),
+            Some(4) => fields.read_flagged(4, 16),
             Some(5) => {
-                let change = fields.time(16).zip(fields.time(24));
-                let change = change.map(|(at, written)| Changed { at, written });
-                let allocation = fields.double_word(32).unwrap_or(0);
-                Some(DosAttributes { change, allocation, ..fields.flagged(4, 8)? })
+                let change = fields.time_at(16).zip(fields.time_at(24));
+                let change = change.map(|(change_time, last_write_time)| StoredChangeTime {
+                    change_time,
+                    last_write_time,
+                });
+                let allocation = fields.u64_at(32).unwrap_or(0);
+                Some(DosAttributes { change, allocation, ..fields.read_flagged(4, 8)? })
             }
             Some(_) => None,
         }
@@ -104,32 +109,36 @@ impl DosAttributes {
 }
 
 /// The fields of one version.
-struct Fields<'a> {
+struct FieldReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    start: usize,
 }
 
-impl Fields<'_> {
-    fn word(&self, offset: usize) -> Option<u32> {
-        let at = self.at + offset;
+impl FieldReader<'_> {
+    fn u32_at(&self, offset: usize) -> Option<u32> {
+        let at = self.start + offset;
         Some(u32::from_le_bytes(self.bytes.get(at..at + 4)?.try_into().ok()?))
     }
 
-    fn double_word(&self, offset: usize) -> Option<u64> {
-        let at = self.at + offset;
+    fn u64_at(&self, offset: usize) -> Option<u64> {
+        let at = self.start + offset;
         Some(u64::from_le_bytes(self.bytes.get(at..at + 8)?.try_into().ok()?))
     }
 
-    fn time(&self, offset: usize) -> Option<FileTime> {
-        let ticks = self.double_word(offset)?;
+    fn time_at(&self, offset: usize) -> Option<FileTime> {
+        let ticks = self.u64_at(offset)?;
         (ticks != 0).then_some(FileTime(ticks))
     }
 
     /// Reads a version that begins with a word of flags for its valid fields.
-    fn flagged(&self, attributes_at: usize, creation_at: usize) -> Option<DosAttributes> {
-        let valid = self.word(0)?;
-        let attributes = FileAttributes(self.word(attributes_at)?);
-        let creation = self.time(creation_at);
+    fn read_flagged(
+        &self,
+        attributes_offset: usize,
+        creation_offset: usize,
+    ) -> Option<DosAttributes> {
+        let valid = self.u32_at(0)?;
+        let attributes = FileAttributes(self.u32_at(attributes_offset)?);
+        let creation = self.time_at(creation_offset);
         Some(DosAttributes {
             attributes: (valid & VALID_ATTRIBUTES != 0).then_some(attributes),
             creation: creation.filter(|_| valid & VALID_CREATION != 0),
@@ -138,7 +147,7 @@ impl Fields<'_> {
     }
 }
 
-fn half(bytes: &[u8], at: usize) -> Option<u16> {
+fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_le_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
@@ -164,12 +173,12 @@ mod tests {
         assert_eq!(read.attributes, Some(FileAttributes::HIDDEN | FileAttributes::ARCHIVE));
         assert_eq!(read.creation, Some(FileTime(0x01dc_5a00_1234_5678)));
         assert_eq!(read.encode(), captured());
-        let change = Changed { at: FileTime(3), written: FileTime(4) };
+        let change = StoredChangeTime { change_time: FileTime(3), last_write_time: FileTime(4) };
         let with_change = DosAttributes { change: Some(change), ..read };
         let bytes = with_change.encode();
         assert_eq!(bytes[..24], captured());
         assert_eq!(DosAttributes::decode(&bytes), Some(with_change));
-        assert_eq!([4, 5].map(|write| change.shown(FileTime(write)).0), [3, 5]);
+        assert_eq!([4, 5].map(|write| change.effective(FileTime(write)).0), [3, 5]);
     }
 
     #[test]

@@ -2,12 +2,12 @@
 
 use rustix::io::Errno;
 
-use super::mount;
-use crate::{NameRefusal, VfsError};
+use super::mount_monitor;
+use crate::{NameError, VfsError};
 
 /// Converts an error by its general meaning. Callers that know a more specific one handle it before.
-pub(super) fn refusal(operation: &'static str, errno: Errno) -> VfsError {
-    mount::note_error(errno);
+pub(super) fn errno_to_vfs_error(operation: &'static str, errno: Errno) -> VfsError {
+    mount_monitor::record_error(errno);
     match errno {
         // NFS: another host has removed the file.
         Errno::NOENT | Errno::STALE => VfsError::NotFound,
@@ -22,7 +22,7 @@ pub(super) fn refusal(operation: &'static str, errno: Errno) -> VfsError {
         Errno::ACCESS | Errno::PERM => VfsError::AccessDenied,
         Errno::MFILE | Errno::NFILE => VfsError::TooManyOpenFiles,
         Errno::OVERFLOW => VfsError::TooLarge,
-        Errno::NAMETOOLONG => VfsError::InvalidName(NameRefusal::TooLong),
+        Errno::NAMETOOLONG => VfsError::InvalidName(NameError::TooLong),
         Errno::XDEV => VfsError::LeavesVolume,
         Errno::BUSY | Errno::TXTBSY => VfsError::Busy,
         Errno::OPNOTSUPP | Errno::NOSYS => VfsError::NotSupported,
@@ -36,6 +36,6 @@ pub(super) fn refusal(operation: &'static str, errno: Errno) -> VfsError {
 }
 
 /// For `map_err`: converts an error and adds the name of the operation.
-pub(super) fn on(operation: &'static str) -> impl Fn(Errno) -> VfsError {
-    move |errno| refusal(operation, errno)
+pub(super) fn os_error(operation: &'static str) -> impl Fn(Errno) -> VfsError {
+    move |errno| errno_to_vfs_error(operation, errno)
 }

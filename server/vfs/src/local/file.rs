@@ -19,71 +19,71 @@ use rustix::fs::Statx;
 
 use super::append;
 use super::copying;
-use super::errno::on;
+use super::errno::os_error;
+use super::fs_object::FsObject;
 use super::in_memory;
 use super::metadata;
 use super::open_fd::{OpenFd, reopen};
 use super::reparse;
 use super::security;
 use super::sparse;
-use super::sync_group::{Lost, SyncGroup, sync_failed};
-use super::target::Target;
-use super::volume::{StatFields, Volume, kind_of};
+use super::sync_group::{SyncFailure, SyncGroup, sync_failed};
+use super::volume::{StatFields, VolumeState, kind_of};
 use super::walk;
 use crate::unix_rights::UnixRights;
 use crate::{
-    Entry, FileKind, FileRef, FileStat, KEPT_ATTRIBUTES, Listing, NameFilter, OpenAccess,
-    Overwrite, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
+    DirEntry, DirListing, FileKind, FileRef, FileStat, NameFilter, OpenAccess, OverwriteParams,
+    SETTABLE_ATTRIBUTES, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
 };
 
 /// The longest read that is tried without blocking: copying it takes some tens of microseconds.
-const INLINE_READ: usize = 1 << 20;
+const INLINE_READ_MAX: usize = 1 << 20;
 
 /// An open file or directory as the rest of the server uses it.
 #[derive(Clone, Debug)]
 pub(super) struct LocalFile(Arc<OpenFd>);
 
-/// Opens the object at `place` for data or metadata.
+/// Opens the object at `location` for data or metadata.
 pub(super) fn open(
-    volume: &Arc<Volume>,
-    place: &FileRef,
+    volume: &Arc<VolumeState>,
+    location: &FileRef,
     access: OpenAccess,
 ) -> VfsResult<LocalFile> {
-    let (handle, statx) = volume.open_handle_with(place, StatFields::Identity)?;
+    let (handle, statx) = volume.open_handle_with(location, StatFields::Identity)?;
     let kind = match kind_of(&statx) {
         Some(FileKind::Directory) if access.write => return Err(VfsError::IsADirectory),
         Some(kind) => kind,
         None => return Err(VfsError::NotAFile),
     };
     if !in_memory::is_attempting() {
-        volume.close_queues.wait_for_room(&statx);
+        volume.close_queues.wait_if_backlogged(&statx);
     }
     let fd = match kind {
         // Links and devices can only be named. Opening a pipe would wait for a process that writes to it.
-        kind if kind.is_only_named() => handle,
-        _ => reopen(handle.as_fd(), kind, access.write).map_err(on("open"))?,
+        kind if kind.is_link_or_special() => handle,
+        _ => reopen(handle.as_fd(), kind, access.write).map_err(os_error("open"))?,
     };
     if kind == FileKind::File {
-        volume.avoid_stale_data(fd.as_fd(), &statx).map_err(on("open"))?;
+        volume.avoid_stale_data(fd.as_fd(), &statx).map_err(os_error("open"))?;
     }
-    Ok(LocalFile::new(volume, fd, &statx, place.key, kind, access.write))
+    Ok(LocalFile::new(volume, fd, &statx, location.key, kind, access.write))
 }
 
 impl LocalFile {
     /// Takes over the open descriptor `fd`.
     pub(super) fn adopt(
-        volume: &Arc<Volume>,
+        volume: &Arc<VolumeState>,
         fd: OwnedFd,
         key: FileKey,
         kind: FileKind,
         writable: bool,
     ) -> VfsResult<LocalFile> {
-        let statx = volume.statx_after_lookup(&Target::Open(fd.as_fd()), StatFields::Identity)?;
+        let statx = volume.statx_after_lookup(&FsObject::Open(fd.as_fd()), StatFields::Identity)?;
         Ok(LocalFile::new(volume, fd, &statx, key, kind, writable))
     }
 
     fn new(
-        volume: &Arc<Volume>,
+        volume: &Arc<VolumeState>,
         fd: OwnedFd,
         statx: &Statx,
         key: FileKey,
@@ -98,11 +98,11 @@ impl LocalFile {
             key,
             kind,
             writable,
-            tells_at_once: OnceLock::new(),
+            stat_in_memory: OnceLock::new(),
             data_syncs: SyncGroup::default(),
             full_syncs: SyncGroup::default(),
-            lost: Lost::new(),
-            appending: Mutex::default(),
+            sync_failure: SyncFailure::new(),
+            append_mutex: Mutex::default(),
             window: Mutex::default(),
         }))
     }
@@ -115,14 +115,14 @@ impl LocalFile {
     /// Sets the size. `owner` decides whether the data is sparse: this file, or the one of which it
     /// holds a stream.
     pub(super) async fn resize(&self, owner: &LocalFile, len: u64) -> VfsResult<()> {
-        self.must_be_writable()?;
-        end_of(len, 0)?;
+        self.require_writable()?;
+        checked_end(len, 0)?;
         let owner = owner.clone();
         let resize = move |opened: &OpenFd| {
             opened.volume.release_allocation_if_truncated(&opened.target(), len)?;
             sparse::resize(opened.fd(), owner.fd(), len)
         };
-        self.change(resize).await.map(|_| ())
+        self.modify_data(resize).await.map(|_| ())
     }
 
     /// Runs `work` on the blocking pool; the descriptor stays open until it has ended.
@@ -136,14 +136,14 @@ impl LocalFile {
     }
 
     /// Runs `work`, which only reads what is stored with the file: at once if that is in memory.
-    async fn look<T, F>(&self, work: F) -> VfsResult<T>
+    async fn run_read_only<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
         F: Fn(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
         let opened = &self.0;
         let is_in_memory = opened.is_local
-            && *opened.tells_at_once.get_or_init(|| opened.volume.tells_at_once(opened.fd()));
+            && *opened.stat_in_memory.get_or_init(|| opened.volume.has_stat_in_memory(opened.fd()));
         if is_in_memory && let Some(result) = in_memory::attempt(|| work(opened)) {
             return result;
         }
@@ -169,59 +169,59 @@ impl LocalFile {
 
     /// Runs `work`, which changes the file's data, on the blocking pool. Then sets the ARCHIVE
     /// attribute, and returns true if it was not set before.
-    async fn change<T, F>(&self, work: F) -> VfsResult<(T, bool)>
+    async fn modify_data<T, F>(&self, work: F) -> VfsResult<(T, bool)>
     where
         T: Send + 'static,
         F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
         self.0.was_changed.store(true, Ordering::Relaxed);
         self.run(move |opened| {
-            let done = work(opened)?;
-            Ok((done, opened.volume.mark_to_archive(&opened.target())?))
+            let result = work(opened)?;
+            Ok((result, opened.volume.set_archive_flag(&opened.target())?))
         })
         .await
     }
 
     /// Makes a change of data stable if `stable` is true. If the change has set the ARCHIVE
     /// attribute, that becomes stable, too.
-    async fn sync_change(&self, stable: bool, marked: bool) -> VfsResult<()> {
-        match (stable, marked) {
+    async fn sync_change(&self, stable: bool, archive_was_set: bool) -> VfsResult<()> {
+        match (stable, archive_was_set) {
             (false, _) => Ok(()),
             (true, false) => self.sync_data().await,
             (true, true) => self.sync().await,
         }
     }
 
-    fn must_be(&self, kind: FileKind) -> VfsResult<()> {
+    fn require_kind(&self, kind: FileKind) -> VfsResult<()> {
         match (kind, self.0.kind) {
             (FileKind::File, FileKind::Directory) => Err(VfsError::IsADirectory),
             (FileKind::Directory, FileKind::File) => Err(VfsError::NotADirectory),
-            (_, kind) if kind.is_only_named() => Err(VfsError::NotAFile),
+            (_, kind) if kind.is_link_or_special() => Err(VfsError::NotAFile),
             _ => Ok(()),
         }
     }
 
     /// Fails for links and devices, because nothing can be stored with them.
-    fn must_keep_things(&self) -> VfsResult<()> {
-        match self.0.kind.is_only_named() {
+    fn require_metadata_support(&self) -> VfsResult<()> {
+        match self.0.kind.is_link_or_special() {
             true => Err(VfsError::NotSupported),
             false => Ok(()),
         }
     }
 
-    fn must_be_writable(&self) -> VfsResult<()> {
-        self.must_be(FileKind::File)?;
+    fn require_writable(&self) -> VfsResult<()> {
+        self.require_kind(FileKind::File)?;
         if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
     }
 
     async fn sync_data(&self) -> VfsResult<()> {
         let work = |opened: &OpenFd| rustix::fs::fdatasync(&opened.fd).map_err(sync_failed);
-        self.0.data_syncs.sync(&self.0.lost, || self.run_sync(work)).await
+        self.0.data_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
     }
 }
 
 /// The offset after `len` bytes. Fails if files cannot be that large.
-pub(super) fn end_of(offset: u64, len: usize) -> VfsResult<u64> {
+pub(super) fn checked_end(offset: u64, len: usize) -> VfsResult<u64> {
     let end = offset.checked_add(len as u64).filter(|end| i64::try_from(*end).is_ok());
     end.ok_or(VfsError::TooLarge)
 }
@@ -237,39 +237,39 @@ impl VfsFile for LocalFile {
     }
 
     async fn read_at(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
-        self.must_be(FileKind::File)?;
+        self.require_kind(FileKind::File)?;
         let len = len as usize;
-        end_of(offset, len)?;
+        checked_end(offset, len)?;
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let cached = (len <= INLINE_READ).then(|| self.0.read_cached(offset, len));
+        let cached = (len <= INLINE_READ_MAX).then(|| self.0.read_cached(offset, len));
         match cached.flatten() {
-            Some(answer) => answer,
+            Some(result) => result,
             None => self.run(move |opened| opened.read_blocking(offset, len)).await,
         }
     }
 
     async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
-        self.must_be_writable()?;
-        end_of(offset, data.len())?;
-        let mut marked = false;
+        self.require_writable()?;
+        checked_end(offset, data.len())?;
+        let mut archive_was_set = false;
         if !data.is_empty() {
-            marked = self.change(move |opened| opened.write(offset, &data)).await?.1;
+            archive_was_set = self.modify_data(move |opened| opened.write(offset, &data)).await?.1;
         }
-        self.sync_change(stable, marked).await
+        self.sync_change(stable, archive_was_set).await
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
-        self.must_be_writable()?;
-        end_of(offset, data.len())?;
-        let (at, marked) = self
+        self.require_writable()?;
+        checked_end(offset, data.len())?;
+        let (at, archive_was_set) = self
             .run_locking(move |opened| {
-                let at = append::run(opened.fd(), &opened.appending, offset, &data)?;
-                Ok((at, opened.volume.mark_to_archive(&opened.target())?))
+                let at = append::append_at(opened.fd(), &opened.append_mutex, offset, &data)?;
+                Ok((at, opened.volume.set_archive_flag(&opened.target())?))
             })
             .await?;
-        self.sync_change(stable, marked).await?;
+        self.sync_change(stable, archive_was_set).await?;
         Ok(at)
     }
 
@@ -280,24 +280,25 @@ impl VfsFile for LocalFile {
         to: u64,
         len: u64,
     ) -> VfsResult<bool> {
-        self.must_be_writable()?;
-        let source = source.opened().and_then(|opened| opened.downcast::<OpenFd>().ok());
+        self.require_writable()?;
+        let source = source.backend_handle().and_then(|opened| opened.downcast::<OpenFd>().ok());
         let Some(source) = source else { return Ok(false) };
-        let copy = move |opened: &OpenFd| copying::run(source.fd(), from, opened.fd(), to, len);
-        self.change(copy).await.map(|(copied, _)| copied)
+        let copy =
+            move |opened: &OpenFd| copying::copy_range(source.fd(), from, opened.fd(), to, len);
+        self.modify_data(copy).await.map(|(copied, _)| copied)
     }
 
-    fn opened(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+    fn backend_handle(&self) -> Option<Arc<dyn Any + Send + Sync>> {
         Some(Arc::clone(&self.0) as _)
     }
 
     async fn sync(&self) -> VfsResult<()> {
-        if self.0.kind.is_only_named() {
+        if self.0.kind.is_link_or_special() {
             // A link or device has no data to make stable.
             return Ok(());
         }
         let work = |opened: &OpenFd| rustix::fs::fsync(&opened.fd).map_err(sync_failed);
-        self.0.full_syncs.sync(&self.0.lost, || self.run_sync(work)).await
+        self.0.full_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
     }
 
     async fn set_len(&self, len: u64) -> VfsResult<()> {
@@ -305,26 +306,26 @@ impl VfsFile for LocalFile {
     }
 
     async fn allocate(&self, size: u64) -> VfsResult<()> {
-        self.must_be_writable()?;
-        end_of(size, 0)?;
+        self.require_writable()?;
+        checked_end(size, 0)?;
         let allocate = move |opened: &OpenFd| {
             opened.allocate(size)?;
             opened.volume.store_allocation(&opened.target(), size)
         };
-        self.change(allocate).await.map(|_| ())
+        self.modify_data(allocate).await.map(|_| ())
     }
 
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
-        self.must_be(FileKind::File)?;
-        self.run(move |opened| sparse::set(&opened.volume, opened.fd(), sparse)).await
+        self.require_kind(FileKind::File)?;
+        self.run(move |opened| sparse::set_sparse(&opened.volume, opened.fd(), sparse)).await
     }
 
-    async fn zero(&self, range: Range<u64>) -> VfsResult<()> {
-        self.must_be_writable()?;
-        let asked = range.clone();
-        match self.change(move |opened| sparse::zero(opened.fd(), asked)).await {
+    async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
+        self.require_writable()?;
+        let requested = range.clone();
+        match self.modify_data(move |opened| sparse::zero_range(opened.fd(), requested)).await {
             Err(VfsError::NotSupported) => zeros::write(self, range).await,
-            done => done.map(|_| ()),
+            result => result.map(|_| ()),
         }
     }
 
@@ -333,20 +334,20 @@ impl VfsFile for LocalFile {
         range: Range<u64>,
         limit: usize,
     ) -> VfsResult<Vec<Range<u64>>> {
-        self.must_be(FileKind::File)?;
-        self.run(move |opened| sparse::allocated(opened.fd(), range, limit)).await
+        self.require_kind(FileKind::File)?;
+        self.run(move |opened| sparse::allocated_ranges(opened.fd(), range, limit)).await
     }
 
-    async fn overwrite(&self, what: &Overwrite) -> VfsResult<()> {
-        self.must_be_writable()?;
-        let stable = what.stable;
-        let what = what.clone();
-        self.run_locking(move |opened| opened.volume.overwrite(opened.fd(), &what)).await?;
+    async fn overwrite(&self, params: &OverwriteParams) -> VfsResult<()> {
+        self.require_writable()?;
+        let stable = params.stable;
+        let params = params.clone();
+        self.run_locking(move |opened| opened.volume.overwrite(opened.fd(), &params)).await?;
         if stable { self.sync().await } else { Ok(()) }
     }
 
     async fn stat(&self) -> VfsResult<FileStat> {
-        self.look(|opened| {
+        self.run_read_only(|opened| {
             opened.volume.stat(&opened.target(), opened.key)?.ok_or(VfsError::NotAFile)
         })
         .await
@@ -356,7 +357,7 @@ impl VfsFile for LocalFile {
         self.run(move |opened| {
             let times = opened.volume.storable_times(opened.fd(), times)?;
             match opened.kind {
-                kind if kind.is_only_named() => metadata::set_link_times(opened.fd(), times),
+                kind if kind.is_link_or_special() => metadata::set_link_times(opened.fd(), times),
                 _ => opened.volume.set_times(opened.fd(), times),
             }
         })
@@ -364,23 +365,23 @@ impl VfsFile for LocalFile {
     }
 
     async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()> {
-        if self.0.kind.is_only_named() && !attributes.intersects(KEPT_ATTRIBUTES) {
+        if self.0.kind.is_link_or_special() && !attributes.intersects(SETTABLE_ATTRIBUTES) {
             // A link or device has no attributes. Clients clear them to be sure that it can be removed.
             return Ok(());
         }
-        self.must_keep_things()?;
+        self.require_metadata_support()?;
         self.run(move |opened| {
-            opened.volume.keep_dos(&opened.target(), Some(attributes), None, None)
+            opened.volume.set_dos_attributes(&opened.target(), Some(attributes), None, None)
         })
         .await
     }
 
-    async fn security(&self) -> VfsResult<Option<Bytes>> {
+    async fn security_descriptor(&self) -> VfsResult<Option<Bytes>> {
         if self.0.kind == FileKind::Symlink {
             return Ok(None);
         }
-        self.look(|opened| {
-            let statx = opened.target().statx().map_err(on("statx"))?;
+        self.run_read_only(|opened| {
+            let statx = opened.target().statx().map_err(os_error("statx"))?;
             let security = opened.volume.security_of(&opened.target(), &statx)?;
             Ok(Some(security.descriptor))
         })
@@ -388,20 +389,20 @@ impl VfsFile for LocalFile {
     }
 
     async fn unix_rights(&self) -> VfsResult<Option<UnixRights>> {
-        self.look(|opened| security::unix_rights_in_force(&opened.target())).await
+        self.run_read_only(|opened| security::effective_unix_rights(&opened.target())).await
     }
 
-    async fn set_security(&self, descriptor: Bytes) -> VfsResult<()> {
-        self.must_keep_things()?;
+    async fn set_security_descriptor(&self, descriptor: Bytes) -> VfsResult<()> {
+        self.require_metadata_support()?;
         self.run(move |opened| {
-            security::keep_security(&opened.target(), &descriptor)?;
-            opened.volume.keep_dos(&opened.target(), None, None, None)
+            security::replace_descriptor(&opened.target(), &descriptor)?;
+            opened.volume.set_dos_attributes(&opened.target(), None, None, None)
         })
         .await
     }
 
     async fn reparse_point(&self) -> VfsResult<Option<ReparsePoint>> {
-        self.look(|opened| match reparse::reparse_point(&opened.target(), opened.kind)? {
+        self.run_read_only(|opened| match reparse::reparse_point(&opened.target(), opened.kind)? {
             // The link is a reparse point, but its target is not disclosed to clients.
             None if opened.kind == FileKind::Symlink => Err(VfsError::AccessDenied),
             point => Ok(point),
@@ -410,22 +411,22 @@ impl VfsFile for LocalFile {
     }
 
     async fn set_reparse_point(&self, point: Option<ReparsePoint>) -> VfsResult<()> {
-        self.must_keep_things()?;
-        self.run(move |opened| opened.volume.keep_reparse_point(&opened.target(), point.as_ref()))
+        self.require_metadata_support()?;
+        self.run(move |opened| opened.volume.store_reparse_point(&opened.target(), point.as_ref()))
             .await
     }
 
     async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>> {
-        self.look(|opened| {
+        self.run_read_only(|opened| {
             let target = opened.target();
             if !opened.is_local {
                 // No cache can tell that there are none.
-                return metadata::extended(&target);
+                return metadata::extended_attributes(&target);
             }
-            let statx = target.statx().map_err(on("statx"))?;
-            match opened.volume.room_of_extended(&target, &statx)? {
+            let statx = target.statx().map_err(os_error("statx"))?;
+            match opened.volume.ea_size(&target, &statx)? {
                 0 => Ok(Vec::new()),
-                _ => metadata::extended(&target),
+                _ => metadata::extended_attributes(&target),
             }
         })
         .await
@@ -433,32 +434,35 @@ impl VfsFile for LocalFile {
 
     async fn extended_attribute(&self, name: &str) -> VfsResult<Bytes> {
         let name = name.to_owned();
-        self.look(move |opened| metadata::one_extended(&opened.target(), &name)).await
+        self.run_read_only(move |opened| metadata::extended_attribute(&opened.target(), &name))
+            .await
     }
 
     async fn set_extended_attribute(&self, name: &str, value: Bytes) -> VfsResult<()> {
-        self.must_keep_things()?;
+        self.require_metadata_support()?;
         let name = name.to_owned();
         self.run(move |opened| {
-            metadata::set_extended(&opened.target(), &name, &value)?;
-            opened.volume.keep_dos(&opened.target(), None, None, None)
+            metadata::set_extended_attribute(&opened.target(), &name, &value)?;
+            opened.volume.set_dos_attributes(&opened.target(), None, None, None)
         })
         .await
     }
 
     async fn streams(&self) -> VfsResult<Vec<StreamInfo>> {
-        if self.0.kind.is_only_named() {
+        if self.0.kind.is_link_or_special() {
             return Ok(Vec::new());
         }
         self.run(|opened| {
-            let own = (opened.kind == FileKind::File).then(|| opened.own_data()).transpose()?;
+            let own = (opened.kind == FileKind::File)
+                .then(|| opened.default_stream_info())
+                .transpose()?;
             let named = opened.volume.streams_of(opened.fd())?;
             Ok(own.into_iter().chain(named).collect())
         })
         .await
     }
 
-    async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<Listing> {
+    async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<DirListing> {
         self.list_filtered(after, limit, &NameFilter::default()).await
     }
 
@@ -467,8 +471,8 @@ impl VfsFile for LocalFile {
         after: Option<&str>,
         limit: usize,
         filter: &NameFilter,
-    ) -> VfsResult<Listing> {
-        self.must_be(FileKind::Directory)?;
+    ) -> VfsResult<DirListing> {
+        self.require_kind(FileKind::Directory)?;
         let after = after.map(str::to_owned);
         let filter = filter.clone();
         self.run(move |opened| {
@@ -479,23 +483,25 @@ impl VfsFile for LocalFile {
         .await
     }
 
-    async fn find(&self, name: &str) -> VfsResult<Option<Entry>> {
-        self.must_be(FileKind::Directory)?;
+    async fn find(&self, name: &str) -> VfsResult<Option<DirEntry>> {
+        self.require_kind(FileKind::Directory)?;
         let name = name.to_owned();
         self.run(move |opened| opened.volume.find_entry(opened.fd(), opened.key, &name)).await
     }
 
-    async fn entries_security(
+    async fn entry_security_descriptors(
         &self,
         names: Vec<String>,
     ) -> VfsResult<Vec<VfsResult<Option<Bytes>>>> {
-        self.must_be(FileKind::Directory)?;
-        let look = |opened: &OpenFd, name: &String| opened.volume.entry_security(opened.fd(), name);
-        self.run(move |opened| Ok(names.iter().map(|name| look(opened, name)).collect())).await
+        self.require_kind(FileKind::Directory)?;
+        let read_descriptor =
+            |opened: &OpenFd, name: &String| opened.volume.entry_security(opened.fd(), name);
+        self.run(move |opened| Ok(names.iter().map(|name| read_descriptor(opened, name)).collect()))
+            .await
     }
 
     async fn is_empty(&self) -> VfsResult<bool> {
-        self.must_be(FileKind::Directory)?;
+        self.require_kind(FileKind::Directory)?;
         self.run(|opened| {
             opened.volume.close_queues.wait_for_closes(opened.fd())?;
             walk::is_empty(opened.fd())

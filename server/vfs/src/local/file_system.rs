@@ -16,21 +16,21 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, FileType, OFlags, Statx, StatxFlags, makedev};
 use rustix::io::Errno;
 
-use super::errno::on;
-use super::profile::Profile;
-use super::target::Target;
-use super::volume::Volume;
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::profile::FileSystemProfile;
+use super::volume::VolumeState;
 use crate::mount_table::mount_of;
 use crate::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
 
-const MOUNTS: &str = "/proc/self/mountinfo";
-const UUIDS: &str = "/dev/disk/by-uuid";
+const MOUNTINFO_PATH: &str = "/proc/self/mountinfo";
+const DISK_UUID_DIRECTORY: &str = "/dev/disk/by-uuid";
 
 /// The file systems that this process has mounted, as far as their ids were needed.
-static MOUNTED: Mutex<Mounted> =
-    Mutex::new(Mounted { table: None, ids: BTreeMap::new(), types: BTreeMap::new() });
+static MOUNT_CACHE: Mutex<MountCache> =
+    Mutex::new(MountCache { table: None, ids: BTreeMap::new(), types: BTreeMap::new() });
 
-struct Mounted {
+struct MountCache {
     /// Held open, because polling it shows whether something was mounted or unmounted.
     table: Option<File>,
     /// Ids of file systems by device number.
@@ -41,26 +41,26 @@ struct Mounted {
 
 /// The permanent id that the file system of `target` reports, if it has one. `statx` is the
 /// target's stat data. Each subvolume of btrfs has an id of its own.
-pub(super) fn told_id(target: &Target<'_>, statx: &Statx) -> Result<Option<u64>, Errno> {
+pub(super) fn reported_id(target: &FsObject<'_>, statx: &Statx) -> Result<Option<u64>, Errno> {
     let is_dir = FileType::from_raw_mode(statx.stx_mode.into()).is_dir();
-    let told = target.file_system(is_dir)?;
-    Ok(Some(told).filter(|told| !is_device_number(*told, device(statx))))
+    let reported = target.file_system_id(is_dir)?;
+    Ok(Some(reported).filter(|reported| !is_device_number(*reported, device(statx))))
 }
 
 /// Id of the file system that contains the target: the one that it reports, or one computed from
 /// the source of its mount.
-pub(super) fn id_of(target: &Target<'_>, statx: &Statx) -> Result<u64, Errno> {
-    if let Some(told) = told_id(target, statx)? {
-        return Ok(told);
+pub(super) fn id_of(target: &FsObject<'_>, statx: &Statx) -> Result<u64, Errno> {
+    if let Some(reported) = reported_id(target, statx)? {
+        return Ok(reported);
     }
     let device = device(statx);
-    let mut mounted = MOUNTED.lock();
-    mounted.forget_if_changed()?;
-    if let Some(id) = mounted.ids.get(&device) {
+    let mut cache = MOUNT_CACHE.lock();
+    cache.invalidate_if_changed()?;
+    if let Some(id) = cache.ids.get(&device) {
         return Ok(*id);
     }
-    let id = source_of(device)?.map_or(device, |source| hash(&source));
-    mounted.ids.insert(device, id);
+    let id = mount_source(device)?.map_or(device, |source| fnv1a(&source));
+    cache.ids.insert(device, id);
     Ok(id)
 }
 
@@ -69,20 +69,22 @@ fn device(statx: &Statx) -> u64 {
 }
 
 /// True for values of file systems that have no id of their own. The kernel puts the device number into either half.
-fn is_device_number(told: u64, device: u64) -> bool {
-    told == 0 || told == device || told.rotate_left(32) == device
+fn is_device_number(reported: u64, device: u64) -> bool {
+    reported == 0 || reported == device || reported.rotate_left(32) == device
 }
 
-impl Mounted {
-    fn forget_if_changed(&mut self) -> Result<(), Errno> {
+impl MountCache {
+    fn invalidate_if_changed(&mut self) -> Result<(), Errno> {
         let table = match self.table.take() {
             Some(table) => table,
-            None => File::open(MOUNTS)
+            None => File::open(MOUNTINFO_PATH)
                 .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?,
         };
-        let mut asked = [PollFd::new(&table, PollFlags::PRI)];
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        if poll(&mut asked, Some(&now))? > 0 && asked[0].revents().contains(PollFlags::PRI) {
+        let mut poll_fds = [PollFd::new(&table, PollFlags::PRI)];
+        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+        if poll(&mut poll_fds, Some(&no_wait))? > 0
+            && poll_fds[0].revents().contains(PollFlags::PRI)
+        {
             self.ids.clear();
             self.types.clear();
         }
@@ -91,36 +93,36 @@ impl Mounted {
     }
 }
 
-fn read_table() -> Result<String, Errno> {
-    let table = std::fs::read(MOUNTS);
+fn read_mount_table() -> Result<String, Errno> {
+    let table = std::fs::read(MOUNTINFO_PATH);
     let table = table.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
     // The name of any mount point may be in another encoding.
     Ok(String::from_utf8_lossy(&table).into_owned())
 }
 
 /// The source from which a device is mounted.
-fn source_of(device: u64) -> Result<Option<String>, Errno> {
-    let table = read_table()?;
-    let Some(source) = table.lines().find_map(|line| source_in(line, device)) else {
+fn mount_source(device: u64) -> Result<Option<String>, Errno> {
+    let table = read_mount_table()?;
+    let Some(source) = table.lines().find_map(|line| mount_source_in_line(line, device)) else {
         return Ok(None);
     };
     Ok(Some(uuid_of(device).unwrap_or_else(|| source.to_owned())))
 }
 
 /// The type and the source in a line of the mount table, if the line is about this device.
-fn source_in(line: &str, device: u64) -> Option<&str> {
+fn mount_source_in_line(line: &str, device: u64) -> Option<&str> {
     let number = line.split(' ').nth(2)?;
     let (major, minor) = number.split_once(':')?;
-    let is_it = makedev(major.parse().ok()?, minor.parse().ok()?) == device;
+    let is_device = makedev(major.parse().ok()?, minor.parse().ok()?) == device;
     // Optional fields end with a dash; then come the kind, the source and the options.
-    let (_, behind) = line.split_once(" - ").filter(|_| is_it)?;
-    Some(behind.rsplit_once(' ').map_or(behind, |(source, _)| source))
+    let (_, rest) = line.split_once(" - ").filter(|_| is_device)?;
+    Some(rest.rsplit_once(' ').map_or(rest, |(source, _)| source))
 }
 
 /// The UUID of the disk's file system, if the host knows it.
 fn uuid_of(device: u64) -> Option<String> {
-    let known = std::fs::read_dir(Path::new(UUIDS)).ok()?;
-    let found = known.flatten().find(|entry| {
+    let entries = std::fs::read_dir(Path::new(DISK_UUID_DIRECTORY)).ok()?;
+    let found = entries.flatten().find(|entry| {
         // The link leads to the device itself.
         std::fs::metadata(entry.path()).is_ok_and(|device_file| device_file.rdev() == device)
     })?;
@@ -128,40 +130,43 @@ fn uuid_of(device: u64) -> Option<String> {
 }
 
 /// FNV-1a hash: equal on every node, whatever its version.
-fn hash(text: &str) -> u64 {
-    text.bytes().fold(0xCBF2_9CE4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
+fn fnv1a(text: &str) -> u64 {
+    text.bytes().fold(0xCBF2_9CE4_8422_2325, |fnv1a, byte| {
+        (fnv1a ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
     })
 }
 
 /// The profile of the file system that contains an object, whose stat data is `statx`.
-pub(super) fn profile_of(object: BorrowedFd<'_>, statx: &Statx) -> Result<Profile, Errno> {
-    Profile::detect(object, || {
+pub(super) fn profile_of(
+    object: BorrowedFd<'_>,
+    statx: &Statx,
+) -> Result<FileSystemProfile, Errno> {
+    FileSystemProfile::detect(object, || {
         let device = device(statx);
-        let mut mounted = MOUNTED.lock();
-        mounted.forget_if_changed()?;
-        if let Some(known) = mounted.types.get(&device) {
-            return Ok(known.clone());
+        let mut cache = MOUNT_CACHE.lock();
+        cache.invalidate_if_changed()?;
+        if let Some(cached) = cache.types.get(&device) {
+            return Ok(cached.clone());
         }
-        let table = read_table()?;
-        let source = table.lines().find_map(|line| source_in(line, device));
+        let table = read_mount_table()?;
+        let source = table.lines().find_map(|line| mount_source_in_line(line, device));
         let mount_type = source.and_then(|source| source.split(' ').next()).map(str::to_owned);
-        mounted.types.insert(device, mount_type.clone());
+        cache.types.insert(device, mount_type.clone());
         Ok(mount_type)
     })
 }
 
-impl Volume {
+impl VolumeState {
     /// The profile that applies to an object. Another file system than the volume's may be mounted there.
     pub(super) fn profile_of(
         &self,
         object: BorrowedFd<'_>,
         statx: &Statx,
-    ) -> Result<Profile, Errno> {
-        if self.subvolume.has(statx) { Ok(self.profile) } else { profile_of(object, statx) }
+    ) -> Result<FileSystemProfile, Errno> {
+        if self.subvolume.contains(statx) { Ok(self.profile) } else { profile_of(object, statx) }
     }
 
-    /// Calls [`Profile::avoid_stale_data`] for a regular file that was just opened.
+    /// Calls [`FileSystemProfile::avoid_stale_data`] for a regular file that was just opened.
     pub(super) fn avoid_stale_data(
         &self,
         opened: BorrowedFd<'_>,
@@ -176,42 +181,44 @@ impl Volume {
         object: BorrowedFd<'_>,
         times: SetTimes,
     ) -> VfsResult<SetTimes> {
-        let clamp = |profile: Profile| SetTimes {
+        let clamp = |profile: FileSystemProfile| SetTimes {
             access: times.access.map(|time| profile.clamp_time(time)),
             write: times.write.map(|time| profile.clamp_time(time)),
             ..times
         };
         // CephFS has the narrowest range. Ordinary times need no call to the storage.
-        if clamp(Profile::CephFuse) == times {
+        if clamp(FileSystemProfile::CephFuse) == times {
             return Ok(times);
         }
-        let statx = Target::Handle(object).statx().map_err(on("statx"))?;
-        Ok(clamp(self.profile_of(object, &statx).map_err(on("statfs"))?))
+        let statx = FsObject::Handle(object).statx().map_err(os_error("statx"))?;
+        Ok(clamp(self.profile_of(object, &statx).map_err(os_error("statfs"))?))
     }
 
     /// Compares the mount of the volume's root with what its profile needs.
     pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
-        const FAILED: &str = "read the mount table";
-        let root = rustix::fs::readlink(Target::Open(self.root()).own_path(), Vec::new());
-        let root = root.map_err(on(FAILED))?;
-        let table = read_table().map_err(on(FAILED))?;
+        const OPERATION: &str = "read the mount table";
+        let root = rustix::fs::readlink(FsObject::Open(self.root()).proc_path(), Vec::new());
+        let root = root.map_err(os_error(OPERATION))?;
+        let table = read_mount_table().map_err(os_error(OPERATION))?;
         let mount = mount_of(&table, Path::new(&*root.to_string_lossy()));
         Ok(self.profile.inspect(mount.as_ref()))
     }
 
     /// True if the stat data of an open file is in memory. On a file system that is mounted below
     /// the volume, reading it may mean waiting for another host.
-    pub(super) fn tells_at_once(&self, opened: BorrowedFd<'_>) -> bool {
+    pub(super) fn has_stat_in_memory(&self, opened: BorrowedFd<'_>) -> bool {
         let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let known = || rustix::fs::statx(opened, c"", flags, StatxFlags::empty());
-        self.stats_at_once && known().is_ok_and(|statx| self.subvolume.has(&statx))
+        let cached_stat = || rustix::fs::statx(opened, c"", flags, StatxFlags::empty());
+        self.has_metadata_in_memory
+            && cached_stat().is_ok_and(|statx| self.subvolume.contains(&statx))
     }
 
     /// Sizes of the file system that contains the object at `path`.
     pub(super) fn statistics(&self, path: &VolumePath) -> VfsResult<VolumeStatistics> {
-        const FAILED: &str = "statvfs";
-        let handle = self.open_path(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(on(FAILED))?;
-        let stat = rustix::fs::fstatvfs(handle).map_err(on(FAILED))?;
+        const OPERATION: &str = "statvfs";
+        let handle =
+            self.open_path(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(os_error(OPERATION))?;
+        let stat = rustix::fs::fstatvfs(handle).map_err(os_error(OPERATION))?;
         Ok(VolumeStatistics {
             total: stat.f_blocks.saturating_mul(stat.f_frsize),
             free: stat.f_bfree.saturating_mul(stat.f_frsize),
@@ -230,9 +237,9 @@ mod tests {
     fn a_file_system_without_an_id_is_identified_by_its_mount_source() {
         let disk = "36 35 8:17 / /srv/photos rw,noatime shared:1 - xfs /dev/sdb1 rw,attr2";
         let export = "40 35 0:52 /a /srv/a rw - nfs4 files:/export rw,vers=4.2";
-        assert_eq!(source_in(disk, makedev(8, 17)), Some("xfs /dev/sdb1"));
-        assert_eq!(source_in(export, makedev(0, 52)), Some("nfs4 files:/export"));
-        assert_eq!(source_in(export, makedev(8, 17)), None);
+        assert_eq!(mount_source_in_line(disk, makedev(8, 17)), Some("xfs /dev/sdb1"));
+        assert_eq!(mount_source_in_line(export, makedev(0, 52)), Some("nfs4 files:/export"));
+        assert_eq!(mount_source_in_line(export, makedev(8, 17)), None);
     }
 
     #[test]

@@ -11,21 +11,24 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
 use super::closing::StorageFd;
-use super::errno::on;
-use super::target::Target;
-use super::volume::{BTRFS, EXT4, TMPFS, Volume, XFS, is_one_of};
-use crate::byte_names::text_of;
-use crate::{DirRef, HostChange, HostChanged, VfsResult, WatchScope};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::volume::{
+    BTRFS_MAGIC, EXT4_MAGIC, TMPFS_MAGIC, VolumeState, XFS_MAGIC, has_file_system_type,
+};
+use crate::byte_names::decode_name;
+use crate::{DirRef, HostChange, HostChangeKind, VfsResult, WatchScope};
 
 const ZFS: u64 = 0x2fc1_2fc1;
 const F2FS: u64 = 0xf2f5_2010;
 const BCACHEFS: u64 = 0xca45_1a4e;
 const OVERLAYFS: u64 = 0x794c_7630;
 /// Types of file systems that only this host's kernel changes. Unknown types may be shared with other hosts.
-const LOCAL_FILE_SYSTEMS: [u64; 8] = [EXT4, XFS, BTRFS, TMPFS, ZFS, F2FS, BCACHEFS, OVERLAYFS];
+const LOCAL_FILE_SYSTEMS: [u64; 8] =
+    [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC, ZFS, F2FS, BCACHEFS, OVERLAYFS];
 
 /// The events that change a listing.
-const WATCHED: WatchFlags = WatchFlags::CREATE
+const WATCHED_EVENTS: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::DELETE)
     .union(WatchFlags::MOVED_FROM)
     .union(WatchFlags::MOVED_TO)
@@ -42,19 +45,23 @@ pub(super) struct HostWatches {
 }
 
 pub(super) fn watch_scope(dir: BorrowedFd<'_>) -> WatchScope {
-    if is_one_of(dir, &LOCAL_FILE_SYSTEMS) { WatchScope::AllHosts } else { WatchScope::ThisHost }
+    if has_file_system_type(dir, &LOCAL_FILE_SYSTEMS) {
+        WatchScope::AllHosts
+    } else {
+        WatchScope::ThisHost
+    }
 }
 
-impl Volume {
+impl VolumeState {
     /// True if the object `fd`, whose stat data is `statx`, is on a disk of this host.
     pub(super) fn is_local(&self, fd: BorrowedFd<'_>, statx: &Statx) -> bool {
-        let scope = if self.subvolume.has(statx) { self.watch_scope } else { watch_scope(fd) };
+        let scope = if self.subvolume.contains(statx) { self.watch_scope } else { watch_scope(fd) };
         scope == WatchScope::AllHosts
     }
 
     /// Begins to watch a directory.
     pub(super) fn watch_host(&self, dir: &DirRef) -> VfsResult<WatchScope> {
-        const FAILED: &str = "watch a directory";
+        const OPERATION: &str = "watch a directory";
         let (opened, statx) = self.open_dir_with_stat(dir)?;
         let scope = watch_scope(opened.as_fd());
         let mut watches = self.host_watches.lock();
@@ -62,13 +69,16 @@ impl Volume {
             Some(inotify) => inotify,
             None => {
                 let inotify = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC);
-                self.close_queues.adopt(inotify.map_err(on(FAILED))?, &statx)
+                self.close_queues.adopt(inotify.map_err(os_error(OPERATION))?, &statx)
             }
         };
-        let watch =
-            inotify::add_watch(&inotify, Target::Handle(opened.as_fd()).own_path(), WATCHED);
+        let watch = inotify::add_watch(
+            &inotify,
+            FsObject::Handle(opened.as_fd()).proc_path(),
+            WATCHED_EVENTS,
+        );
         watches.inotify = Some(inotify);
-        watches.dirs.insert(watch.map_err(on(FAILED))?, dir.key);
+        watches.dirs.insert(watch.map_err(os_error(OPERATION))?, dir.key);
         Ok(scope)
     }
 
@@ -96,34 +106,35 @@ impl Volume {
             let event = match events.next() {
                 Err(Errno::AGAIN) => return Ok(changes),
                 Err(Errno::INTR) => continue,
-                event => event.map_err(on("read what has changed"))?,
+                event => event.map_err(os_error("read what has changed"))?,
             };
             if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
-                let missed = |dir: &FileKey| HostChange { dir: *dir, what: HostChanged::Missed };
-                changes.extend(watches.dirs.values().map(missed));
+                let overflow =
+                    |dir: &FileKey| HostChange { dir: *dir, kind: HostChangeKind::Overflow };
+                changes.extend(watches.dirs.values().map(overflow));
                 continue;
             }
             let Some(dir) = watches.dirs.get(&event.wd()).copied() else { continue };
             let Some(name) = event.file_name() else { continue };
-            let name = text_of(name.to_bytes()).into_owned();
+            let name = decode_name(name.to_bytes()).into_owned();
             if !self.is_hidden(dir, &name) {
-                let what = told(event.events(), name);
-                changes.extend(what.map(|what| HostChange { dir, what }));
+                let kind = change_kind(event.events(), name);
+                changes.extend(kind.map(|kind| HostChange { dir, kind }));
             }
         }
     }
 }
 
-fn told(events: ReadFlags, name: String) -> Option<HostChanged> {
-    let directory = events.contains(ReadFlags::ISDIR);
+fn change_kind(events: ReadFlags, name: String) -> Option<HostChangeKind> {
+    let is_directory = events.contains(ReadFlags::ISDIR);
     if events.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO) {
-        Some(HostChanged::Added { name, directory })
+        Some(HostChangeKind::Added { name, is_directory })
     } else if events.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
-        Some(HostChanged::Removed { name, directory })
+        Some(HostChangeKind::Removed { name, is_directory })
     } else if events.contains(ReadFlags::MODIFY) {
-        Some(HostChanged::Written { name })
+        Some(HostChangeKind::Written { name })
     } else if events.contains(ReadFlags::ATTRIB) {
-        Some(HostChanged::Metadata { name })
+        Some(HostChangeKind::Metadata { name })
     } else {
         None
     }
@@ -133,8 +144,8 @@ fn told(events: ReadFlags, name: String) -> Option<HostChanged> {
 mod tests {
     use holdfast_proto::types::VolumeId;
 
-    use super::super::tests::Scratch;
-    use super::super::volume::View;
+    use super::super::tests::ScratchDirectory;
+    use super::super::volume::VolumeView;
     use super::*;
     use crate::VolumePath;
 
@@ -146,9 +157,9 @@ mod tests {
 
     #[test]
     fn changes_made_on_the_host_are_reported() {
-        let scratch = Scratch::new();
-        let view = View::Now { snapshots: None };
-        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        let scratch = ScratchDirectory::new();
+        let view = VolumeView::Current { snapshots: None };
+        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
         let root = volume.share_root(&VolumePath::root()).unwrap();
         assert_eq!(volume.host_changes(), Ok(Vec::new()));
         volume.watch_host(&root).unwrap();
@@ -156,16 +167,16 @@ mod tests {
         std::fs::rename(scratch.path().join("a"), scratch.path().join("b")).unwrap();
         std::fs::create_dir(scratch.path().join("dir")).unwrap();
         std::fs::write(scratch.path().join(".holdfast/own"), "").unwrap();
-        let told = volume.host_changes().unwrap().into_iter().map(|change| change.what);
+        let reported = volume.host_changes().unwrap().into_iter().map(|change| change.kind);
         let name = |name: &str| name.to_owned();
         let expected = [
-            HostChanged::Added { name: name("a"), directory: false },
-            HostChanged::Written { name: name("a") },
-            HostChanged::Removed { name: name("a"), directory: false },
-            HostChanged::Added { name: name("b"), directory: false },
-            HostChanged::Added { name: name("dir"), directory: true },
+            HostChangeKind::Added { name: name("a"), is_directory: false },
+            HostChangeKind::Written { name: name("a") },
+            HostChangeKind::Removed { name: name("a"), is_directory: false },
+            HostChangeKind::Added { name: name("b"), is_directory: false },
+            HostChangeKind::Added { name: name("dir"), is_directory: true },
         ];
-        assert_eq!(told.collect::<Vec<_>>(), expected);
+        assert_eq!(reported.collect::<Vec<_>>(), expected);
         volume.unwatch_host(root.key);
         std::fs::write(scratch.path().join("c"), "").unwrap();
         assert_eq!(volume.host_changes(), Ok(Vec::new()));

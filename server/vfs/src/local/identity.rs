@@ -23,10 +23,10 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::file_system;
-use super::profile::Profile;
-use super::refusal::VolumeRefusal;
-use super::target::Target;
-use super::volume::beneath;
+use super::fs_object::FsObject;
+use super::open_error::VolumeOpenError;
+use super::profile::FileSystemProfile;
+use super::volume::open_beneath;
 
 /// Attribute with the ids of files without a birth time: version, inode, random bits.
 pub(super) const ID_ATTRIBUTE: &str = "user.holdfast.id";
@@ -34,54 +34,58 @@ const ID_VERSION: u8 = 1;
 
 /// Set in the ids of all files in snapshots, and in no others. Snapshots have inodes with the
 /// numbers and birth times of the originals. No birth time is large enough to set this bit.
-pub(super) const OF_THE_PAST: u128 = 1 << 63;
+pub(super) const SNAPSHOT_BIT: u128 = 1 << 63;
 
 /// How the files of a volume are identified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Identity {
+pub(super) enum FileIdScheme {
     /// By inode and birth time.
     #[serde(rename = "birth time")]
     BirthTime,
     /// By inode and an id that is stored with the file.
     #[serde(rename = "attribute")]
     Kept,
-    /// By inode alone. Only for objects on CephFS: see [`Identity::on`].
+    /// By inode alone. Only for objects on CephFS: see [`FileIdScheme::for_profile`].
     #[serde(rename = "inode")]
     Inode,
 }
 
-impl Identity {
+impl FileIdScheme {
     /// Fails if the storage cannot identify the files of a volume as before.
-    pub(super) fn must_be_kept_to(self, tells_birth_times: bool) -> Result<(), VolumeRefusal> {
+    pub(super) fn check_supported(self, reports_birth_times: bool) -> Result<(), VolumeOpenError> {
         match self {
-            Identity::BirthTime if !tells_birth_times => Err(VolumeRefusal::NoBirthTime),
+            FileIdScheme::BirthTime if !reports_birth_times => Err(VolumeOpenError::NoBirthTime),
             _ => Ok(()),
         }
     }
 
     /// The method for the objects of one file system. A volume may have been copied from CephFS to other storage, or have
     /// other storage mounted below it.
-    pub(super) fn on(self, profile: Profile) -> Identity {
+    pub(super) fn for_profile(self, profile: FileSystemProfile) -> FileIdScheme {
         match self {
-            Identity::Inode if !profile.is_cephfs() => Identity::Kept,
+            FileIdScheme::Inode if !profile.is_cephfs() => FileIdScheme::Kept,
             identity => identity,
         }
     }
 
     /// The id of `target`, whose stat data is `statx`.
-    pub(super) fn file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
+    pub(super) fn file_id(self, target: &FsObject<'_>, statx: &Statx) -> Result<u128, Errno> {
         let low = match self {
-            Identity::BirthTime => birth_nanos(statx),
-            Identity::Inode => 0,
-            Identity::Kept if is_link(statx) => 0,
-            Identity::Kept => kept_id(target, statx.stx_ino)?,
+            FileIdScheme::BirthTime => birth_nanos(statx),
+            FileIdScheme::Inode => 0,
+            FileIdScheme::Kept if is_link(statx) => 0,
+            FileIdScheme::Kept => stored_id(target, statx.stx_ino)?,
         };
         Ok(u128::from(statx.stx_ino) << 64 | u128::from(low))
     }
 
-    /// Like [`Identity::file_id`] for a file or directory that was just created, with one call instead of three.
-    pub(super) fn assign_file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
-        if self != Identity::Kept {
+    /// Like [`FileIdScheme::file_id`] for a file or directory that was just created, with one call instead of three.
+    pub(super) fn assign_file_id(
+        self,
+        target: &FsObject<'_>,
+        statx: &Statx,
+    ) -> Result<u128, Errno> {
+        if self != FileIdScheme::Kept {
             return self.file_id(target, statx);
         }
         let id = random_id()?;
@@ -98,29 +102,32 @@ impl Identity {
 
 /// The subvolume that contains a volume's root.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Subvolume {
+pub(super) struct RootSubvolume {
     /// Device number of the subvolume. The kernel assigns another one at each mount.
     device: (u32, u32),
     /// Id of the file system, which on btrfs depends on the subvolume; 0 if none is reported.
     id: u64,
 }
 
-impl Subvolume {
+impl RootSubvolume {
     /// The subvolume of the root, whose stat data is `statx`.
-    pub(super) fn of(root: &Target<'_>, statx: &Statx) -> Result<Subvolume, Errno> {
-        Ok(Subvolume { device: device(statx), id: file_system::told_id(root, statx)?.unwrap_or(0) })
+    pub(super) fn of(root: &FsObject<'_>, statx: &Statx) -> Result<RootSubvolume, Errno> {
+        Ok(RootSubvolume {
+            device: device(statx),
+            id: file_system::reported_id(root, statx)?.unwrap_or(0),
+        })
     }
 
     /// True if an object with this stat data lies in this subvolume.
-    pub(super) fn has(self, statx: &Statx) -> bool {
+    pub(super) fn contains(self, statx: &Statx) -> bool {
         device(statx) == self.device
     }
 
     /// Value that is XORed to the id of an object outside this subvolume, in the half with the
     /// inode; 0 for objects inside. Two subvolumes of one btrfs differ only in the upper 32 bits.
     /// Other file systems that are mounted below the volume may differ in all bits.
-    pub(super) fn difference(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
-        if self.has(statx) {
+    pub(super) fn id_mask(self, target: &FsObject<'_>, statx: &Statx) -> Result<u128, Errno> {
+        if self.contains(statx) {
             return Ok(0);
         }
         Ok(u128::from(file_system::id_of(target, statx)? ^ self.id) << 64)
@@ -142,12 +149,12 @@ fn is_link(statx: &Statx) -> bool {
 }
 
 /// Every id that an object has by either method. No id is created.
-pub(super) fn known_ids(target: &Target<'_>, statx: &Statx) -> Result<Vec<u128>, Errno> {
-    let kept = target.attribute(ID_ATTRIBUTE)?.and_then(|kept| decode(&kept));
-    let kept = kept.filter(|(bound_to, _)| *bound_to == statx.stx_ino).map(|(_, id)| id);
-    let born = has_birth_time(statx).then(|| birth_nanos(statx));
+pub(super) fn existing_ids(target: &FsObject<'_>, statx: &Statx) -> Result<Vec<u128>, Errno> {
+    let stored = target.attribute(ID_ATTRIBUTE)?.and_then(|stored| decode(&stored));
+    let stored = stored.filter(|(bound_to, _)| *bound_to == statx.stx_ino).map(|(_, id)| id);
+    let birth = has_birth_time(statx).then(|| birth_nanos(statx));
     let inode = u128::from(statx.stx_ino) << 64;
-    Ok(kept.into_iter().chain(born).map(|low| inode | u128::from(low)).collect())
+    Ok(stored.into_iter().chain(birth).map(|low| inode | u128::from(low)).collect())
 }
 
 fn birth_nanos(statx: &Statx) -> u64 {
@@ -156,40 +163,40 @@ fn birth_nanos(statx: &Statx) -> u64 {
 }
 
 /// True if an id is stored with the object, and was created for this inode.
-pub(super) fn has_kept_id(target: &Target<'_>, inode: u64) -> Result<bool, Errno> {
-    let kept = target.attribute(ID_ATTRIBUTE)?;
-    Ok(kept.and_then(|kept| decode(&kept)).is_some_and(|(bound_to, _)| bound_to == inode))
+pub(super) fn has_stored_id(target: &FsObject<'_>, inode: u64) -> Result<bool, Errno> {
+    let stored = target.attribute(ID_ATTRIBUTE)?;
+    Ok(stored.and_then(|stored| decode(&stored)).is_some_and(|(bound_to, _)| bound_to == inode))
 }
 
 /// The random half of the id, which is created at the first call. 0 if the name of the target denotes another file by now.
-fn kept_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
-    let Target::Child(dir, name) = target else { return read_or_create_id(target, inode) };
-    let kept = match target.attribute(ID_ATTRIBUTE) {
+fn stored_id(target: &FsObject<'_>, inode: u64) -> Result<u64, Errno> {
+    let FsObject::Child(dir, name) = target else { return read_or_create_id(target, inode) };
+    let stored = match target.attribute(ID_ATTRIBUTE) {
         Err(Errno::ACCESS | Errno::PERM) => return Ok(0),
-        kept => kept?,
+        stored => stored?,
     };
-    if let Some((bound_to, id)) = kept.and_then(|kept| decode(&kept))
+    if let Some((bound_to, id)) = stored.and_then(|stored| decode(&stored))
         && bound_to == inode
     {
         return Ok(id);
     }
     // An id must not be given to a file that has taken the name since: it would replace the file's own.
-    let handle = beneath(*dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
-    let target = Target::Handle(handle.as_fd());
+    let handle = open_beneath(*dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
+    let target = FsObject::Handle(handle.as_fd());
     if target.statx()?.stx_ino == inode { read_or_create_id(&target, inode) } else { Ok(0) }
 }
 
 /// Reads the random half of an id, or creates it. If two nodes create it at once, the first attribute wins, and the other
 /// node reads it.
-fn read_or_create_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
+fn read_or_create_id(target: &FsObject<'_>, inode: u64) -> Result<u64, Errno> {
     let mut flags = XattrFlags::CREATE;
     loop {
-        let kept = match target.attribute(ID_ATTRIBUTE) {
+        let stored = match target.attribute(ID_ATTRIBUTE) {
             Err(Errno::ACCESS | Errno::PERM) => return Ok(0),
-            kept => kept?,
+            stored => stored?,
         };
-        if let Some(kept) = kept {
-            match decode(&kept) {
+        if let Some(stored) = stored {
+            match decode(&stored) {
                 Some((bound_to, id)) if bound_to == inode => return Ok(id),
                 // A copy from another file, or bytes that Holdfast did not write: this file gets its own id.
                 _ => flags = XattrFlags::empty(),
@@ -205,7 +212,7 @@ fn read_or_create_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
 }
 
 fn random_id() -> Result<u64, Errno> {
-    Ok(getrandom::u64().map_err(|_| Errno::IO)? & !(OF_THE_PAST as u64))
+    Ok(getrandom::u64().map_err(|_| Errno::IO)? & !(SNAPSHOT_BIT as u64))
 }
 
 fn encode(inode: u64, id: u64) -> Vec<u8> {
@@ -229,18 +236,19 @@ mod tests {
 
     #[test]
     fn a_stored_file_id_stays_with_its_file_and_copies_get_another() {
-        let scratch = crate::local::tests::Scratch::new();
+        let scratch = crate::local::tests::ScratchDirectory::new();
         let file = std::fs::File::create(scratch.path().join("a")).unwrap();
-        let target = Target::Open(file.as_fd());
-        let id =
-            |target: &Target<'_>| Identity::Kept.file_id(target, &target.statx().unwrap()).unwrap();
+        let target = FsObject::Open(file.as_fd());
+        let id = |target: &FsObject<'_>| {
+            FileIdScheme::Kept.file_id(target, &target.statx().unwrap()).unwrap()
+        };
         let first = id(&target);
         assert_eq!(id(&target), first);
         assert_ne!(first as u64, 0);
         let root = std::fs::File::open(scratch.path()).unwrap();
-        assert_eq!(id(&Target::Child(root.as_fd(), "a")), first);
+        assert_eq!(id(&FsObject::Child(root.as_fd(), "a")), first);
         let copy = std::fs::File::create(scratch.path().join("copy")).unwrap();
-        let copied = Target::Open(copy.as_fd());
+        let copied = FsObject::Open(copy.as_fd());
         let value = target.attribute(ID_ATTRIBUTE).unwrap().unwrap();
         copied.set_attribute(ID_ATTRIBUTE, &value, XattrFlags::empty()).unwrap();
         let other = id(&copied);
@@ -248,18 +256,18 @@ mod tests {
         assert_eq!(id(&copied), other);
         for _ in 0..32 {
             target.remove_attribute(ID_ATTRIBUTE).unwrap();
-            assert_eq!(id(&target) & OF_THE_PAST, 0, "a snapshot's file");
+            assert_eq!(id(&target) & SNAPSHOT_BIT, 0, "a snapshot's file");
         }
     }
 
     #[test]
     fn a_file_keeps_its_id_when_it_takes_a_name_that_is_looked_up() {
-        let scratch = crate::local::tests::Scratch::new();
+        let scratch = crate::local::tests::ScratchDirectory::new();
         let root = std::fs::File::open(scratch.path()).unwrap();
         let id = |name, statx: &Statx| {
-            Identity::Kept.file_id(&Target::Child(root.as_fd(), name), statx).unwrap()
+            FileIdScheme::Kept.file_id(&FsObject::Child(root.as_fd(), name), statx).unwrap()
         };
-        let statx = |name| Target::Child(root.as_fd(), name).statx().unwrap();
+        let statx = |name| FsObject::Child(root.as_fd(), name).statx().unwrap();
         for name in ["old", "new"] {
             std::fs::write(scratch.path().join(name), "").unwrap();
         }
@@ -273,38 +281,43 @@ mod tests {
 
     #[test]
     fn the_inode_alone_identifies_files_only_on_cephfs() {
-        let scratch = crate::local::tests::Scratch::new();
+        let scratch = crate::local::tests::ScratchDirectory::new();
         let file = std::fs::File::create(scratch.path().join("a")).unwrap();
-        let target = Target::Open(file.as_fd());
+        let target = FsObject::Open(file.as_fd());
         let statx = target.statx().unwrap();
-        let id = |profile| Identity::Inode.on(profile).assign_file_id(&target, &statx).unwrap();
+        let id = |profile| {
+            FileIdScheme::Inode.for_profile(profile).assign_file_id(&target, &statx).unwrap()
+        };
         let inode = u128::from(statx.stx_ino) << 64;
-        assert_eq!([Profile::CephFuse, Profile::CephKernel].map(id), [inode; 2]);
+        assert_eq!(
+            [FileSystemProfile::CephFuse, FileSystemProfile::CephKernel].map(id),
+            [inode; 2]
+        );
         assert!(!target.has_attribute(ID_ATTRIBUTE));
-        assert_ne!(id(Profile::Other), inode);
+        assert_ne!(id(FileSystemProfile::Other), inode);
     }
 
     #[test]
     fn other_subvolumes_have_other_inodes() {
-        let scratch = crate::local::tests::Scratch::new();
+        let scratch = crate::local::tests::ScratchDirectory::new();
         std::fs::write(scratch.path().join("file"), "").unwrap();
         std::fs::create_dir(scratch.path().join("dir")).unwrap();
         let root = std::fs::File::open(scratch.path()).unwrap();
         let file = std::fs::File::open(scratch.path().join("file")).unwrap();
         let targets = [
-            Target::Open(file.as_fd()),
-            Target::Child(root.as_fd(), "file"),
-            Target::Child(root.as_fd(), "dir"),
+            FsObject::Open(file.as_fd()),
+            FsObject::Child(root.as_fd(), "file"),
+            FsObject::Child(root.as_fd(), "dir"),
         ];
-        let root = Target::Open(root.as_fd());
-        let own = Subvolume::of(&root, &root.statx().unwrap()).unwrap();
+        let root = FsObject::Open(root.as_fd());
+        let own = RootSubvolume::of(&root, &root.statx().unwrap()).unwrap();
         // This subvolume under another device number.
-        let same = Subvolume { device: (u32::MAX, 0), ..own };
+        let same = RootSubvolume { device: (u32::MAX, 0), ..own };
         // btrfs: number 5 instead of number 256.
-        let other = Subvolume { id: own.id ^ (5_u64 ^ 256) << 32, ..same };
+        let other = RootSubvolume { id: own.id ^ (5_u64 ^ 256) << 32, ..same };
         for target in targets {
             let statx = target.statx().unwrap();
-            let difference = |from: Subvolume| from.difference(&target, &statx).unwrap();
+            let difference = |from: RootSubvolume| from.id_mask(&target, &statx).unwrap();
             assert_eq!([own, same, other].map(difference), [0, 0, (5_u128 ^ 256) << 96]);
         }
     }

@@ -10,50 +10,52 @@ use rustix::fs::ResolveFlags;
 use rustix::io::Errno;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Attempt {
+enum AttemptState {
     /// This thread may block.
-    None,
-    UnderWay,
+    Inactive,
+    InProgress,
     /// Something was not in memory.
     Missed,
 }
 
 thread_local! {
-    static ATTEMPT: Cell<Attempt> = const { Cell::new(Attempt::None) };
+    static ATTEMPT: Cell<AttemptState> = const { Cell::new(AttemptState::Inactive) };
 }
 
 /// Runs work that only looks at the tree. None if something was not in memory.
 pub(super) fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
-    ATTEMPT.set(Attempt::UnderWay);
-    let done = work();
-    let missed = ATTEMPT.replace(Attempt::None) == Attempt::Missed;
-    (!missed).then_some(done)
+    ATTEMPT.set(AttemptState::InProgress);
+    let result = work();
+    let missed = ATTEMPT.replace(AttemptState::Inactive) == AttemptState::Missed;
+    (!missed).then_some(result)
 }
 
 pub(super) fn is_attempting() -> bool {
-    ATTEMPT.get() != Attempt::None
+    ATTEMPT.get() != AttemptState::Inactive
 }
 
 /// What `openat2` must not do on this thread at the moment. Another file system may be slow.
-pub(super) fn forbidden() -> ResolveFlags {
+pub(super) fn resolve_restrictions() -> ResolveFlags {
     match ATTEMPT.get() {
-        Attempt::None => ResolveFlags::empty(),
-        Attempt::UnderWay | Attempt::Missed => ResolveFlags::CACHED | ResolveFlags::NO_XDEV,
+        AttemptState::Inactive => ResolveFlags::empty(),
+        AttemptState::InProgress | AttemptState::Missed => {
+            ResolveFlags::CACHED | ResolveFlags::NO_XDEV
+        }
     }
 }
 
 /// True if this thread must not block. The attempt then counts as missed.
-pub(super) fn misses() -> bool {
-    let may_block = ATTEMPT.get() == Attempt::None;
+pub(super) fn miss_if_attempting() -> bool {
+    let may_block = ATTEMPT.get() == AttemptState::Inactive;
     if !may_block {
-        ATTEMPT.set(Attempt::Missed);
+        ATTEMPT.set(AttemptState::Missed);
     }
     !may_block
 }
 
-/// True if `openat2` has failed only because of [`forbidden`]. Kernels before 5.12 do not know the first flag.
+/// True if `openat2` has failed only because of [`resolve_restrictions`]. Kernels before 5.12 do not know the first flag.
 pub(super) fn is_miss(errno: Errno) -> bool {
-    matches!(errno, Errno::AGAIN | Errno::XDEV | Errno::INVAL) && misses()
+    matches!(errno, Errno::AGAIN | Errno::XDEV | Errno::INVAL) && miss_if_attempting()
 }
 
 #[cfg(test)]
@@ -62,10 +64,10 @@ mod tests {
 
     #[test]
     fn only_an_attempt_misses_what_is_not_in_memory() {
-        assert!(!is_miss(Errno::AGAIN) && forbidden().is_empty());
+        assert!(!is_miss(Errno::AGAIN) && resolve_restrictions().is_empty());
         assert_eq!(attempt(|| 1), Some(1));
         assert_eq!(attempt(|| is_miss(Errno::AGAIN)), None);
         assert_eq!(attempt(|| is_miss(Errno::NOENT)), Some(false));
-        assert!(!misses(), "the last attempt is over");
+        assert!(!miss_if_attempting(), "the last attempt is over");
     }
 }

@@ -7,27 +7,27 @@ use std::path::Path;
 
 use rustix::fs::Statx;
 
-use super::target::Target;
-use super::volume::{EXT4, XFS, is_one_of};
+use super::fs_object::FsObject;
+use super::volume::{EXT4_MAGIC, XFS_MAGIC, has_file_system_type};
 
 /// Major and minor number of a device.
-pub(super) type Device = (u32, u32);
+pub(super) type DeviceNumber = (u32, u32);
 
-pub(super) fn device_of(statx: &Statx) -> Device {
+pub(super) fn device_of(statx: &Statx) -> DeviceNumber {
     (statx.stx_dev_major, statx.stx_dev_minor)
 }
 
 /// The device of `dir`, if its file system writes all metadata through one sequential journal. XFS always does, and ext4
 /// unless it was made without a journal. btrfs logs single files.
-pub(super) fn journaled_device(dir: BorrowedFd<'_>) -> Option<Device> {
-    let device = device_of(&Target::Open(dir).statx().ok()?);
-    let is_journaled = is_one_of(dir, &[XFS])
-        || is_one_of(dir, &[EXT4]) && ext4_has_journal(Path::new("/sys"), device);
+pub(super) fn journaled_device(dir: BorrowedFd<'_>) -> Option<DeviceNumber> {
+    let device = device_of(&FsObject::Open(dir).statx().ok()?);
+    let is_journaled = has_file_system_type(dir, &[XFS_MAGIC])
+        || has_file_system_type(dir, &[EXT4_MAGIC]) && ext4_has_journal(Path::new("/sys"), device);
     is_journaled.then_some(device)
 }
 
 /// False also if `sysfs` does not tell.
-fn ext4_has_journal(sysfs: &Path, (major, minor): Device) -> bool {
+fn ext4_has_journal(sysfs: &Path, (major, minor): DeviceNumber) -> bool {
     let task = || {
         let device = sysfs.join(format!("dev/block/{major}:{minor}")).read_link().ok()?;
         let properties = sysfs.join("fs/ext4").join(device.file_name()?);

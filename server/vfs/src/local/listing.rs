@@ -16,174 +16,176 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use holdfast_proto::types::{FileKey, FoldedName};
 
 use super::closing::is_temporary_name;
-use super::volume::Volume;
-use super::walk::each_name;
-use crate::name_rules::is_sayable;
-use crate::{Listing, NameFilter, VfsResult};
+use super::volume::VolumeState;
+use super::walk::for_each_name;
+use crate::name_rules::is_listable;
+use crate::{DirListing, NameFilter, VfsResult};
 
 /// The most names in the window of one descriptor.
-const WINDOW: usize = 16_384;
+const WINDOW_NAMES_MAX: usize = 16_384;
 
 /// The most names that the windows of one volume contain between two requests.
-const KEPT_MAX: usize = 1 << 18;
+const CACHED_NAMES_MAX: usize = 1 << 18;
 /// The limit for short windows, which are used where there is no room for full ones. Without a
 /// window, a directory is read again for each response.
-pub(super) const KEPT_SHORT_MAX: usize = 2 * KEPT_MAX;
+pub(super) const CACHED_NAMES_HARD_MAX: usize = 2 * CACHED_NAMES_MAX;
 /// Number of names in a short window.
-const SHORT: usize = 2048;
+const SHORT_WINDOW_NAMES: usize = 2048;
 
 /// Number of names that the windows of one volume contain between two requests.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KeptNames(Arc<AtomicUsize>);
+pub(super) struct WindowBudget(Arc<AtomicUsize>);
 
-/// Names of one window that are counted in [`KeptNames`].
+/// Names of one window that are counted in [`WindowBudget`].
 #[derive(Debug)]
-struct Kept {
+struct WindowReservation {
     names: usize,
-    all: KeptNames,
+    budget: WindowBudget,
 }
 
-impl KeptNames {
+impl WindowBudget {
     /// The number of names.
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts `names` more, unless the sum would exceed `most`.
-    fn claim(&self, names: usize, most: usize) -> Option<Kept> {
-        let room = |held: usize| Some(held + names).filter(|held| *held <= most);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).ok()?;
-        Some(Kept { names, all: self.clone() })
+    /// Counts `names` more, unless the sum would exceed `limit`.
+    fn reserve(&self, names: usize, limit: usize) -> Option<WindowReservation> {
+        let add_if_fits = |count: usize| Some(count + names).filter(|count| *count <= limit);
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_fits).ok()?;
+        Some(WindowReservation { names, budget: self.clone() })
     }
 }
 
-impl Drop for Kept {
+impl Drop for WindowReservation {
     fn drop(&mut self) {
-        self.all.0.fetch_sub(self.names, Ordering::Relaxed);
+        self.budget.0.fetch_sub(self.names, Ordering::Relaxed);
     }
 }
 
 /// Sort key of names: without case first, then exactly.
-type Order = (FoldedName, String);
+type SortKey = (FoldedName, String);
 
-fn order(name: &str) -> Order {
+fn sort_key(name: &str) -> SortKey {
     (FoldedName::new(name), name.to_owned())
 }
 
 /// Sorted names that follow `after`, up to the last one read.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct ListingWindow {
     /// Only names that this filter accepts are in the window.
     filter: NameFilter,
     /// The window begins after this name.
-    after: Option<Order>,
-    names: Vec<Order>,
+    after: Option<SortKey>,
+    names: Vec<SortKey>,
     /// True if the directory has no names after these.
-    complete: bool,
+    reaches_end: bool,
     /// True if the directory was read.
-    read: bool,
+    is_loaded: bool,
     /// The window's part of the volume's count, from the end of the request that read it.
-    kept: Option<Kept>,
+    reservation: Option<WindowReservation>,
 }
 
-impl Window {
+impl ListingWindow {
     /// Sets the filter for the next listing. Names that were read with another one are dropped.
     pub(super) fn set_filter(&mut self, filter: NameFilter) {
         if self.filter != filter {
-            *self = Window { filter, ..Window::default() };
+            *self = ListingWindow { filter, ..ListingWindow::default() };
         }
     }
 
     /// Drops the names, and keeps the filter.
     fn clear(&mut self) {
-        *self = Window { filter: std::mem::take(&mut self.filter), ..Window::default() };
+        *self =
+            ListingWindow { filter: std::mem::take(&mut self.filter), ..ListingWindow::default() };
     }
 
     /// Index of the first name after `after`. `None` if the window does not cover that position.
-    fn position(&self, after: Option<&Order>) -> Option<usize> {
-        if !self.read {
+    fn position(&self, after: Option<&SortKey>) -> Option<usize> {
+        if !self.is_loaded {
             return None;
         }
         let Some(after) = after else { return self.after.is_none().then_some(0) };
         if self.after.as_ref().is_some_and(|start| after < start) {
             return None;
         }
-        let at = self.names.partition_point(|name| name <= after);
-        (at < self.names.len() || self.complete).then_some(at)
+        let index = self.names.partition_point(|name| name <= after);
+        (index < self.names.len() || self.reaches_end).then_some(index)
     }
 
     /// Keeps only the next names after `after`. Names that were just returned stay, because the
     /// caller may not have used all of them.
     fn shorten(&mut self, after: Option<&str>) {
-        if let Some(after) = after.map(order) {
-            let given = self.names.partition_point(|name| *name <= after);
-            self.names.drain(..given);
+        if let Some(after) = after.map(sort_key) {
+            let returned = self.names.partition_point(|name| *name <= after);
+            self.names.drain(..returned);
             self.after = Some(after);
         }
-        self.complete &= self.names.len() <= SHORT;
-        self.names.truncate(SHORT);
+        self.reaches_end &= self.names.len() <= SHORT_WINDOW_NAMES;
+        self.names.truncate(SHORT_WINDOW_NAMES);
         self.names.shrink_to_fit();
     }
 }
 
-impl Volume {
+impl VolumeState {
     /// Returns the entries after a name. Shortens or drops the window if it is used up or if there is no room for it.
     pub(super) fn list(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        window: &mut Window,
+        window: &mut ListingWindow,
         after: Option<&str>,
         limit: usize,
-    ) -> VfsResult<Listing> {
-        let listing = self.list_ahead(dir, key, window, after, limit);
-        let over = listing.as_ref().map_or(true, |listing| listing.end);
-        if !over && window.kept.is_none() {
-            window.kept = self.kept_names.claim(window.names.len(), KEPT_MAX);
+    ) -> VfsResult<DirListing> {
+        let listing = self.list_from_window(dir, key, window, after, limit);
+        let is_finished = listing.as_ref().map_or(true, |listing| listing.is_at_end);
+        if !is_finished && window.reservation.is_none() {
+            window.reservation = self.window_budget.reserve(window.names.len(), CACHED_NAMES_MAX);
         }
-        if !over && window.kept.is_none() {
+        if !is_finished && window.reservation.is_none() {
             window.shorten(after);
-            window.kept = self.kept_names.claim(window.names.len(), KEPT_SHORT_MAX);
+            window.reservation =
+                self.window_budget.reserve(window.names.len(), CACHED_NAMES_HARD_MAX);
         }
-        if over || window.kept.is_none() {
+        if is_finished || window.reservation.is_none() {
             window.clear();
         }
         listing
     }
 
-    fn list_ahead(
+    fn list_from_window(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        window: &mut Window,
+        window: &mut ListingWindow,
         after: Option<&str>,
         limit: usize,
-    ) -> VfsResult<Listing> {
-        let mut after = after.map(order);
+    ) -> VfsResult<DirListing> {
+        let mut after = after.map(sort_key);
         if after.is_none() {
             window.clear();
         }
-        let mut listing = Listing::default();
+        let mut listing = DirListing::default();
         loop {
-            let mut at = match window.position(after.as_ref()) {
-                Some(at) => at,
+            let mut index = match window.position(after.as_ref()) {
+                Some(index) => index,
                 None => {
                     *window = self.read_window(dir, key, after.clone(), window.filter.clone())?;
                     0
                 }
             };
-            while at < window.names.len() && listing.entries.len() < limit {
-                let (_, name) = &window.names[at];
+            while index < window.names.len() && listing.entries.len() < limit {
+                let (_, name) = &window.names[index];
                 if is_temporary_name(name) {
                     self.close_queues.wait_for_closes(dir)?;
                 }
                 listing.entries.extend(self.entry(dir, name)?);
-                at += 1;
+                index += 1;
             }
-            let at_end = at == window.names.len();
-            listing.end = at_end && window.complete;
-            if listing.end || listing.entries.len() >= limit {
+            let at_end = index == window.names.len();
+            listing.is_at_end = at_end && window.reaches_end;
+            if listing.is_at_end || listing.entries.len() >= limit {
                 return Ok(listing);
             }
             after = window.names.last().cloned();
@@ -195,27 +197,27 @@ impl Volume {
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        after: Option<Order>,
+        after: Option<SortKey>,
         filter: NameFilter,
-    ) -> VfsResult<Window> {
+    ) -> VfsResult<ListingWindow> {
         let mut names = BTreeSet::new();
-        let mut complete = true;
-        each_name(dir, |name| {
-            if !filter.accepts(name) || !is_sayable(name) || self.is_hidden(key, name) {
+        let mut reaches_end = true;
+        for_each_name(dir, |name| {
+            if !filter.accepts(name) || !is_listable(name) || self.is_hidden(key, name) {
                 return;
             }
-            let name = order(name);
+            let name = sort_key(name);
             if after.as_ref().is_some_and(|after| name <= *after) {
                 return;
             }
             names.insert(name);
-            if names.len() > WINDOW {
+            if names.len() > WINDOW_NAMES_MAX {
                 names.pop_last();
-                complete = false;
+                reaches_end = false;
             }
         })?;
         let names = names.into_iter().collect();
-        Ok(Window { filter, after, names, complete, read: true, kept: None })
+        Ok(ListingWindow { filter, after, names, reaches_end, is_loaded: true, reservation: None })
     }
 }
 
@@ -225,15 +227,15 @@ mod tests {
 
     use holdfast_proto::types::VolumeId;
 
-    use super::super::tests::Scratch;
-    use super::super::volume::View;
+    use super::super::tests::ScratchDirectory;
+    use super::super::volume::VolumeView;
     use super::*;
 
     #[test]
     fn cached_names_of_a_listing_are_freed_at_its_end_and_limited() {
-        let scratch = Scratch::new();
-        let view = View::Now { snapshots: None };
-        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        let scratch = ScratchDirectory::new();
+        let view = VolumeView::Current { snapshots: None };
+        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
         let path = scratch.path().join("directory");
         std::fs::create_dir(&path).unwrap();
         for n in 0..10 {
@@ -241,21 +243,23 @@ mod tests {
         }
         let opened = std::fs::File::open(&path).unwrap();
         let key = FileKey { volume: VolumeId(7), file: 1 };
-        let mut window = Window::default();
+        let mut window = ListingWindow::default();
         let mut list = |after, limit| {
             let listing = volume.list(opened.as_fd(), key, &mut window, after, limit).unwrap();
-            let held = window.names.len();
-            assert_eq!(volume.kept_names.count() % KEPT_MAX, held);
-            (listing.entries.len(), listing.end, held)
+            let count = window.names.len();
+            assert_eq!(volume.window_budget.count() % CACHED_NAMES_MAX, count);
+            (listing.entries.len(), listing.is_at_end, count)
         };
         assert_eq!(list(None, 4), (4, false, 10));
         assert_eq!(list(Some("3"), 4), (4, false, 10));
         assert_eq!(list(Some("7"), 4), (2, true, 0));
-        let others = volume.kept_names.claim(KEPT_MAX, KEPT_MAX).expect("room");
+        let others =
+            volume.window_budget.reserve(CACHED_NAMES_MAX, CACHED_NAMES_MAX).expect("room");
         assert_eq!(list(None, 4), (4, false, 10), "a short one");
         assert_eq!(list(Some("3"), 4), (4, false, 10));
         assert_eq!(list(Some("7"), 4), (2, true, 0));
-        let short = volume.kept_names.claim(KEPT_MAX, KEPT_SHORT_MAX).expect("room");
+        let short =
+            volume.window_budget.reserve(CACHED_NAMES_MAX, CACHED_NAMES_HARD_MAX).expect("room");
         assert_eq!(list(None, 4), (4, false, 0));
         assert_eq!(list(Some("3"), 4), (4, false, 0));
         drop((others, short));
@@ -264,9 +268,9 @@ mod tests {
 
     #[test]
     fn a_window_contains_only_the_names_of_its_filter() {
-        let scratch = Scratch::new();
-        let view = View::Now { snapshots: None };
-        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        let scratch = ScratchDirectory::new();
+        let view = VolumeView::Current { snapshots: None };
+        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
         let path = scratch.path().join("directory");
         std::fs::create_dir(&path).unwrap();
         for name in ["a.txt", "b.xml", "c.txt", "d.xml", "e.txt", "f.xml"] {
@@ -274,9 +278,9 @@ mod tests {
         }
         let opened = std::fs::File::open(&path).unwrap();
         let key = FileKey { volume: VolumeId(7), file: 1 };
-        let mut window = Window::default();
+        let mut window = ListingWindow::default();
         let mut list = |pattern, after| -> Vec<String> {
-            window.set_filter(NameFilter::of_pattern(pattern));
+            window.set_filter(NameFilter::from_pattern(pattern));
             let listing = volume.list(opened.as_fd(), key, &mut window, after, 2).unwrap();
             listing.entries.into_iter().map(|entry| entry.name).collect()
         };

@@ -7,142 +7,153 @@ use holdfast_proto::types::{FileAttributes, FileTime};
 use rustix::fs::{AtFlags, Statx, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
-use super::dos_attributes::{Changed, DOS_ATTRIBUTE, DosAttributes};
-use super::errno::on;
+use super::dos_attributes::{DOS_ATTRIBUTE, DosAttributes, StoredChangeTime};
+use super::errno::os_error;
+use super::fs_object::FsObject;
 use super::journal::device_of;
 use super::reparse;
 use super::reservation::reserve;
-use super::security::store_security;
+use super::security::store_descriptor;
 use super::sync_group::sync_failed;
-use super::target::Target;
-use super::volume::{Volume, birth, dos_attributes, last_write, retry};
-use crate::name_rules::{check_attribute_name, is_own_attribute};
+use super::volume::{VolumeState, birth_time, dos_attributes, last_write, retry};
+use crate::name_rules::{check_attribute_name, is_internal_attribute};
 use crate::{
-    FileKind, KEPT_ATTRIBUTES, MARKS, NewNode, Overwrite, SetTimes, VfsError, VfsResult, ea_size,
+    CreateParams, FSCTL_ATTRIBUTES, FileKind, OverwriteParams, SETTABLE_ATTRIBUTES, SetTimes,
+    VfsError, VfsResult, ea_size,
 };
 
 /// Prefix that Linux requires in the names of clients' attributes.
 const CLIENT_PREFIX: &str = "user.";
 
-impl Volume {
+impl VolumeState {
     /// Stores the metadata of a new object, whose stat data is `statx`, and allocates its space.
-    pub(super) fn furnish(&self, fd: &OwnedFd, statx: &Statx, new: &NewNode) -> VfsResult<()> {
-        let target = Target::Open(fd.as_fd());
+    pub(super) fn store_initial_metadata(
+        &self,
+        fd: &OwnedFd,
+        statx: &Statx,
+        new: &CreateParams,
+    ) -> VfsResult<()> {
+        let target = FsObject::Open(fd.as_fd());
         let dos = DosAttributes {
-            attributes: Some(new.attributes.intersection(KEPT_ATTRIBUTES)),
-            creation: new.creation.or_else(|| Some(birth(statx))),
-            change: Some(Changed { at: now(), written: last_write(statx) }),
+            attributes: Some(new.attributes.intersection(SETTABLE_ATTRIBUTES)),
+            creation: new.creation.or_else(|| Some(birth_time(statx))),
+            change: Some(StoredChangeTime {
+                change_time: now(),
+                last_write_time: last_write(statx),
+            }),
             allocation: self.uncounted_allocation(new.allocation),
         };
-        store_dos(&target, dos)?;
+        store_dos_attributes(&target, dos)?;
         if let Some(descriptor) = &new.security {
-            store_security(&target, descriptor)?;
+            store_descriptor(&target, descriptor)?;
         }
-        for (name, value) in &new.attributes_extended {
-            set_extended(&target, name, value)?;
+        for (name, value) in &new.extended_attributes {
+            set_extended_attribute(&target, name, value)?;
         }
         if new.kind == FileKind::File && new.allocation > 0 {
             reserve(fd.as_fd(), new.allocation)?;
         }
-        if new.stable && self.journaled != Some(device_of(statx)) {
+        if new.stable && self.journaled_device != Some(device_of(statx)) {
             rustix::fs::fsync(fd).map_err(sync_failed)?;
         }
         Ok(())
     }
 
     /// Stores attributes, creation time or both. `None` leaves a value unchanged. `change` is used
-    /// as in [`Volume::change_dos`].
-    pub(super) fn keep_dos(
+    /// as in [`VolumeState::update_dos_attributes`].
+    pub(super) fn set_dos_attributes(
         &self,
-        target: &Target<'_>,
+        target: &FsObject<'_>,
         attributes: Option<FileAttributes>,
         creation: Option<FileTime>,
         change: Option<FileTime>,
     ) -> VfsResult<()> {
-        self.change_dos(target, change, |kept| {
+        self.update_dos_attributes(target, change, |stored| {
             if let Some(attributes) = attributes {
-                let marks = kept.attributes.unwrap_or_default() & MARKS;
-                kept.attributes = Some(attributes.intersection(KEPT_ATTRIBUTES) | marks);
+                let fsctl_attributes = stored.attributes.unwrap_or_default() & FSCTL_ATTRIBUTES;
+                stored.attributes =
+                    Some(attributes.intersection(SETTABLE_ATTRIBUTES) | fsctl_attributes);
             }
             if creation.is_some() {
-                kept.creation = creation;
+                stored.creation = creation;
             }
         })
     }
 
     /// Sets or clears one attribute.
-    pub(super) fn mark(
+    pub(super) fn set_attribute_flag(
         &self,
-        target: &Target<'_>,
-        mark: FileAttributes,
+        target: &FsObject<'_>,
+        flag: FileAttributes,
         is_set: bool,
     ) -> VfsResult<()> {
-        self.change_dos(target, None, |kept| {
-            let others = kept.attributes.unwrap_or_default().without(mark);
-            kept.attributes = Some(if is_set { others | mark } else { others });
+        self.update_dos_attributes(target, None, |stored| {
+            let others = stored.attributes.unwrap_or_default().without(flag);
+            stored.attributes = Some(if is_set { others | flag } else { others });
         })
     }
 
     /// Sets the ARCHIVE attribute of a file whose data was changed. Returns true if it was not set
     /// before. Files without stored attributes have it already.
-    pub(super) fn mark_to_archive(&self, target: &Target<'_>) -> VfsResult<bool> {
-        let kept = dos_attributes(target)?.attributes;
-        let unmarked = kept.is_some_and(|kept| !kept.contains(FileAttributes::ARCHIVE));
-        if unmarked {
+    pub(super) fn set_archive_flag(&self, target: &FsObject<'_>) -> VfsResult<bool> {
+        let stored = dos_attributes(target)?.attributes;
+        let lacks_archive = stored.is_some_and(|stored| !stored.contains(FileAttributes::ARCHIVE));
+        if lacks_archive {
             // ChangeTime stays the time of the write.
-            let written = last_write(&target.statx().map_err(on("statx"))?);
-            self.change_dos(target, Some(written), |kept| {
-                kept.attributes = kept.attributes.map(|kept| kept | FileAttributes::ARCHIVE);
+            let written = last_write(&target.statx().map_err(os_error("statx"))?);
+            self.update_dos_attributes(target, Some(written), |stored| {
+                stored.attributes =
+                    stored.attributes.map(|stored| stored | FileAttributes::ARCHIVE);
             })?;
         }
-        Ok(unmarked)
+        Ok(lacks_archive)
     }
 
     /// Edits the stored attributes and times. ChangeTime becomes `change`, or the current time if that is `None`.
-    pub(super) fn change_dos(
+    pub(super) fn update_dos_attributes(
         &self,
-        target: &Target<'_>,
+        target: &FsObject<'_>,
         change: Option<FileTime>,
         edit: impl FnOnce(&mut DosAttributes),
     ) -> VfsResult<()> {
-        let _both = self.dos_attributes.lock();
-        let statx = target.statx().map_err(on("statx"))?;
-        let mut kept = dos_attributes(target)?;
-        edit(&mut kept);
-        if kept.creation.is_none() {
+        let _guard = self.dos_attributes_mutex.lock();
+        let statx = target.statx().map_err(os_error("statx"))?;
+        let mut stored = dos_attributes(target)?;
+        edit(&mut stored);
+        if stored.creation.is_none() {
             // The creation time must not change from now on. Without a birth time, it would follow
             // the time of the last write, which an overwrite changes.
-            kept.creation = Some(birth(&statx));
+            stored.creation = Some(birth_time(&statx));
         }
-        let at = change.unwrap_or_else(now);
-        kept.change = Some(Changed { at, written: last_write(&statx) });
-        store_dos(target, kept)
+        let change_time = change.unwrap_or_else(now);
+        stored.change = Some(StoredChangeTime { change_time, last_write_time: last_write(&statx) });
+        store_dos_attributes(target, stored)
     }
 
     /// Empties a file and gives it new attributes.
-    pub(super) fn overwrite(&self, fd: BorrowedFd<'_>, what: &Overwrite) -> VfsResult<()> {
-        let target = Target::Open(fd);
-        for (name, _) in &what.attributes_extended {
+    pub(super) fn overwrite(&self, fd: BorrowedFd<'_>, params: &OverwriteParams) -> VfsResult<()> {
+        let target = FsObject::Open(fd);
+        for (name, _) in &params.extended_attributes {
             check_attribute_name(name)?;
         }
         // This comes first because it takes the file's lock. If another process holds that lock, no data is lost.
-        self.remove_streams(fd, &what.streams_in_use)?;
-        retry(|| rustix::fs::ftruncate(fd, 0)).map_err(on("truncate"))?;
-        for (name, _) in extended(&target)? {
-            let full = format!("{CLIENT_PREFIX}{name}");
-            target.remove_attribute(&full).map_err(on("remove an attribute"))?;
+        self.remove_streams(fd, &params.streams_in_use)?;
+        retry(|| rustix::fs::ftruncate(fd, 0)).map_err(os_error("truncate"))?;
+        for (name, _) in extended_attributes(&target)? {
+            let full_name = format!("{CLIENT_PREFIX}{name}");
+            target.remove_attribute(&full_name).map_err(os_error("remove an attribute"))?;
         }
-        self.change_dos(&target, None, |kept| {
-            kept.attributes = Some(what.attributes.intersection(KEPT_ATTRIBUTES));
-            kept.creation = what.supersede.then(now).or(kept.creation);
-            kept.allocation = self.uncounted_allocation(what.allocation);
+        self.update_dos_attributes(&target, None, |stored| {
+            stored.attributes = Some(params.attributes.intersection(SETTABLE_ATTRIBUTES));
+            stored.creation = params.supersede.then(now).or(stored.creation);
+            stored.allocation = self.uncounted_allocation(params.allocation);
         })?;
-        reparse::forget(&target)?;
-        for (name, value) in &what.attributes_extended {
-            set_extended(&target, name, value)?;
+        reparse::remove_reparse_data(&target)?;
+        for (name, value) in &params.extended_attributes {
+            set_extended_attribute(&target, name, value)?;
         }
-        if what.allocation > 0 {
-            reserve(fd, what.allocation)?;
+        if params.allocation > 0 {
+            reserve(fd, params.allocation)?;
         }
         // Truncating an empty file does not change the time of its last write.
         let unchanged = Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT };
@@ -155,49 +166,49 @@ impl Volume {
             }
             result => result,
         }
-        .map_err(on("set times"))
+        .map_err(os_error("set times"))
     }
 
     /// Sets times. Creation time and ChangeTime are stored with the attributes.
     pub(super) fn set_times(&self, fd: BorrowedFd<'_>, times: SetTimes) -> VfsResult<()> {
         if times.access.is_some() || times.write.is_some() {
-            let both = Timestamps {
+            let timestamps = Timestamps {
                 last_access: timespec(times.access),
                 last_modification: timespec(times.write),
             };
-            rustix::fs::futimens(fd, &both).map_err(on("set times"))?;
+            rustix::fs::futimens(fd, &timestamps).map_err(os_error("set times"))?;
         }
-        self.keep_dos(&Target::Open(fd), None, times.creation, times.change)
+        self.set_dos_attributes(&FsObject::Open(fd), None, times.creation, times.change)
     }
 }
 
-fn store_dos(target: &Target<'_>, dos: DosAttributes) -> VfsResult<()> {
+fn store_dos_attributes(target: &FsObject<'_>, dos: DosAttributes) -> VfsResult<()> {
     target
         .set_attribute(DOS_ATTRIBUTE, &dos.encode(), XattrFlags::empty())
-        .map_err(too_much("store attributes"))
+        .map_err(attribute_error("store attributes"))
 }
 
 /// Sets the times of a link. Only those that the file system itself stores can be set.
 pub(super) fn set_link_times(link: BorrowedFd<'_>, times: SetTimes) -> VfsResult<()> {
-    let both = Timestamps {
+    let timestamps = Timestamps {
         last_access: timespec(times.access),
         last_modification: timespec(times.write),
     };
-    rustix::fs::utimensat(link, c"", &both, AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(on("set times"))
+    rustix::fs::utimensat(link, c"", &timestamps, AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW)
+        .map_err(os_error("set times"))
 }
 
 /// The name by which clients know an attribute. `None` if it is not an attribute of clients.
-fn client_name(full: &str) -> Option<&str> {
-    full.strip_prefix(CLIENT_PREFIX).filter(|name| check_attribute_name(name).is_ok())
+fn client_name(full_name: &str) -> Option<&str> {
+    full_name.strip_prefix(CLIENT_PREFIX).filter(|name| check_attribute_name(name).is_ok())
 }
 
 /// The extended attributes of clients, in order of name.
-pub(super) fn extended(target: &Target<'_>) -> VfsResult<Vec<(String, Bytes)>> {
+pub(super) fn extended_attributes(target: &FsObject<'_>) -> VfsResult<Vec<(String, Bytes)>> {
     let mut found = Vec::new();
-    for full in target.attribute_names().map_err(on("list attributes"))? {
-        let Some(name) = client_name(&full) else { continue };
-        if let Some(value) = target.attribute(&full).map_err(on("read an attribute"))? {
+    for full_name in target.attribute_names().map_err(os_error("list attributes"))? {
+        let Some(name) = client_name(&full_name) else { continue };
+        if let Some(value) = target.attribute(&full_name).map_err(os_error("read an attribute"))? {
             found.push((name.to_owned(), Bytes::from(value)));
         }
     }
@@ -205,51 +216,61 @@ pub(super) fn extended(target: &Target<'_>) -> VfsResult<Vec<(String, Bytes)>> {
 }
 
 /// Size of the extended attributes of clients in a listing.
-pub(super) fn room_of_extended(target: &Target<'_>) -> VfsResult<u32> {
-    let names = target.attribute_names().map_err(on("list attributes"))?;
-    if names.iter().all(|full| client_name(full).is_none()) {
+pub(super) fn read_ea_size(target: &FsObject<'_>) -> VfsResult<u32> {
+    let names = target.attribute_names().map_err(os_error("list attributes"))?;
+    if names.iter().all(|full_name| client_name(full_name).is_none()) {
         return Ok(0);
     }
-    let all = extended(target)?;
+    let all = extended_attributes(target)?;
     Ok(ea_size(all.iter().map(|(name, value)| (name.len(), value.len()))))
 }
 
 /// Value of one extended attribute of clients, found without case.
-pub(super) fn one_extended(target: &Target<'_>, name: &str) -> VfsResult<Bytes> {
+pub(super) fn extended_attribute(target: &FsObject<'_>, name: &str) -> VfsResult<Bytes> {
     check_attribute_name(name)?;
-    let full = spelling(target, name)?.ok_or(VfsError::NoSuchAttribute)?;
-    let value = target.attribute(&full).map_err(on("read an attribute"))?;
+    let full_name = stored_attribute_name(target, name)?.ok_or(VfsError::NoSuchAttribute)?;
+    let value = target.attribute(&full_name).map_err(os_error("read an attribute"))?;
     value.map(Bytes::from).ok_or(VfsError::NoSuchAttribute)
 }
 
 /// Sets or removes one extended attribute of clients. An existing one keeps its spelling.
-pub(super) fn set_extended(target: &Target<'_>, name: &str, value: &[u8]) -> VfsResult<()> {
+pub(super) fn set_extended_attribute(
+    target: &FsObject<'_>,
+    name: &str,
+    value: &[u8],
+) -> VfsResult<()> {
     check_attribute_name(name)?;
-    let kept = spelling(target, name)?;
+    let stored = stored_attribute_name(target, name)?;
     if value.is_empty() {
-        return match kept {
-            Some(full) => target.remove_attribute(&full).map_err(on("remove an attribute")),
+        return match stored {
+            Some(full_name) => {
+                target.remove_attribute(&full_name).map_err(os_error("remove an attribute"))
+            }
             None => Ok(()),
         };
     }
-    let full = kept.unwrap_or_else(|| format!("{CLIENT_PREFIX}{name}"));
-    target.set_attribute(&full, value, XattrFlags::empty()).map_err(too_much("set an attribute"))
+    let full_name = stored.unwrap_or_else(|| format!("{CLIENT_PREFIX}{name}"));
+    target
+        .set_attribute(&full_name, value, XattrFlags::empty())
+        .map_err(attribute_error("set an attribute"))
 }
 
 /// The full name under which a client's attribute is stored, found without case.
-fn spelling(target: &Target<'_>, name: &str) -> VfsResult<Option<String>> {
-    let names = target.attribute_names().map_err(on("list attributes"))?;
-    Ok(names.into_iter().find(|full| {
-        let kept = full.strip_prefix(CLIENT_PREFIX);
-        kept.is_some_and(|kept| kept.eq_ignore_ascii_case(name) && !is_own_attribute(kept))
+fn stored_attribute_name(target: &FsObject<'_>, name: &str) -> VfsResult<Option<String>> {
+    let names = target.attribute_names().map_err(os_error("list attributes"))?;
+    Ok(names.into_iter().find(|full_name| {
+        let stored = full_name.strip_prefix(CLIENT_PREFIX);
+        stored.is_some_and(|stored| {
+            stored.eq_ignore_ascii_case(name) && !is_internal_attribute(stored)
+        })
     }))
 }
 
 /// Converts errors of setting an attribute. File systems report one that does not fit in several ways.
-pub(super) fn too_much(operation: &'static str) -> impl Fn(Errno) -> VfsError {
+pub(super) fn attribute_error(operation: &'static str) -> impl Fn(Errno) -> VfsError {
     move |errno| match errno {
         Errno::TOOBIG | Errno::RANGE | Errno::NOSPC => VfsError::TooLarge,
-        other => on(operation)(other),
+        other => os_error(operation)(other),
     }
 }
 

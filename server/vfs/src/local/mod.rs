@@ -17,25 +17,26 @@ mod dos_attributes;
 mod errno;
 mod file;
 mod file_system;
-mod hidden_folders;
+mod fs_object;
+mod hidden_directories;
 mod host_changes;
 mod identity;
 mod in_memory;
-mod inherited;
+mod inheritance;
 mod journal;
 mod listing;
 mod metadata;
-mod mount;
+mod mount_monitor;
 mod name_cache;
 mod names;
 mod node_staging;
+mod open_error;
 mod open_fd;
 mod pool;
 mod posix_acl;
 mod profile;
 mod read_buffers;
 mod read_range;
-mod refusal;
 mod removable;
 mod reparse;
 mod reservation;
@@ -45,12 +46,11 @@ mod sparse;
 mod staging;
 mod streams;
 mod sync_group;
-mod target;
 #[cfg(test)]
 mod tests;
 mod thread_role;
 mod volume;
-mod volume_mark;
+mod volume_id_file;
 mod walk;
 
 use std::os::fd::AsFd;
@@ -61,37 +61,39 @@ use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 
 use super::{
-    DirRef, Entry, FileKind, FileRef, FileStat, HostChange, IntentMark, Issuer, LinkTarget,
-    LockHolders, Marked, MountReport, NameChange, Named, NewFile, NewNode, OpenAccess, Removed,
-    RenameMode, Renamed, Resolved, SnapshotPattern, Staged, StorageLock, Vfs, VfsError, VfsFile,
-    VfsResult, VolumePath, VolumeStatistics, WatchScope,
+    CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileKind, FileRef, FileStat, HostChange,
+    IntentMarker, IoIssuer, LinkTarget, LockHolderSource, MarkedObject, MountReport, NameChange,
+    OpenAccess, RemoveResult, RenameMode, RenameResult, ResolvedPath, SnapshotPattern,
+    StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
+    WatchScope,
 };
-use errno::on;
+use errno::os_error;
 use file::LocalFile;
-use names::OwnedNamed;
+use fs_object::FsObject;
+use names::OwnedEntryRef;
+pub use open_error::VolumeOpenError;
 pub use pool::BLOCKING_THREADS_MAX;
-pub use refusal::VolumeRefusal;
-use snapshots::Snapshots;
+
+use snapshots::VolumeSnapshots;
 use sync_group::{SyncGroup, sync_failed};
-use target::Target;
 pub use thread_role::mark_connection_thread;
-use volume::{StatFields, View, Volume};
-pub use volume_mark::VolumeMark;
-use walk::Purpose;
+use volume::{StatFields, VolumeState, VolumeView};
+pub use volume_id_file::VolumeIdFile;
+use walk::ResolvePurpose;
 
 /// One directory of this host, served as a volume.
 #[derive(Clone, Debug)]
-pub struct LocalVolume(Arc<Volume>, Option<Arc<Snapshots>>);
+pub struct LocalVolume(Arc<VolumeState>, Option<Arc<VolumeSnapshots>>);
 
 impl LocalVolume {
     /// True if files are identified here in the way that the mark of the volume demands.
-    pub fn identifies_files_as(&self, mark: &VolumeMark) -> bool {
-        self.0.identity == mark.identity
+    pub fn has_file_id_scheme_of(&self, id_file: &VolumeIdFile) -> bool {
+        self.0.id_scheme == id_file.id_scheme
     }
 
     /// Opens `root` as the volume `id`, and creates its staging folder if it is missing. Blocks;
     /// meant for the start of a node.
-    pub fn open(root: &Path, id: VolumeId) -> Result<LocalVolume, VolumeRefusal> {
+    pub fn open(root: &Path, id: VolumeId) -> Result<LocalVolume, VolumeOpenError> {
         LocalVolume::with_snapshots(root, id, None)
     }
 
@@ -101,16 +103,18 @@ impl LocalVolume {
         root: &Path,
         id: VolumeId,
         pattern: Option<SnapshotPattern>,
-    ) -> Result<LocalVolume, VolumeRefusal> {
-        let hidden = pattern.as_ref().map(|pattern| pattern.own_folder().to_owned());
-        let volume = Volume::open(root, id, View::Now { snapshots: hidden })?;
+    ) -> Result<LocalVolume, VolumeOpenError> {
+        let hidden = pattern.as_ref().map(|pattern| pattern.hidden_directory().to_owned());
+        let volume = VolumeState::open(root, id, VolumeView::Current { snapshots: hidden })?;
         volume.remove_leftovers();
-        let mount = mount::Mount::new(volume.root(), volume.stats_at_once).map_err(|error| {
-            VolumeRefusal::Root { path: root.to_owned(), reason: error.to_string() }
-        })?;
+        let mount = mount_monitor::MountMonitor::new(volume.root(), volume.has_metadata_in_memory)
+            .map_err(|error| VolumeOpenError::Root {
+                path: root.to_owned(),
+                reason: error.to_string(),
+            })?;
         volume.pool.mount.get_or_init(|| Arc::new(mount));
         let snapshots = match pattern {
-            Some(pattern) => Some(Arc::new(Snapshots::open(root, id, pattern)?)),
+            Some(pattern) => Some(Arc::new(VolumeSnapshots::open(root, id, pattern)?)),
             None => None,
         };
         Ok(LocalVolume(Arc::new(volume), snapshots))
@@ -120,7 +124,7 @@ impl LocalVolume {
     async fn run<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
-        F: FnOnce(&Arc<Volume>) -> VfsResult<T> + Send + 'static,
+        F: FnOnce(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
     {
         run_on(&self.0, work).await
     }
@@ -130,7 +134,7 @@ impl LocalVolume {
     async fn run_locking<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
-        F: Fn(&Arc<Volume>) -> VfsResult<T> + Send + Sync + 'static,
+        F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + Sync + 'static,
     {
         let volume = Arc::clone(&self.0);
         self.0.pool.run_locking(move || work(&volume)).await
@@ -138,10 +142,10 @@ impl LocalVolume {
 
     /// Runs `work`, which only looks at what is at `path`: at once if all of it is in memory, else on the blocking pool.
     /// The path may lead into a snapshot.
-    async fn look<T, F>(&self, path: &VolumePath, work: F) -> VfsResult<T>
+    async fn run_read_only<T, F>(&self, path: &VolumePath, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
-        F: Fn(&Arc<Volume>) -> VfsResult<T> + Send + 'static,
+        F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
     {
         let volume = self.volume_of(path);
         match attempt_on(volume, || work(volume)) {
@@ -151,33 +155,37 @@ impl LocalVolume {
     }
 
     /// The volume that contains `path`: the current files, or those in snapshots.
-    fn volume_of(&self, path: &VolumePath) -> &Arc<Volume> {
-        let past = self.1.as_ref().filter(|snapshots| snapshots.hold(path));
-        past.map_or(&self.0, |snapshots| snapshots.volume())
+    fn volume_of(&self, path: &VolumePath) -> &Arc<VolumeState> {
+        let snapshots_of_path = self.1.as_ref().filter(|snapshots| snapshots.contains(path));
+        snapshots_of_path.map_or(&self.0, |snapshots| snapshots.volume())
     }
 
-    /// Resolves a client's path like [`LocalVolume::look`]. If only the last component is not in memory, the way to it is
+    /// Resolves a client's path like [`LocalVolume::run_read_only`]. If only the last component is not in memory, the way to it is
     /// not walked again.
     async fn resolve_path(
         &self,
         root: &DirRef,
         components: &[&str],
-        purpose: Purpose,
-    ) -> VfsResult<Resolved> {
+        purpose: ResolvePurpose,
+    ) -> VfsResult<ResolvedPath> {
         let volume = self.volume_of(&root.path);
         let components: Vec<String> = components.iter().map(|part| (*part).to_owned()).collect();
         let mut parent = None;
-        if let Some(known) = attempt_on(volume, || volume.resolve_parent(root, &components)) {
-            let known = known?;
-            if let Some(resolved) = attempt_on(volume, || volume.resolve_in(&known, purpose)) {
+        if let Some(resolved_parent) =
+            attempt_on(volume, || volume.resolve_parent(root, &components))
+        {
+            let resolved_parent = resolved_parent?;
+            if let Some(resolved) =
+                attempt_on(volume, || volume.resolve_in(&resolved_parent, purpose))
+            {
                 return resolved;
             }
-            parent = Some(known);
+            parent = Some(resolved_parent);
         }
         let root = root.clone();
         run_on(volume, move |volume| {
             let parent = match parent {
-                Some(known) => known,
+                Some(resolved_parent) => resolved_parent,
                 None => volume.resolve_parent(&root, &components)?,
             };
             volume.resolve_in(&parent, purpose)
@@ -186,7 +194,7 @@ impl LocalVolume {
     }
 
     /// The group that lets concurrent syncs of one directory share one sync.
-    fn syncs_of(&self, key: FileKey) -> Arc<SyncGroup> {
+    fn directory_sync_group(&self, key: FileKey) -> Arc<SyncGroup> {
         let mut groups = self.0.dir_syncs.lock();
         if let Some(group) = groups.get(&key).and_then(Weak::upgrade) {
             return group;
@@ -199,18 +207,18 @@ impl LocalVolume {
 }
 
 /// Runs `work`, which only looks at the tree, on this thread. None if not all of it is in memory.
-fn attempt_on<T>(volume: &Volume, work: impl FnOnce() -> T) -> Option<T> {
-    if volume.stats_at_once { in_memory::attempt(work) } else { None }
+fn attempt_on<T>(volume: &VolumeState, work: impl FnOnce() -> T) -> Option<T> {
+    if volume.has_metadata_in_memory { in_memory::attempt(work) } else { None }
 }
 
 /// Runs `work` on the threads of its volume.
-async fn run_on<T, F>(volume: &Arc<Volume>, work: F) -> VfsResult<T>
+async fn run_on<T, F>(volume: &Arc<VolumeState>, work: F) -> VfsResult<T>
 where
     T: Send + 'static,
-    F: FnOnce(&Arc<Volume>) -> VfsResult<T> + Send + 'static,
+    F: FnOnce(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
 {
-    let worked_on = Arc::clone(volume);
-    volume.pool.run(move || work(&worked_on)).await
+    let job_volume = Arc::clone(volume);
+    volume.pool.run(move || work(&job_volume)).await
 }
 
 #[async_trait]
@@ -223,97 +231,105 @@ impl Vfs for LocalVolume {
         self.0.profile.has_silly_rename()
     }
 
-    async fn root(&self, _by: Issuer, share_path: &VolumePath) -> VfsResult<DirRef> {
+    async fn share_root(&self, _issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef> {
         let path = share_path.clone();
         self.run(move |volume| volume.share_root(&path)).await
     }
 
     async fn resolve(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve_path(root, components, Purpose::Open).await
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve_path(root, components, ResolvePurpose::Open).await
     }
 
     async fn resolve_with_ea_size(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve_path(root, components, Purpose::Query).await
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve_path(root, components, ResolvePurpose::Query).await
     }
 
-    async fn resolve_new(
+    async fn resolve_for_create(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        self.resolve_path(root, components, Purpose::Create).await
+    ) -> VfsResult<ResolvedPath> {
+        self.resolve_path(root, components, ResolvePurpose::Create).await
     }
 
     async fn resolve_rename_target(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         root: &DirRef,
         components: &[&str],
-    ) -> VfsResult<Resolved> {
-        let resolved = self.resolve_new(by, root, components).await?;
-        // Unlike `resolve_new`, a lookup asks the storage for the exact name.
+    ) -> VfsResult<ResolvedPath> {
+        let resolved = self.resolve_for_create(issuer, root, components).await?;
+        // Unlike `resolve_for_create`, a lookup asks the storage for the exact name.
         if resolved.leaf.is_none()
-            && self.lookup(by, &resolved.parent, &resolved.name).await?.is_some()
+            && self.lookup(issuer, &resolved.parent, &resolved.name).await?.is_some()
         {
-            return self.resolve(by, root, components).await;
+            return self.resolve(issuer, root, components).await;
         }
         Ok(resolved)
     }
 
-    fn name_changed(&self, change: &NameChange) {
-        self.0.spellings.apply_change(change);
+    fn notify_name_change(&self, change: &NameChange) {
+        self.0.name_cache.apply_change(change);
     }
 
-    fn names_unknown(&self, dirs: Option<&[FileKey]>) {
-        self.0.spellings.forget(dirs);
+    fn invalidate_names(&self, dirs: Option<&[FileKey]>) {
+        self.0.name_cache.invalidate(dirs);
     }
 
-    fn set_lock_holders(&self, holders: Arc<dyn LockHolders>) {
-        self.0.pool.set_lock_holders(holders);
+    fn set_lock_holder_source(&self, source: Arc<dyn LockHolderSource>) {
+        self.0.pool.set_lock_holder_source(source);
     }
 
-    async fn lookup(&self, _by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Entry>> {
+    async fn lookup(
+        &self,
+        _issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<DirEntry>> {
         let path = &dir.path;
         let dir = dir.clone();
         let name = name.to_owned();
-        self.look(path, move |volume| volume.lookup(&dir, &name)).await
+        self.run_read_only(path, move |volume| volume.lookup(&dir, &name)).await
     }
 
     async fn open(
         &self,
-        _by: Issuer,
-        place: &FileRef,
+        _issuer: IoIssuer,
+        location: &FileRef,
         access: OpenAccess,
     ) -> VfsResult<Arc<dyn VfsFile>> {
-        let path = &place.path;
-        let place = place.clone();
-        if place.stream().is_some() {
-            return self.look(path, move |volume| streams::open(volume, &place, access)).await;
+        let path = &location.path;
+        let location = location.clone();
+        if location.stream().is_some() {
+            return self
+                .run_read_only(path, move |volume| streams::open(volume, &location, access))
+                .await;
         }
-        let file = self.look(path, move |volume| file::open(volume, &place, access)).await?;
+        let file =
+            self.run_read_only(path, move |volume| file::open(volume, &location, access)).await?;
         Ok(Arc::new(file))
     }
 
-    async fn stat(&self, _by: Issuer, place: &FileRef) -> VfsResult<FileStat> {
-        let path = &place.path;
-        let place = place.clone();
-        self.look(path, move |volume| {
-            if place.stream().is_some() {
-                return volume.stat_stream(&place);
+    async fn stat(&self, _issuer: IoIssuer, location: &FileRef) -> VfsResult<FileStat> {
+        let path = &location.path;
+        let location = location.clone();
+        self.run_read_only(path, move |volume| {
+            if location.stream().is_some() {
+                return volume.stat_stream(&location);
             }
-            let (handle, statx) = volume.open_handle(&place)?;
-            let stat = volume.stat_of(&Target::Handle(handle.as_fd()), &statx, place.key)?;
+            let (handle, statx) = volume.open_handle(&location)?;
+            let stat = volume.stat_of(&FsObject::Handle(handle.as_fd()), &statx, location.key)?;
             stat.ok_or(VfsError::NotAFile)
         })
         .await
@@ -321,106 +337,125 @@ impl Vfs for LocalVolume {
 
     async fn create_exclusive(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
+        new: &CreateParams,
     ) -> VfsResult<FileKey> {
         let dir = dir.clone();
         let name = name.to_owned();
         let new = new.clone();
-        self.run(move |volume| volume.create_exclusive(by.node, &dir, &name, &new)).await
+        self.run(move |volume| volume.create_exclusive(issuer.node, &dir, &name, &new)).await
     }
 
     async fn create_new(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
-    ) -> VfsResult<NewFile> {
+        new: &CreateParams,
+    ) -> VfsResult<CreatedFile> {
         let dir = dir.clone();
         let name = name.to_owned();
         let new = new.clone();
         self.run(move |volume| {
-            let (key, fd) = volume.create_new(by.node, &dir, &name, &new)?;
+            let (key, fd) = volume.create_new(issuer.node, &dir, &name, &new)?;
             if let Some(fd) = &fd {
-                volume.profile.avoid_stale_data(fd.as_fd()).map_err(on("open"))?;
+                volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
             }
             let opened = fd.map(|fd| LocalFile::adopt(volume, fd, key, FileKind::File, true));
             let opened = opened.transpose()?.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
-            Ok(NewFile { key, opened })
+            Ok(CreatedFile { key, opened })
         })
         .await
     }
 
     async fn create_stream(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         file: &DirRef,
         name: &str,
-        mark: Option<IntentMark>,
+        marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey> {
         let file = file.clone();
         let name = name.to_owned();
-        self.run_locking(move |volume| volume.create_stream(&file, &name, mark)).await
+        self.run_locking(move |volume| volume.create_stream(&file, &name, marker)).await
     }
 
-    async fn stage(&self, by: Issuer, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
-        let new = new.clone();
-        self.run(move |volume| volume.stage(by.node, mark, &new)).await
-    }
-
-    async fn put_in_place(
+    async fn stage(
         &self,
-        by: Issuer,
-        staged: &Staged,
+        issuer: IoIssuer,
+        marker: IntentMarker,
+        new: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let new = new.clone();
+        self.run(move |volume| volume.stage(issuer.node, marker, &new)).await
+    }
+
+    async fn publish_staged(
+        &self,
+        issuer: IoIssuer,
+        staged: &StagedObject,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
         let staged = staged.clone();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.put_in_place(by.node, &staged, &dir, &name)).await
+        self.run(move |volume| volume.publish_staged(issuer.node, &staged, &dir, &name)).await
     }
 
-    async fn find_mark(&self, _by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
+    async fn find_marker(
+        &self,
+        _issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<MarkedObject>> {
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.find_mark(&dir, &name)).await
+        self.run(move |volume| volume.find_marker(&dir, &name)).await
     }
 
-    async fn find_mark_by_key(
+    async fn find_marker_by_key(
         &self,
-        _by: Issuer,
-        place: &FileRef,
-    ) -> VfsResult<Option<IntentMark>> {
-        let place = place.clone();
-        self.run(move |volume| volume.find_mark_by_key(&place)).await
+        _issuer: IoIssuer,
+        location: &FileRef,
+    ) -> VfsResult<Option<IntentMarker>> {
+        let location = location.clone();
+        self.run(move |volume| volume.find_marker_by_key(&location)).await
     }
 
-    async fn clear_mark(&self, _by: Issuer, place: &FileRef, mark: IntentMark) -> VfsResult<()> {
-        let place = place.clone();
-        self.run(move |volume| volume.clear_mark(&place, mark)).await
+    async fn clear_marker(
+        &self,
+        _issuer: IoIssuer,
+        location: &FileRef,
+        marker: IntentMarker,
+    ) -> VfsResult<()> {
+        let location = location.clone();
+        self.run(move |volume| volume.clear_marker(&location, marker)).await
     }
 
-    async fn discard_staged(&self, by: Issuer, mark: IntentMark) -> VfsResult<()> {
-        self.run(move |volume| volume.discard_staged(by.node, mark)).await
+    async fn discard_staged(&self, issuer: IoIssuer, marker: IntentMarker) -> VfsResult<()> {
+        self.run(move |volume| volume.discard_staged(issuer.node, marker)).await
     }
 
-    async fn staged_marks(&self, _by: Issuer, limit: usize) -> VfsResult<Vec<IntentMark>> {
-        self.run(move |volume| volume.staged_marks(limit)).await
+    async fn staged_markers(
+        &self,
+        _issuer: IoIssuer,
+        limit: usize,
+    ) -> VfsResult<Vec<IntentMarker>> {
+        self.run(move |volume| volume.staged_markers(limit)).await
     }
 
     async fn rename(
         &self,
-        _by: Issuer,
-        from: Named<'_>,
+        _issuer: IoIssuer,
+        from: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-    ) -> VfsResult<Renamed> {
-        let from = OwnedNamed::from(from);
+    ) -> VfsResult<RenameResult> {
+        let from = OwnedEntryRef::from(from);
         let dir = dir.clone();
         let name = name.to_owned();
         self.run_locking(move |volume| volume.rename(&from, &dir, &name, mode)).await
@@ -428,99 +463,104 @@ impl Vfs for LocalVolume {
 
     async fn link(
         &self,
-        _by: Issuer,
-        what: Named<'_>,
+        _issuer: IoIssuer,
+        entry: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
     ) -> VfsResult<()> {
-        let from = OwnedNamed::from(what);
+        let from = OwnedEntryRef::from(entry);
         let dir = dir.clone();
         let name = name.to_owned();
         self.run(move |volume| volume.link(&from, &dir, &name, mode)).await
     }
 
-    async fn folder_aside(&self, _by: Issuer) -> VfsResult<DirRef> {
-        self.run(|volume| volume.folder_aside()).await
+    async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
+        self.run(|volume| volume.orphan_directory()).await
     }
 
-    async fn remove(&self, _by: Issuer, what: Named<'_>) -> VfsResult<Removed> {
-        let what = OwnedNamed::from(what);
-        self.run_locking(move |volume| volume.remove(&what)).await
+    async fn remove(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult> {
+        let entry = OwnedEntryRef::from(entry);
+        self.run_locking(move |volume| volume.remove(&entry)).await
     }
 
-    async fn may_remove(&self, _by: Issuer, what: Named<'_>) -> VfsResult<()> {
-        let what = OwnedNamed::from(what);
-        self.look(&what.dir.path.clone(), move |volume| volume.may_remove(&what)).await
+    async fn check_removable(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<()> {
+        let entry = OwnedEntryRef::from(entry);
+        self.run_read_only(&entry.dir.path.clone(), move |volume| volume.check_removable(&entry))
+            .await
     }
 
-    async fn sync_dir(&self, _by: Issuer, dir: &DirRef) -> VfsResult<()> {
-        let group = self.syncs_of(dir.key);
+    async fn sync_dir(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<()> {
+        let group = self.directory_sync_group(dir.key);
         let volume = Arc::clone(self.volume_of(&dir.path));
-        let place = dir.place();
+        let location = dir.file_ref();
         // The directory is opened by the job, so that callers who share another's sync make no call at all.
         let sync = move || {
-            let (handle, statx) = volume.open_handle_with(&place, StatFields::Identity)?;
+            let (handle, statx) = volume.open_handle_with(&location, StatFields::Identity)?;
             // A file can have names, too: those of its streams.
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
-            let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))?;
+            let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(os_error("open"))?;
             rustix::fs::fsync(&fd).map_err(sync_failed)
         };
-        group.sync(&self.0.names_lost, || self.0.pool.sync(sync)).await
+        group.sync(&self.0.dir_sync_failure, || self.0.pool.sync(sync)).await
     }
 
-    async fn lock(&self, _by: Issuer, object: &DirRef) -> VfsResult<StorageLock> {
+    async fn lock(&self, _issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
         let object = object.clone();
         self.run(move |volume| volume.lock_object(&object)).await
     }
 
-    async fn inspect_mount(&self, _by: Issuer) -> VfsResult<MountReport> {
+    async fn inspect_mount(&self, _issuer: IoIssuer) -> VfsResult<MountReport> {
         self.run(|volume| volume.inspect_mount()).await
     }
 
-    async fn trial_folder(&self, _by: Issuer) -> VfsResult<DirRef> {
-        self.run(|volume| volume.trial_folder()).await
+    async fn doctor_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
+        self.run(|volume| volume.doctor_directory()).await
     }
 
-    async fn snapshots(&self, _by: Issuer) -> VfsResult<Vec<FileTime>> {
+    async fn snapshots(&self, _issuer: IoIssuer) -> VfsResult<Vec<FileTime>> {
         let Some(snapshots) = self.1.clone() else { return Ok(Vec::new()) };
         let volume = Arc::clone(snapshots.volume());
         volume.pool.run(move || snapshots.times()).await
     }
 
-    async fn root_at(
+    async fn snapshot_share_root(
         &self,
-        _by: Issuer,
+        _issuer: IoIssuer,
         share_path: &VolumePath,
-        at: FileTime,
+        time: FileTime,
     ) -> VfsResult<DirRef> {
         let snapshots = self.1.clone().ok_or(VfsError::PathNotFound)?;
         let share_path = share_path.clone();
         let volume = Arc::clone(snapshots.volume());
-        volume.pool.run(move || snapshots.share_root(&share_path, at)).await
+        volume.pool.run(move || snapshots.share_root(&share_path, time)).await
     }
 
-    fn shares_blocks(&self) -> bool {
-        self.0.shares_blocks
+    fn supports_block_cloning(&self) -> bool {
+        self.0.supports_block_cloning
     }
 
-    async fn probe(&self, by: Issuer, depth: super::ProbeDepth) -> VfsResult<()> {
+    async fn probe(&self, issuer: IoIssuer, depth: super::ProbeDepth) -> VfsResult<()> {
         let Some(mount) = self.0.pool.mount.get() else { return Ok(()) };
         let probed = Arc::clone(mount);
-        let result = self.0.pool.run(move || probed.probe(by.node, depth)).await;
-        mount.must_be_alive().and(result)
+        let result = self.0.pool.run(move || probed.probe(issuer.node, depth)).await;
+        mount.require_alive().and(result)
     }
 
-    async fn statistics(&self, by: Issuer) -> VfsResult<VolumeStatistics> {
-        self.statistics_at(by, &VolumePath::root()).await
+    async fn statistics(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics> {
+        self.statistics_at(issuer, &VolumePath::root()).await
     }
 
-    async fn statistics_at(&self, _by: Issuer, path: &VolumePath) -> VfsResult<VolumeStatistics> {
-        let at = path.clone();
-        self.look(path, move |volume| volume.statistics(&at)).await
+    async fn statistics_at(
+        &self,
+        _issuer: IoIssuer,
+        path: &VolumePath,
+    ) -> VfsResult<VolumeStatistics> {
+        let job_path = path.clone();
+        self.run_read_only(path, move |volume| volume.statistics(&job_path)).await
     }
 
-    fn hears_of_the_host(&self) -> bool {
+    fn supports_host_notifications(&self) -> bool {
         true
     }
 
@@ -528,13 +568,13 @@ impl Vfs for LocalVolume {
         self.0.watch_scope
     }
 
-    async fn watch_host(&self, _by: Issuer, dir: &DirRef) -> VfsResult<WatchScope> {
+    async fn watch_host(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<WatchScope> {
         let dir = dir.clone();
         self.run(move |volume| volume.watch_host(&dir)).await
     }
 
     async fn unwatch_host(&self, dir: FileKey) {
-        let unwatch = move |volume: &Arc<Volume>| {
+        let unwatch = move |volume: &Arc<VolumeState>| {
             volume.unwatch_host(dir);
             Ok(())
         };
@@ -547,15 +587,15 @@ impl Vfs for LocalVolume {
         self.run(|volume| volume.host_changes()).await
     }
 
-    async fn read_link(&self, _by: Issuer, place: &FileRef) -> VfsResult<LinkTarget> {
-        let path = &place.path;
-        let place = place.clone();
-        self.look(path, move |volume| volume.read_link(&place)).await
+    async fn read_link(&self, _issuer: IoIssuer, location: &FileRef) -> VfsResult<LinkTarget> {
+        let path = &location.path;
+        let location = location.clone();
+        self.run_read_only(path, move |volume| volume.read_link(&location)).await
     }
 }
 
-impl From<Named<'_>> for OwnedNamed {
-    fn from(named: Named<'_>) -> OwnedNamed {
-        OwnedNamed { dir: named.dir.clone(), name: named.name.to_owned(), key: named.key }
+impl From<EntryRef<'_>> for OwnedEntryRef {
+    fn from(named: EntryRef<'_>) -> OwnedEntryRef {
+        OwnedEntryRef { dir: named.dir.clone(), name: named.name.to_owned(), key: named.key }
     }
 }

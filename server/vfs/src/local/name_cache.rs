@@ -21,40 +21,40 @@ use holdfast_proto::types::{FileKey, FoldedName};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::errno::on;
+use super::errno::os_error;
+use super::fs_object::FsObject;
 use super::in_memory;
-use super::target::Target;
-use super::walk::each_name;
-use crate::search::Search;
+use super::walk::for_each_name;
+use crate::search::NameSearch;
 use crate::{NameChange, VfsError, VfsResult};
 
 /// Number of names from which on a directory is not read to confirm that a reserved name is missing. Reading fewer names
 /// takes less than half a millisecond.
-const LARGE: usize = 512;
+const LARGE_DIRECTORY_NAMES: usize = 512;
 /// The most names that are cached for one directory.
 const NAMES_MAX: usize = 1 << 20;
 /// The most names that are cached for all directories of a volume: about 200 MiB.
 const ALL_NAMES_MAX: usize = 2 * NAMES_MAX;
 /// Number of names that take as much memory as an empty directory.
-const DIRECTORY_SIZE: usize = 4;
+const DIRECTORY_OVERHEAD: usize = 4;
 /// Shortest interval at which a directory is read again to find changes by other programs.
 const REREAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// How certain a caller must be that a name is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Missing {
+pub(super) enum MissPolicy {
     /// The result goes to a client, and must be certain.
-    IsFinal,
+    Confirm,
     /// The name is reserved, or is looked up again once it is.
-    IsReserved,
+    NameReserved,
 }
 
 /// The cached directories of a volume.
 #[derive(Debug)]
 pub(super) struct NameCache {
-    kept: Mutex<CachedDirectories>,
+    cached: Mutex<CachedDirectories>,
     /// Shortest interval at which a directory is read again.
-    pause: Duration,
+    reread_interval: Duration,
 }
 
 /// Cached directories, numbered by their last use.
@@ -62,30 +62,30 @@ pub(super) struct NameCache {
 struct CachedDirectories {
     directories: BTreeMap<FileKey, CachedDirectory>,
     /// The directories in the order of their last use.
-    by_use: BTreeMap<u64, FileKey>,
-    uses: u64,
+    by_last_use: BTreeMap<u64, FileKey>,
+    use_counter: u64,
     /// Sum of the sizes of all directories.
     size: usize,
 }
 
 #[derive(Debug)]
 struct CachedDirectory {
-    directory: Arc<Directory>,
-    /// Number of names when the directory was first read, and [`DIRECTORY_SIZE`].
+    directory: Arc<DirectoryCache>,
+    /// Number of names when the directory was first read, and [`DIRECTORY_OVERHEAD`].
     size: usize,
     /// Number of the last use.
-    used: u64,
+    last_use: u64,
 }
 
 impl CachedDirectories {
     /// A cached directory, which counts as used.
-    fn get(&mut self, key: FileKey) -> Option<Arc<Directory>> {
-        let known = self.directories.get_mut(&key)?;
-        self.by_use.remove(&known.used);
-        self.uses += 1;
-        known.used = self.uses;
-        self.by_use.insert(known.used, key);
-        Some(Arc::clone(&known.directory))
+    fn get(&mut self, key: FileKey) -> Option<Arc<DirectoryCache>> {
+        let cached_entry = self.directories.get_mut(&key)?;
+        self.by_last_use.remove(&cached_entry.last_use);
+        self.use_counter += 1;
+        cached_entry.last_use = self.use_counter;
+        self.by_last_use.insert(cached_entry.last_use, key);
+        Some(Arc::clone(&cached_entry.directory))
     }
 
     /// Adds a directory. If there is no room, those that were not used for the longest time are removed.
@@ -93,284 +93,314 @@ impl CachedDirectories {
         if self.directories.contains_key(&key) {
             return;
         }
-        let size = names + DIRECTORY_SIZE;
+        let size = names + DIRECTORY_OVERHEAD;
         while self.size + size > ALL_NAMES_MAX
-            && let Some((_, oldest)) = self.by_use.pop_first()
+            && let Some((_, oldest)) = self.by_last_use.pop_first()
         {
             self.remove(oldest);
         }
-        self.uses += 1;
+        self.use_counter += 1;
         self.size += size;
-        self.by_use.insert(self.uses, key);
-        let known = CachedDirectory { directory: Arc::default(), size, used: self.uses };
-        self.directories.insert(key, known);
+        self.by_last_use.insert(self.use_counter, key);
+        let cached_entry =
+            CachedDirectory { directory: Arc::default(), size, last_use: self.use_counter };
+        self.directories.insert(key, cached_entry);
     }
 
     fn remove(&mut self, key: FileKey) {
-        if let Some(known) = self.directories.remove(&key) {
-            self.by_use.remove(&known.used);
-            self.size -= known.size;
+        if let Some(cached_entry) = self.directories.remove(&key) {
+            self.by_last_use.remove(&cached_entry.last_use);
+            self.size -= cached_entry.size;
         }
     }
 }
 
 impl Default for NameCache {
     fn default() -> NameCache {
-        NameCache { kept: Mutex::default(), pause: REREAD_INTERVAL_MIN }
+        NameCache { cached: Mutex::default(), reread_interval: REREAD_INTERVAL_MIN }
     }
 }
 
 impl NameCache {
-    /// Finds the name in `dir` that a client means by `asked`.
+    /// Finds the name in `dir` that a client means by `requested`.
     pub(super) fn find(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        asked: &str,
-        missing: Missing,
+        requested: &str,
+        miss_policy: MissPolicy,
     ) -> VfsResult<Option<String>> {
-        let kept = self.kept.lock().get(key);
-        match kept {
-            Some(directory) => directory.find(dir, asked, missing, self.pause),
+        let cached = self.cached.lock().get(key);
+        match cached {
+            Some(directory) => directory.find(dir, requested, miss_policy, self.reread_interval),
             None => {
-                let (found, count) = find_by_folded_name(dir, asked)?;
+                let (found, count) = find_by_folded_name(dir, requested)?;
                 if count <= NAMES_MAX {
                     // From now on, changes of the directory are recorded. Its names are read at the next search.
-                    self.kept.lock().insert(key, count);
+                    self.cached.lock().insert(key, count);
                 }
                 Ok(found)
             }
         }
     }
 
-    /// True if the cache shows that no name in `dir` is meant by `asked`. A name that another program has just created is
+    /// True if the cache shows that no name in `dir` is meant by `requested`. A name that another program has just created is
     /// not noticed: the caller has to create the name, and to search again if that fails.
-    pub(super) fn lacks(&self, dir: BorrowedFd<'_>, key: FileKey, asked: &str) -> VfsResult<bool> {
-        let kept = self.kept.lock().get(key);
-        kept.map_or(Ok(false), |directory| directory.lacks(dir, asked, self.pause))
+    pub(super) fn is_known_absent(
+        &self,
+        dir: BorrowedFd<'_>,
+        key: FileKey,
+        requested: &str,
+    ) -> VfsResult<bool> {
+        let cached = self.cached.lock().get(key);
+        cached.map_or(Ok(false), |directory| {
+            directory.is_known_absent(dir, requested, self.reread_interval)
+        })
     }
 
     /// Records that a node has changed a name.
     pub(super) fn apply_change(&self, change: &NameChange) {
-        if let Some(known) = self.kept.lock().directories.get(&change.dir) {
-            known.directory.apply_change(change);
+        if let Some(cached_entry) = self.cached.lock().directories.get(&change.dir) {
+            cached_entry.directory.apply_change(change);
         }
     }
 
     /// Removes these directories, or all of them, from the cache: it is unknown how they have changed.
-    pub(super) fn forget(&self, dirs: Option<&[FileKey]>) {
-        let mut kept = self.kept.lock();
+    pub(super) fn invalidate(&self, dirs: Option<&[FileKey]>) {
+        let mut cached = self.cached.lock();
         match dirs {
-            Some(dirs) => dirs.iter().for_each(|dir| kept.remove(*dir)),
-            None => *kept = CachedDirectories::default(),
+            Some(dirs) => dirs.iter().for_each(|dir| cached.remove(*dir)),
+            None => *cached = CachedDirectories::default(),
         }
     }
 }
 
-/// Finds the name in `dir` that a client means by `asked`. Also returns the number of names.
+/// Finds the name in `dir` that a client means by `requested`. Also returns the number of names.
 pub(super) fn find_by_folded_name(
     dir: BorrowedFd<'_>,
-    asked: &str,
+    requested: &str,
 ) -> VfsResult<(Option<String>, usize)> {
-    let mut search = Search::new(asked);
+    let mut search = NameSearch::new(requested);
     let mut count = 0;
-    each_name(dir, |name| {
+    for_each_name(dir, |name| {
         count += 1;
-        search.see(name);
+        search.consider(name);
     })?;
-    Ok((search.found(), count))
+    Ok((search.into_match(), count))
 }
 
 /// The most changes that are recorded until the next search.
 const PENDING_CHANGES_MAX: usize = 1 << 14;
 /// A directory is read again only after this many times the duration of the last read.
-const PAUSE_FACTOR: u32 = 50;
+const REREAD_INTERVAL_FACTOR: u32 = 50;
 /// Longer than the interval at which file systems advance the time of a directory's last change.
-const TICK: Duration = Duration::from_millis(100);
+const CLOCK_TICK_MAX: Duration = Duration::from_millis(100);
 /// How long a thread that must not block waits for the names of a directory. A search in them takes less.
 const SEARCH_WAIT: Duration = Duration::from_micros(100);
 
 /// The names of one directory, and the changes since they were read.
 #[derive(Debug, Default)]
-struct Directory {
-    heard: Mutex<PendingChanges>,
-    names: Mutex<Option<Names>>,
+struct DirectoryCache {
+    pending: Mutex<PendingChanges>,
+    names: Mutex<Option<CachedNames>>,
 }
 
 #[derive(Debug, Default)]
 struct PendingChanges {
     changes: Vec<NameChange>,
     /// True if there were more changes than can be recorded.
-    missed: bool,
+    overflowed: bool,
 }
 
 #[derive(Debug)]
-struct Names {
-    spelt: BTreeMap<FoldedName, String>,
+struct CachedNames {
+    by_folded_name: BTreeMap<FoldedName, String>,
     /// Two names differ by case alone. Only programs other than Holdfast can create such names.
-    ambiguous: bool,
+    has_case_collision: bool,
     /// Time of the directory's last change when it was read.
-    changed: (i64, u32),
-    read: Instant,
-    took: Duration,
+    change_time: (i64, u32),
+    read_at: Instant,
+    read_duration: Duration,
     /// True if the last change was a while ago when the directory was read. Any later change then has another time.
-    at_rest: bool,
+    is_settled: bool,
 }
 
-impl Directory {
+impl DirectoryCache {
     /// Records that a node has changed a name.
     fn apply_change(&self, change: &NameChange) {
-        let mut heard = self.heard.lock();
-        match heard.changes.len() < PENDING_CHANGES_MAX {
-            true => heard.changes.push(change.clone()),
-            false => heard.missed = true,
+        let mut pending = self.pending.lock();
+        match pending.changes.len() < PENDING_CHANGES_MAX {
+            true => pending.changes.push(change.clone()),
+            false => pending.overflowed = true,
         }
     }
 
     /// True if the last change was a while ago when the directory was read.
     #[cfg(test)]
-    fn is_at_rest(&self) -> bool {
-        self.names.lock().as_ref().is_some_and(|names| names.at_rest)
+    fn is_settled(&self) -> bool {
+        self.names.lock().as_ref().is_some_and(|names| names.is_settled)
     }
 
     /// Locks the names. Their holder may be reading the directory, so an [`in_memory::attempt`] gives up instead.
-    fn lock_names(&self) -> VfsResult<MutexGuard<'_, Option<Names>>> {
+    fn lock_names(&self) -> VfsResult<MutexGuard<'_, Option<CachedNames>>> {
         match self.names.try_lock_for(SEARCH_WAIT) {
             Some(names) => Ok(names),
-            None if in_memory::misses() => Err(VfsError::Unavailable),
+            None if in_memory::miss_if_attempting() => Err(VfsError::Unavailable),
             None => Ok(self.names.lock()),
         }
     }
 
-    /// Finds the name in `dir`, which is this directory, that a client means by `asked`.
+    /// Finds the name in `dir`, which is this directory, that a client means by `requested`.
     fn find(
         &self,
         dir: BorrowedFd<'_>,
-        asked: &str,
-        missing: Missing,
-        pause: Duration,
+        requested: &str,
+        miss_policy: MissPolicy,
+        reread_interval: Duration,
     ) -> VfsResult<Option<String>> {
         let mut names = self.lock_names()?;
         let mut current = match names.take() {
-            Some(names) => self.brought_up_to_date(dir, names, pause)?,
+            Some(names) => self.refresh(dir, names, reread_interval)?,
             None => None,
         };
-        let mut before = None;
+        let mut previous_change_time = None;
         loop {
-            let is_new = current.is_none();
-            let known = match current.take() {
-                Some(known) => known,
-                None => self.read(dir, before)?,
+            let was_just_read = current.is_none();
+            let cached_entry = match current.take() {
+                Some(cached_entry) => cached_entry,
+                None => self.read(dir, previous_change_time)?,
             };
-            let known = names.insert(known);
-            if known.ambiguous {
-                return find_by_folded_name(dir, asked).map(|(found, _)| found);
+            let cached_entry = names.insert(cached_entry);
+            if cached_entry.has_case_collision {
+                return find_by_folded_name(dir, requested).map(|(found, _)| found);
             }
-            let must_confirm = missing == Missing::IsFinal || known.spelt.len() < LARGE;
-            match known.find(asked) {
+            let must_confirm = miss_policy == MissPolicy::Confirm
+                || cached_entry.by_folded_name.len() < LARGE_DIRECTORY_NAMES;
+            match cached_entry.find(requested) {
                 // Another program has removed the name.
-                Some(spelt) if !is_new && !is_there(dir, &spelt)? => {}
-                None if !is_new && must_confirm => {
-                    let is_as_read = known.changed == changed(dir)?;
-                    if is_as_read && known.at_rest {
+                Some(stored_name) if !was_just_read && !name_exists(dir, &stored_name)? => {}
+                None if !was_just_read && must_confirm => {
+                    let is_unchanged = cached_entry.change_time == directory_change_time(dir)?;
+                    if is_unchanged && cached_entry.is_settled {
                         return Ok(None);
                     }
-                    if !is_as_read || known.read.elapsed() < TICK {
+                    if !is_unchanged || cached_entry.read_at.elapsed() < CLOCK_TICK_MAX {
                         drop(names);
-                        return find_by_folded_name(dir, asked).map(|(found, _)| found);
+                        return find_by_folded_name(dir, requested).map(|(found, _)| found);
                     }
                     // The directory is read once more. It is at rest if the time of its last change stays the same.
-                    before = Some(known.changed);
+                    previous_change_time = Some(cached_entry.change_time);
                 }
                 found => return Ok(found),
             }
         }
     }
 
-    /// True if up-to-date names of `dir`, which is this directory, are cached and none is meant by `asked`.
-    fn lacks(&self, dir: BorrowedFd<'_>, asked: &str, pause: Duration) -> VfsResult<bool> {
+    /// True if up-to-date names of `dir`, which is this directory, are cached and none is meant by `requested`.
+    fn is_known_absent(
+        &self,
+        dir: BorrowedFd<'_>,
+        requested: &str,
+        reread_interval: Duration,
+    ) -> VfsResult<bool> {
         let mut names = self.lock_names()?;
-        let Some(known) = names.take() else { return Ok(false) };
-        let Some(known) = self.brought_up_to_date(dir, known, pause)? else { return Ok(false) };
-        let lacks = !known.ambiguous && known.find(asked).is_none();
-        *names = Some(known);
-        Ok(lacks)
+        let Some(cached_entry) = names.take() else { return Ok(false) };
+        let Some(cached_entry) = self.refresh(dir, cached_entry, reread_interval)? else {
+            return Ok(false);
+        };
+        let is_absent = !cached_entry.has_case_collision && cached_entry.find(requested).is_none();
+        *names = Some(cached_entry);
+        Ok(is_absent)
     }
 
     /// Applies the recorded changes. Returns `None` if the directory has to be read again.
-    fn brought_up_to_date(
+    fn refresh(
         &self,
         dir: BorrowedFd<'_>,
-        mut names: Names,
-        pause: Duration,
-    ) -> VfsResult<Option<Names>> {
-        let heard = std::mem::take(&mut *self.heard.lock());
-        if heard.missed {
+        mut names: CachedNames,
+        reread_interval: Duration,
+    ) -> VfsResult<Option<CachedNames>> {
+        let pending = std::mem::take(&mut *self.pending.lock());
+        if pending.overflowed {
             return Ok(None);
         }
-        names.take_in(heard.changes);
-        let pause = pause.max(names.took * PAUSE_FACTOR);
-        let is_due = names.read.elapsed() >= pause && names.changed != changed(dir)?;
+        names.apply_changes(pending.changes);
+        let reread_interval = reread_interval.max(names.read_duration * REREAD_INTERVAL_FACTOR);
+        let is_due = names.read_at.elapsed() >= reread_interval
+            && names.change_time != directory_change_time(dir)?;
         Ok((!is_due).then_some(names))
     }
 
-    /// Reads all names. `before` is the time of the last change that was found more than a [`TICK`] ago.
-    fn read(&self, dir: BorrowedFd<'_>, before: Option<(i64, u32)>) -> VfsResult<Names> {
+    /// Reads all names. `previous_change_time` is the time of the last change that was found more than a [`CLOCK_TICK_MAX`] ago.
+    fn read(
+        &self,
+        dir: BorrowedFd<'_>,
+        previous_change_time: Option<(i64, u32)>,
+    ) -> VfsResult<CachedNames> {
         // Changes that were recorded before are on the storage. Those recorded during the read may be, or not.
-        *self.heard.lock() = PendingChanges::default();
-        let read = Instant::now();
-        let changed = changed(dir)?;
-        let mut spelt = BTreeMap::new();
-        let mut ambiguous = false;
-        each_name(dir, |name| {
-            ambiguous |= spelt.insert(FoldedName::new(name), name.to_owned()).is_some();
+        *self.pending.lock() = PendingChanges::default();
+        let read_at = Instant::now();
+        let change_time = directory_change_time(dir)?;
+        let mut by_folded_name = BTreeMap::new();
+        let mut has_case_collision = false;
+        for_each_name(dir, |name| {
+            has_case_collision |=
+                by_folded_name.insert(FoldedName::new(name), name.to_owned()).is_some();
         })?;
-        let took = read.elapsed();
-        let at_rest = before == Some(changed);
-        let mut names = Names { spelt, ambiguous, changed, read, took, at_rest };
-        names.take_in(std::mem::take(&mut self.heard.lock().changes));
+        let read_duration = read_at.elapsed();
+        let is_settled = previous_change_time == Some(change_time);
+        let mut names = CachedNames {
+            by_folded_name,
+            has_case_collision,
+            change_time,
+            read_at,
+            read_duration,
+            is_settled,
+        };
+        names.apply_changes(std::mem::take(&mut self.pending.lock().changes));
         Ok(names)
     }
 }
 
-impl Names {
-    fn find(&self, asked: &str) -> Option<String> {
-        let mut search = Search::new(asked);
-        let spelt = search.folded().find_map(|folded| self.spelt.get(folded)).cloned();
-        if spelt.is_some() || !search.may_be_short() {
-            return spelt;
+impl CachedNames {
+    fn find(&self, requested: &str) -> Option<String> {
+        let mut search = NameSearch::new(requested);
+        let stored_name =
+            search.folded().find_map(|folded| self.by_folded_name.get(folded)).cloned();
+        if stored_name.is_some() || !search.may_be_short() {
+            return stored_name;
         }
-        self.spelt.values().for_each(|name| search.see(name));
-        search.found()
+        self.by_folded_name.values().for_each(|name| search.consider(name));
+        search.into_match()
     }
 
     /// Applies changes by nodes. Changes of one name come in the order in which they happened,
     /// because each node had reserved the name.
-    fn take_in(&mut self, changes: Vec<NameChange>) {
+    fn apply_changes(&mut self, changes: Vec<NameChange>) {
         // The changes may be older than the names. Until all of them are applied, an existing
         // name may seem to be missing.
-        self.at_rest &= changes.is_empty();
-        for NameChange { name, is_there, .. } in changes {
+        self.is_settled &= changes.is_empty();
+        for NameChange { name, exists, .. } in changes {
             let folded = FoldedName::new(&name);
-            if is_there {
-                self.spelt.insert(folded, name);
-            } else if self.spelt.get(&folded) == Some(&name) {
-                self.spelt.remove(&folded);
+            if exists {
+                self.by_folded_name.insert(folded, name);
+            } else if self.by_folded_name.get(&folded) == Some(&name) {
+                self.by_folded_name.remove(&folded);
             }
         }
     }
 }
 
-fn is_there(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
-    match Target::Child(dir, name).statx() {
+fn name_exists(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
+    match FsObject::Child(dir, name).statx() {
         Ok(_) => Ok(true),
         Err(rustix::io::Errno::NOENT) => Ok(false),
-        Err(errno) => Err(on("statx")(errno)),
+        Err(errno) => Err(os_error("statx")(errno)),
     }
 }
 
 /// When a directory was last changed: seconds and nanoseconds.
-fn changed(dir: BorrowedFd<'_>) -> VfsResult<(i64, u32)> {
-    let statx = Target::Handle(dir).statx().map_err(on("statx"))?;
+fn directory_change_time(dir: BorrowedFd<'_>) -> VfsResult<(i64, u32)> {
+    let statx = FsObject::Handle(dir).statx().map_err(os_error("statx"))?;
     Ok((statx.stx_ctime.tv_sec, statx.stx_ctime.tv_nsec))
 }

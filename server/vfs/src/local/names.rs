@@ -9,49 +9,49 @@ use holdfast_proto::types::{FileAttributes, FileKey, FoldedName};
 use rustix::fs::{AtFlags, RenameFlags, Statx};
 use rustix::io::Errno;
 
-use super::create::{name_aside, take_away};
-use super::errno::on;
-use super::name_cache::Missing;
-use super::target::Target;
-use super::volume::{Volume, kind_of};
-use crate::byte_names::bytes_of;
+use super::create::{new_temporary_name, remove_leftover};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::name_cache::MissPolicy;
+use super::volume::{VolumeState, kind_of};
+use crate::byte_names::encode_name;
 use crate::{
-    DirRef, FileKind, NameRefusal, Removed, RenameMode, Renamed, VfsError, VfsResult, check_name,
-    is_stream,
+    DirRef, FileKind, NameError, RemoveResult, RenameMode, RenameResult, VfsError, VfsResult,
+    check_name, is_stream,
 };
 
 /// [`Named`](crate::Named) with its parts owned.
-pub(super) struct OwnedNamed {
+pub(super) struct OwnedEntryRef {
     pub(super) dir: DirRef,
     pub(super) name: String,
     pub(super) key: FileKey,
 }
 
-impl Volume {
+impl VolumeState {
     /// Fails for names that clients may not create in `dir`.
     pub(super) fn check_new_name(&self, dir: &DirRef, name: &str) -> VfsResult<()> {
         check_name(name)?;
         if self.is_hidden(dir.key, name) {
-            return Err(VfsError::InvalidName(NameRefusal::Reserved));
+            return Err(VfsError::InvalidName(NameError::Reserved));
         }
         Ok(())
     }
 
     /// The key of the object that a descriptor has open.
     pub(super) fn key_of_open(&self, fd: BorrowedFd<'_>) -> VfsResult<FileKey> {
-        let target = Target::Open(fd);
-        let statx = target.statx().map_err(on("statx"))?;
+        let target = FsObject::Open(fd);
+        let statx = target.statx().map_err(os_error("statx"))?;
         self.key_of(&target, &statx)
     }
 
     /// Moves a name.
     pub(super) fn rename(
         &self,
-        from: &OwnedNamed,
+        from: &OwnedEntryRef,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-    ) -> VfsResult<Renamed> {
+    ) -> VfsResult<RenameResult> {
         if is_stream(&from.name) || is_stream(name) {
             return self.rename_stream(from, dir, name, mode);
         }
@@ -62,30 +62,34 @@ impl Volume {
         let old = self.open_dir(&from.dir)?;
         let other = (*dir != from.dir).then(|| self.open_dir(dir)).transpose()?;
         let new = other.as_ref().unwrap_or(&old);
-        let target = self.denoted(new.as_fd(), name)?;
-        let is_there = target.is_some_and(|(key, _)| key == from.key);
-        let kind = match self.denoted(old.as_fd(), &from.name)? {
+        let target = self.key_and_kind(new.as_fd(), name)?;
+        let target_is_source = target.is_some_and(|(key, _)| key == from.key);
+        let kind = match self.key_and_kind(old.as_fd(), &from.name)? {
             Some((key, kind)) if key == from.key => kind,
             // The file that an earlier attempt replaced may have another name, so its streams stay.
-            _ if is_there => return Ok(Renamed::AlreadyThere),
+            _ if target_is_source => return Ok(RenameResult::AlreadyMoved),
             Some((found, _)) => {
                 return Err(VfsError::Replaced { expected: from.key, found: Some(found) });
             }
             None => return Err(VfsError::NotFound),
         };
         if from.dir.key == dir.key && from.name == name {
-            return Ok(Renamed::AlreadyThere);
+            return Ok(RenameResult::AlreadyMoved);
         }
-        if is_there && self.are_two_names(old.as_fd(), &from.name, new.as_fd(), name)? {
+        if target_is_source
+            && self.are_distinct_links(old.as_fd(), &from.name, new.as_fd(), name)?
+        {
             // The file has both names: a program gave it two, or an earlier attempt was interrupted.
-            let gone = rustix::fs::unlinkat(&old, &*bytes_of(&from.name), AtFlags::empty());
-            return gone.map_err(on("rename")).map(|()| Renamed::Moved);
+            let removed = rustix::fs::unlinkat(&old, &*encode_name(&from.name), AtFlags::empty());
+            return removed.map_err(os_error("rename")).map(|()| RenameResult::Moved);
         }
         if target.is_none() {
             self.check_other_spellings(from, new.as_fd(), dir, name)?;
         }
         let renamed = match (target, mode) {
-            (Some(_), RenameMode::NeverReplace) if !is_there => Err(VfsError::AlreadyExists),
+            (Some(_), RenameMode::NeverReplace) if !target_is_source => {
+                Err(VfsError::AlreadyExists)
+            }
             (Some((found, _)), RenameMode::Replace(expected)) if found != expected => {
                 Err(VfsError::Replaced { expected, found: Some(found) })
             }
@@ -94,18 +98,23 @@ impl Volume {
             }
             (Some((replaced, _)), RenameMode::Replace(_)) => {
                 self.avoid_silly_rename(new.as_fd())?;
-                let last = is_last_name(new.as_fd(), name)?;
+                let is_last_link = is_only_link(new.as_fd(), name)?;
                 match kind {
                     Some(FileKind::Directory) => {
                         self.replace_by_directory(old.as_fd(), &from.name, new.as_fd(), name)
                     }
-                    _ => rustix::fs::renameat(&old, &*bytes_of(&from.name), new, &*bytes_of(name)),
+                    _ => rustix::fs::renameat(
+                        &old,
+                        &*encode_name(&from.name),
+                        new,
+                        &*encode_name(name),
+                    ),
                 }
-                .map_err(on("rename"))?;
-                if last {
-                    self.forget_replaced(replaced);
+                .map_err(os_error("rename"))?;
+                if is_last_link {
+                    self.remove_streams_of_replaced(replaced);
                 }
-                Ok(Renamed::Moved)
+                Ok(RenameResult::Moved)
             }
             (None, _) | (Some(_), RenameMode::NeverReplace) => {
                 let is_dir = kind == Some(FileKind::Directory);
@@ -116,10 +125,10 @@ impl Volume {
                         move_without_replacing(old.as_fd(), &from.name, new.as_fd(), name, is_dir)
                     }
                 };
-                moved.map_err(on("rename")).map(|()| Renamed::Moved)
+                moved.map_err(os_error("rename")).map(|()| RenameResult::Moved)
             }
         }?;
-        self.note_rename(new.as_fd(), name, kind);
+        self.touch_after_rename(new.as_fd(), name, kind);
         Ok(renamed)
     }
 
@@ -132,12 +141,12 @@ impl Volume {
         new: BorrowedFd<'_>,
         name: &str,
     ) -> Result<(), Errno> {
-        let aside = name_aside()?;
-        rustix::fs::renameat(new, &*bytes_of(name), self.staging(), &*aside)?;
+        let temporary_name = new_temporary_name()?;
+        rustix::fs::renameat(new, &*encode_name(name), self.staging(), &*temporary_name)?;
         let moved = move_without_replacing(old, from, new, name, true);
         match moved {
-            Ok(()) => take_away(self.staging(), &aside, FileKind::File),
-            Err(_) => move_without_replacing(self.staging(), &aside, new, name, false)?,
+            Ok(()) => remove_leftover(self.staging(), &temporary_name, FileKind::File),
+            Err(_) => move_without_replacing(self.staging(), &temporary_name, new, name, false)?,
         }
         moved
     }
@@ -151,15 +160,15 @@ impl Volume {
     }
 
     /// Updates the attributes of an object that was renamed to `name`. An error is only logged, because the rename has happened.
-    fn note_rename(&self, dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) {
-        let moved = Target::Child(dir, name);
-        let noted = match kind {
+    fn touch_after_rename(&self, dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) {
+        let moved = FsObject::Child(dir, name);
+        let updated = match kind {
             // [MS-FSA] 2.1.5.15.12: a rename sets the ARCHIVE attribute of a file.
-            Some(FileKind::File) => self.mark(&moved, FileAttributes::ARCHIVE, true),
-            Some(FileKind::Directory) => self.keep_dos(&moved, None, None, None),
+            Some(FileKind::File) => self.set_attribute_flag(&moved, FileAttributes::ARCHIVE, true),
+            Some(FileKind::Directory) => self.set_dos_attributes(&moved, None, None, None),
             Some(FileKind::Symlink | FileKind::Special) | None => Ok(()),
         };
-        if let Err(error) = noted {
+        if let Err(error) = updated {
             tracing::debug!(name, %error, "cannot update the ChangeTime of a renamed file");
         }
     }
@@ -167,7 +176,7 @@ impl Volume {
     /// Fails if the reserved `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
     fn check_other_spellings(
         &self,
-        from: &OwnedNamed,
+        from: &OwnedEntryRef,
         fd: BorrowedFd<'_>,
         dir: &DirRef,
         name: &str,
@@ -175,7 +184,7 @@ impl Volume {
         let is_source = |found: &str| {
             dir.key == from.dir.key && FoldedName::new(found) == FoldedName::new(&from.name)
         };
-        match self.spellings.find(fd, dir.key, name, Missing::IsReserved)? {
+        match self.name_cache.find(fd, dir.key, name, MissPolicy::NameReserved)? {
             Some(found) if !is_source(&found) && !self.is_hidden(dir.key, &found) => {
                 Err(VfsError::AlreadyExists)
             }
@@ -184,20 +193,20 @@ impl Volume {
     }
 
     /// True if a file has these two names. False if they are spellings that the storage treats as one name.
-    fn are_two_names(
+    fn are_distinct_links(
         &self,
         from: BorrowedFd<'_>,
         old: &str,
         to: BorrowedFd<'_>,
         new: &str,
     ) -> VfsResult<bool> {
-        Ok(!self.folds_names || is_half_moved(from, old, to, new).map_err(on("statx"))?)
+        Ok(!self.folds_names || is_half_moved(from, old, to, new).map_err(os_error("statx"))?)
     }
 
     /// Gives a file a further name.
     pub(super) fn link(
         &self,
-        from: &OwnedNamed,
+        from: &OwnedEntryRef,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
@@ -208,11 +217,11 @@ impl Volume {
         self.check_new_name(dir, name)?;
         let old = self.open_dir(&from.dir)?;
         let new = self.open_dir(dir)?;
-        let target = self.denoted(new.as_fd(), name)?;
+        let target = self.key_and_kind(new.as_fd(), name)?;
         if target.is_some_and(|(key, _)| key == from.key) {
             return Ok(());
         }
-        let kind = match self.denoted(old.as_fd(), &from.name)? {
+        let kind = match self.key_and_kind(old.as_fd(), &from.name)? {
             None => return Err(VfsError::NotFound),
             Some((found, _)) if found != from.key => {
                 return Err(VfsError::Replaced { expected: from.key, found: Some(found) });
@@ -231,12 +240,13 @@ impl Volume {
             }
             (Some((_, Some(FileKind::Directory))), _) => Err(VfsError::IsADirectory),
             (Some((replaced, _)), _) => {
-                self.link_over(old.as_fd(), &from.name, new.as_fd(), name, replaced)
+                self.link_replacing(old.as_fd(), &from.name, new.as_fd(), name, replaced)
             }
         };
         linked?;
         if kind == Some(FileKind::File)
-            && let Err(error) = self.keep_dos(&Target::Child(new.as_fd(), name), None, None, None)
+            && let Err(error) =
+                self.set_dos_attributes(&FsObject::Child(new.as_fd(), name), None, None, None)
         {
             tracing::debug!(name, %error, "a link shows in no ChangeTime");
         }
@@ -245,7 +255,7 @@ impl Volume {
 
     /// Gives a file the name of another one in a single step. For that, the file first gets a name
     /// in the staging folder, which is then renamed.
-    fn link_over(
+    fn link_replacing(
         &self,
         old: BorrowedFd<'_>,
         from: &str,
@@ -253,47 +263,49 @@ impl Volume {
         name: &str,
         replaced: FileKey,
     ) -> VfsResult<()> {
-        let aside = name_aside().map_err(on("create a link"))?;
+        let temporary_name = new_temporary_name().map_err(os_error("create a link"))?;
         self.avoid_silly_rename(new)?;
-        let last = is_last_name(new, name)?;
-        link(old, from, self.staging(), &aside)?;
-        if let Err(errno) = rustix::fs::renameat(self.staging(), &*aside, new, &*bytes_of(name)) {
-            take_away(self.staging(), &aside, FileKind::File);
-            return Err(on("put a link in place")(errno));
+        let is_last_link = is_only_link(new, name)?;
+        link(old, from, self.staging(), &temporary_name)?;
+        if let Err(errno) =
+            rustix::fs::renameat(self.staging(), &*temporary_name, new, &*encode_name(name))
+        {
+            remove_leftover(self.staging(), &temporary_name, FileKind::File);
+            return Err(os_error("put a link in place")(errno));
         }
-        if last {
-            self.forget_replaced(replaced);
+        if is_last_link {
+            self.remove_streams_of_replaced(replaced);
         }
         Ok(())
     }
 
     /// Removes the external streams of a file that a rename has replaced. An error is only logged,
     /// because the rename has happened.
-    fn forget_replaced(&self, replaced: FileKey) {
+    fn remove_streams_of_replaced(&self, replaced: FileKey) {
         if let Err(error) = self.remove_all_external(replaced) {
             tracing::warn!(%replaced, %error, "cannot remove the streams of a replaced file");
         }
     }
 
     /// Removes a name.
-    pub(super) fn remove(&self, what: &OwnedNamed) -> VfsResult<Removed> {
-        if is_stream(&what.name) {
-            return self.remove_stream(what);
+    pub(super) fn remove(&self, entry: &OwnedEntryRef) -> VfsResult<RemoveResult> {
+        if is_stream(&entry.name) {
+            return self.remove_stream(entry);
         }
-        let dir = self.open_dir(&what.dir)?;
-        if self.is_hidden(what.dir.key, &what.name) {
-            return Err(VfsError::InvalidName(NameRefusal::Reserved));
+        let dir = self.open_dir(&entry.dir)?;
+        if self.is_hidden(entry.dir.key, &entry.name) {
+            return Err(VfsError::InvalidName(NameError::Reserved));
         }
         self.avoid_silly_rename(dir.as_fd())?;
-        let statx = match self.denoted_with_stat(dir.as_fd(), &what.name)? {
+        let statx = match self.key_and_stat(dir.as_fd(), &entry.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
-                self.remove_all_external(what.key)?;
-                return Ok(Removed::AlreadyGone);
+                self.remove_all_external(entry.key)?;
+                return Ok(RemoveResult::AlreadyRemoved);
             }
-            Some((key, statx)) if key == what.key => statx,
+            Some((key, statx)) if key == entry.key => statx,
             Some((found, _)) => {
-                return Err(VfsError::Replaced { expected: what.key, found: Some(found) });
+                return Err(VfsError::Replaced { expected: entry.key, found: Some(found) });
             }
         };
         let kind = kind_of(&statx);
@@ -304,30 +316,32 @@ impl Volume {
             }
             _ => AtFlags::empty(),
         };
-        let last = kind == Some(FileKind::Directory) || statx.stx_nlink <= 1;
-        let has_streams = last && self.may_have_external(&Target::Child(dir.as_fd(), &what.name));
-        match rustix::fs::unlinkat(&dir, &*bytes_of(&what.name), flags) {
+        let is_last_link = kind == Some(FileKind::Directory) || statx.stx_nlink <= 1;
+        let has_streams =
+            is_last_link && self.may_have_external(&FsObject::Child(dir.as_fd(), &entry.name));
+        match rustix::fs::unlinkat(&dir, &*encode_name(&entry.name), flags) {
             Ok(()) => {
                 if has_streams {
-                    self.remove_all_external(what.key)?;
+                    self.remove_all_external(entry.key)?;
                 }
-                Ok(Removed::Gone)
+                Ok(RemoveResult::Removed)
             }
-            Err(Errno::NOENT) => Ok(Removed::AlreadyGone),
+            Err(Errno::NOENT) => Ok(RemoveResult::AlreadyRemoved),
             Err(Errno::EXIST) => Err(VfsError::DirectoryNotEmpty),
-            Err(errno) => Err(on("remove")(errno)),
+            Err(errno) => Err(os_error("remove")(errno)),
         }
     }
 }
 
 fn link(from: BorrowedFd<'_>, old: &str, to: BorrowedFd<'_>, new: &str) -> VfsResult<()> {
-    let linked = rustix::fs::linkat(from, &*bytes_of(old), to, &*bytes_of(new), AtFlags::empty());
-    linked.map_err(on("link"))
+    let linked =
+        rustix::fs::linkat(from, &*encode_name(old), to, &*encode_name(new), AtFlags::empty());
+    linked.map_err(os_error("link"))
 }
 
 /// True if the file has no other names. Otherwise its streams must stay.
-fn is_last_name(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
-    let statx = Target::Child(dir, name).statx().map_err(on("statx"))?;
+fn is_only_link(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
+    let statx = FsObject::Child(dir, name).statx().map_err(os_error("statx"))?;
     Ok(statx.stx_nlink <= 1)
 }
 
@@ -340,13 +354,13 @@ pub(super) fn move_without_replacing(
     is_dir: bool,
 ) -> Result<(), Errno> {
     match rename_no_replace(from, old, to, new)? {
-        NoReplace::Renamed => Ok(()),
-        NoReplace::Unsupported => move_by_links(from, old, to, new, is_dir),
+        NoReplaceResult::Renamed => Ok(()),
+        NoReplaceResult::Unsupported => move_by_links(from, old, to, new, is_dir),
     }
 }
 
 /// Result of a rename with `RENAME_NOREPLACE`.
-pub(super) enum NoReplace {
+pub(super) enum NoReplaceResult {
     Renamed,
     /// The file system does not know the flag: CephFS and NFS, for example.
     Unsupported,
@@ -357,11 +371,11 @@ pub(super) fn rename_no_replace(
     old: &str,
     to: BorrowedFd<'_>,
     new: &str,
-) -> Result<NoReplace, Errno> {
+) -> Result<NoReplaceResult, Errno> {
     let flags = RenameFlags::NOREPLACE;
-    match rustix::fs::renameat_with(from, &*bytes_of(old), to, &*bytes_of(new), flags) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(NoReplace::Unsupported),
-        result => result.map(|()| NoReplace::Renamed),
+    match rustix::fs::renameat_with(from, &*encode_name(old), to, &*encode_name(new), flags) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(NoReplaceResult::Unsupported),
+        result => result.map(|()| NoReplaceResult::Renamed),
     }
 }
 
@@ -377,11 +391,11 @@ pub(super) fn move_by_links(
     if is_dir {
         return rename_after_check(from, old, to, new);
     }
-    match rustix::fs::linkat(from, &*bytes_of(old), to, &*bytes_of(new), AtFlags::empty()) {
+    match rustix::fs::linkat(from, &*encode_name(old), to, &*encode_name(new), AtFlags::empty()) {
         Err(Errno::EXIST) if is_half_moved(from, old, to, new)? => {}
         linked => linked?,
     }
-    match rustix::fs::unlinkat(from, &*bytes_of(old), AtFlags::empty()) {
+    match rustix::fs::unlinkat(from, &*encode_name(old), AtFlags::empty()) {
         // A node that opens the volume removes the staged name of a file that has its final one.
         Err(Errno::NOENT) => Ok(()),
         result => result,
@@ -395,9 +409,9 @@ fn rename_after_check(
     to: BorrowedFd<'_>,
     new: &str,
 ) -> Result<(), Errno> {
-    match Target::Child(to, new).statx() {
+    match FsObject::Child(to, new).statx() {
         Ok(_) => Err(Errno::EXIST),
-        Err(Errno::NOENT) => rustix::fs::renameat(from, &*bytes_of(old), to, &*bytes_of(new)),
+        Err(Errno::NOENT) => rustix::fs::renameat(from, &*encode_name(old), to, &*encode_name(new)),
         Err(errno) => Err(errno),
     }
 }
@@ -411,21 +425,21 @@ fn is_half_moved(
     new: &str,
 ) -> Result<bool, Errno> {
     let object = |statx: Statx| (statx.stx_dev_major, statx.stx_dev_minor, statx.stx_ino);
-    let named = |dir, name| Target::Child(dir, name).statx().map(object);
-    let opened = |dir| Target::Open(dir).statx().map(object);
-    let one_name = old.to_lowercase() == new.to_lowercase() && opened(from)? == opened(to)?;
-    let left = Target::Child(from, old).statx()?;
-    Ok(!one_name && left.stx_nlink > 1 && object(left) == named(to, new)?)
+    let named = |dir, name| FsObject::Child(dir, name).statx().map(object);
+    let opened = |dir| FsObject::Open(dir).statx().map(object);
+    let is_same_name = old.to_lowercase() == new.to_lowercase() && opened(from)? == opened(to)?;
+    let source = FsObject::Child(from, old).statx()?;
+    Ok(!is_same_name && source.stx_nlink > 1 && object(source) == named(to, new)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::local::tests::Scratch;
+    use crate::local::tests::ScratchDirectory;
 
     #[test]
     fn hard_links_replace_a_rename_that_must_not_overwrite() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let root = std::fs::File::open(scratch.path()).unwrap();
         let root = root.as_fd();
         std::fs::write(scratch.path().join("a"), "a").unwrap();

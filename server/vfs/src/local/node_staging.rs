@@ -19,25 +19,25 @@ use rustix::fs::{AtFlags, Mode, OFlags, Statx};
 use rustix::io::Errno;
 
 use super::closing::StorageFd;
-use super::create::{ASIDE, make};
-use super::errno::on;
-use super::hidden_folders::give_to_owner;
-use super::inherited::has_chattr_flags;
+use super::create::{TEMPORARY_PREFIX, create_empty};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::hidden_directories::chown_to_volume_owner;
+use super::inheritance::has_chattr_flags;
 use super::metadata::now;
-use super::names::{NoReplace, move_by_links, rename_no_replace};
+use super::names::{NoReplaceResult, move_by_links, rename_no_replace};
 use super::sync_group::sync_failed;
-use super::target::Target;
-use super::volume::{DIRECTORY_MODE, Volume, beneath, kind_of, last_write};
-use super::walk::each_name;
-use crate::byte_names::bytes_of;
+use super::volume::{DIRECTORY_MODE, VolumeState, kind_of, last_write, open_beneath};
+use super::walk::for_each_name;
+use crate::byte_names::encode_name;
 use crate::{FileKind, VfsError, VfsResult};
 use journal_flush::JournalFlushers;
 
 /// Prefix of a node's directory. The id of the node follows.
-const PREFIX: &str = "staging-";
+const NODE_STAGING_PREFIX: &str = "staging-";
 
 /// Age after which an unfinished object is removed: one day, in units of 100 ns.
-const STALE: u64 = 24 * 60 * 60 * 10_000_000;
+const STALE_AGE: u64 = 24 * 60 * 60 * 10_000_000;
 
 /// The directories that this process has opened. Outside tests, there is at most one.
 pub(super) type OpenStagings = Mutex<BTreeMap<NodeId, Arc<NodeStaging>>>;
@@ -81,15 +81,15 @@ impl NodeStaging {
         parent: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<()> {
-        const FAILED: &str = "put a new file in place";
+        const OPERATION: &str = "put a new file in place";
         if !self.moves_by_links.load(Ordering::Relaxed) {
-            match rename_no_replace(self.fd(), staged, parent, name).map_err(on(FAILED))? {
-                NoReplace::Renamed => return Ok(()),
-                NoReplace::Unsupported => {}
+            match rename_no_replace(self.fd(), staged, parent, name).map_err(os_error(OPERATION))? {
+                NoReplaceResult::Renamed => return Ok(()),
+                NoReplaceResult::Unsupported => {}
             }
         }
         let is_dir = kind == FileKind::Directory;
-        move_by_links(self.fd(), staged, parent, name, is_dir).map_err(on(FAILED))?;
+        move_by_links(self.fd(), staged, parent, name, is_dir).map_err(os_error(OPERATION))?;
         if !is_dir {
             self.moves_by_links.store(true, Ordering::Relaxed);
         }
@@ -97,23 +97,23 @@ impl NodeStaging {
     }
 }
 
-impl Volume {
+impl VolumeState {
     /// The staging directory of a node. It is created if it is missing.
     pub(super) fn staging_of(&self, node: NodeId) -> VfsResult<Arc<NodeStaging>> {
-        const FAILED: &str = "open the node's staging directory";
+        const OPERATION: &str = "open the node's staging directory";
         if let Some(staging) = self.node_stagings.lock().get(&node) {
             return Ok(Arc::clone(staging));
         }
-        let name = format!("{PREFIX}{}", node.0);
+        let name = format!("{NODE_STAGING_PREFIX}{}", node.0);
         match rustix::fs::mkdirat(self.staging(), &name, DIRECTORY_MODE) {
-            Ok(()) => give_to_owner(self.staging(), &name).map_err(on(FAILED))?,
+            Ok(()) => chown_to_volume_owner(self.staging(), &name).map_err(os_error(OPERATION))?,
             Err(Errno::EXIST) => {}
-            Err(errno) => return Err(on(FAILED)(errno)),
+            Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
         // A file that is synced in the directory must not depend on a name that is not stable.
         rustix::fs::fsync(self.staging()).map_err(sync_failed)?;
-        let fd = open_directory(self.staging(), &name).map_err(on(FAILED))?;
-        let statx = Target::Open(fd.as_fd()).statx().map_err(on(FAILED))?;
+        let fd = open_directory(self.staging(), &name).map_err(os_error(OPERATION))?;
+        let statx = FsObject::Open(fd.as_fd()).statx().map_err(os_error(OPERATION))?;
         let staging = Arc::new(NodeStaging {
             has_chattr_flags: has_chattr_flags(fd.as_fd()),
             fd: self.close_queues.adopt(fd, &statx),
@@ -125,7 +125,7 @@ impl Volume {
     }
 
     /// Creates and opens an empty object in the staging directory of a node.
-    pub(super) fn make_staged(
+    pub(super) fn create_in_staging(
         &self,
         node: NodeId,
         name: &str,
@@ -133,7 +133,7 @@ impl Volume {
     ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
         let attempt = || {
             let staging = self.staging_of(node)?;
-            make(staging.fd(), name, kind).map(|fd| (staging, fd))
+            create_empty(staging.fd(), name, kind).map(|fd| (staging, fd))
         };
         match attempt() {
             // The directory is empty most of the time, and a program of a host may have removed it.
@@ -159,11 +159,11 @@ impl Volume {
         &self,
         mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
     ) -> VfsResult<()> {
-        for name in names_in(self.staging(), |name| name.starts_with(PREFIX))? {
+        for name in names_in(self.staging(), |name| name.starts_with(NODE_STAGING_PREFIX))? {
             match open_directory(self.staging(), &name) {
                 Ok(directory) => visit(directory.as_fd())?,
                 Err(Errno::NOENT | Errno::NOTDIR) => {}
-                Err(errno) => return Err(on("open a staging directory")(errno)),
+                Err(errno) => return Err(os_error("open a staging directory")(errno)),
             }
         }
         Ok(())
@@ -172,15 +172,16 @@ impl Volume {
     /// Removes the remains of interrupted creates. Other nodes may be creating objects meanwhile, so an object has to be
     /// old, or have its final name already.
     pub(super) fn remove_leftovers(&self) {
-        let is_stale = |statx: &Statx| last_write(statx).0.saturating_add(STALE) < now().0;
+        let is_stale = |statx: &Statx| last_write(statx).0.saturating_add(STALE_AGE) < now().0;
         let is_in_place =
             |statx: &Statx| kind_of(statx) == Some(FileKind::File) && statx.stx_nlink > 1;
-        let shared = remove_from(self.staging(), |name| name.starts_with(ASIDE), is_stale);
-        let of_nodes = self.for_each_node_staging(|directory| {
+        let shared =
+            remove_from(self.staging(), |name| name.starts_with(TEMPORARY_PREFIX), is_stale);
+        let per_node = self.for_each_node_staging(|directory| {
             let is_object = |name: &str| !matches!(name, "." | "..");
             remove_from(directory, is_object, |statx| is_stale(statx) || is_in_place(statx))
         });
-        if let Err(error) = shared.and(of_nodes) {
+        if let Err(error) = shared.and(per_node) {
             tracing::warn!(%error, "cannot search for the remains of interrupted creates");
         }
     }
@@ -188,7 +189,7 @@ impl Volume {
 
 /// Removes a staged file or directory. Returns false if there is none.
 pub(super) fn remove_staged(directory: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
-    let name = &*bytes_of(name);
+    let name = &*encode_name(name);
     let removed = match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
         Err(Errno::ISDIR | Errno::PERM) => {
             rustix::fs::unlinkat(directory, name, AtFlags::REMOVEDIR)
@@ -198,7 +199,7 @@ pub(super) fn remove_staged(directory: BorrowedFd<'_>, name: &str) -> VfsResult<
     match removed {
         Ok(()) => Ok(true),
         Err(Errno::NOENT) => Ok(false),
-        Err(errno) => Err(on("discard a staged file")(errno)),
+        Err(errno) => Err(os_error("discard a staged file")(errno)),
     }
 }
 
@@ -209,7 +210,7 @@ fn remove_from(
 ) -> VfsResult<()> {
     for name in names_in(directory, is_candidate)? {
         // Another node may have removed the object, or moved it to its directory.
-        let Ok(statx) = Target::Child(directory, &name).statx() else { continue };
+        let Ok(statx) = FsObject::Child(directory, &name).statx() else { continue };
         if is_leftover(&statx)
             && let Err(error) = remove_staged(directory, &name)
         {
@@ -219,10 +220,13 @@ fn remove_from(
     Ok(())
 }
 
-fn names_in(directory: BorrowedFd<'_>, is_wanted: impl Fn(&str) -> bool) -> VfsResult<Vec<String>> {
+fn names_in(
+    directory: BorrowedFd<'_>,
+    is_selected: impl Fn(&str) -> bool,
+) -> VfsResult<Vec<String>> {
     let mut names = Vec::new();
-    each_name(directory, |name| {
-        if is_wanted(name) {
+    for_each_name(directory, |name| {
+        if is_selected(name) {
             names.push(name.to_owned());
         }
     })?;
@@ -230,7 +234,7 @@ fn names_in(directory: BorrowedFd<'_>, is_wanted: impl Fn(&str) -> bool) -> VfsR
 }
 
 fn open_directory(parent: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
-    beneath(parent, name, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
+    open_beneath(parent, name, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
 }
 
 #[cfg(test)]

@@ -12,21 +12,21 @@ use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::closing::StorageFd;
-use super::errno::on;
+use super::errno::os_error;
+use super::fs_object::FsObject;
 use super::in_memory;
-use super::listing::Window;
+use super::listing::ListingWindow;
 use super::read_buffers::ReadBuffer;
 use super::read_range::read_range;
 use super::reservation;
-use super::sync_group::{Lost, SyncGroup};
-use super::target::Target;
-use super::volume::{Volume, retry};
+use super::sync_group::{SyncFailure, SyncGroup};
+use super::volume::{VolumeState, retry};
 use crate::{FileKind, StreamInfo, VfsError, VfsResult};
 
 /// State that all operations on one open file or directory share.
 #[derive(Debug)]
 pub(super) struct OpenFd {
-    pub(super) volume: Arc<Volume>,
+    pub(super) volume: Arc<VolumeState>,
     pub(super) fd: StorageFd,
     pub(super) key: FileKey,
     pub(super) kind: FileKind,
@@ -36,15 +36,15 @@ pub(super) struct OpenFd {
     /// Data was changed through this descriptor.
     pub(super) was_changed: AtomicBool,
     /// What is stored with the file is in memory. Determined when it is first needed.
-    pub(super) tells_at_once: OnceLock<bool>,
+    pub(super) stat_in_memory: OnceLock<bool>,
     /// Syncs of data alone. Those in `full_syncs` include metadata.
     pub(super) data_syncs: SyncGroup,
     pub(super) full_syncs: SyncGroup,
-    pub(super) lost: Lost,
+    pub(super) sync_failure: SyncFailure,
     /// Held while data is appended.
-    pub(super) appending: Mutex<()>,
+    pub(super) append_mutex: Mutex<()>,
     /// Names of a directory that a listing has read ahead.
-    pub(super) window: Mutex<Window>,
+    pub(super) window: Mutex<ListingWindow>,
 }
 
 impl Drop for OpenFd {
@@ -54,16 +54,16 @@ impl Drop for OpenFd {
         let has_name = || rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_nlink > 0);
         let is_unchanged = !self.was_changed.load(Ordering::Relaxed);
         if self.is_local && is_unchanged && (self.kind != FileKind::File || has_name()) {
-            self.fd.close_in_place();
+            self.fd.close_on_this_thread();
         }
     }
 }
 
 impl OpenFd {
-    pub(super) fn target(&self) -> Target<'_> {
+    pub(super) fn target(&self) -> FsObject<'_> {
         match self.kind {
-            FileKind::Symlink | FileKind::Special => Target::Handle(self.fd.as_fd()),
-            FileKind::File | FileKind::Directory => Target::Open(self.fd.as_fd()),
+            FileKind::Symlink | FileKind::Special => FsObject::Handle(self.fd.as_fd()),
+            FileKind::File | FileKind::Directory => FsObject::Open(self.fd.as_fd()),
         }
     }
 
@@ -77,14 +77,14 @@ impl OpenFd {
             return None;
         }
         let mut buffer = ReadBuffer::new(len);
-        let mut into = [IoSliceMut::new(buffer.space())];
+        let mut into = [IoSliceMut::new(buffer.as_mut_slice())];
         match rustix::io::preadv2(self.fd(), &mut into, offset, ReadWriteFlags::NOWAIT) {
             Ok(read) if read == len || self.ends_at(offset + read as u64) => {
                 Some(Ok(buffer.into_bytes(read)))
             }
             Ok(_) => None,
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::INTR | Errno::NOSYS) => None,
-            Err(errno) => Some(Err(on("read")(errno))),
+            Err(errno) => Some(Err(os_error("read")(errno))),
         }
     }
 
@@ -96,8 +96,8 @@ impl OpenFd {
     pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {
         let mut buffer = ReadBuffer::new(len);
         let read = |into: &mut [u8], at| retry(|| rustix::io::pread(&self.fd, &mut *into, at));
-        let filled = read_range(buffer.space(), offset, read, |at| self.ends_at(at));
-        let filled = filled.map_err(on("read"))?;
+        let filled = read_range(buffer.as_mut_slice(), offset, read, |at| self.ends_at(at));
+        let filled = filled.map_err(os_error("read"))?;
         Ok(buffer.into_bytes(filled))
     }
 
@@ -107,25 +107,25 @@ impl OpenFd {
             let at = offset + written as u64;
             match retry(|| rustix::io::pwrite(&self.fd, &data[written..], at)) {
                 Ok(0) => return Err(VfsError::NoSpace),
-                Ok(more) => written += more,
-                Err(errno) => return Err(on("write")(errno)),
+                Ok(count) => written += count,
+                Err(errno) => return Err(os_error("write")(errno)),
             }
         }
         Ok(())
     }
 
     /// The file's own data as one of its streams.
-    pub(super) fn own_data(&self) -> VfsResult<StreamInfo> {
-        let stat = rustix::fs::fstat(&self.fd).map_err(on("stat"))?;
+    pub(super) fn default_stream_info(&self) -> VfsResult<StreamInfo> {
+        let stat = rustix::fs::fstat(&self.fd).map_err(os_error("stat"))?;
         let allocated = (stat.st_blocks as u64).saturating_mul(512);
         let allocated = allocated.max(self.volume.stored_allocation(&self.target())?);
         Ok(StreamInfo { name: ":".to_owned(), len: stat.st_size as u64, allocated })
     }
 
     pub(super) fn allocate(&self, size: u64) -> VfsResult<()> {
-        let len = rustix::fs::fstat(&self.fd).map_err(on("stat"))?.st_size as u64;
+        let len = rustix::fs::fstat(&self.fd).map_err(os_error("stat"))?.st_size as u64;
         if size < len {
-            return retry(|| rustix::fs::ftruncate(&self.fd, size)).map_err(on("truncate"));
+            return retry(|| rustix::fs::ftruncate(&self.fd, size)).map_err(os_error("truncate"));
         }
         if size == 0 {
             return Ok(());
@@ -148,8 +148,12 @@ pub(super) fn reopen(
     };
     let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
     // Without the flag, this waits for a process that has a lease on the file. For the file's data it has no meaning.
-    let flags =
-        flags | if in_memory::forbidden().is_empty() { OFlags::empty() } else { OFlags::NONBLOCK };
+    let flags = flags
+        | if in_memory::resolve_restrictions().is_empty() {
+            OFlags::empty()
+        } else {
+            OFlags::NONBLOCK
+        };
     retry(|| {
         let opened = rustix::fs::open(&path, flags | OFlags::CLOEXEC, Mode::empty());
         opened.map_err(|errno| if in_memory::is_miss(errno) { Errno::CANCELED } else { errno })
@@ -158,9 +162,9 @@ pub(super) fn reopen(
 
 /// Takes the lock of a file. It keeps all nodes apart that change the file in several steps.
 /// Callers run by [`Pool::run_locking`](super::pool::Pool::run_locking).
-pub(super) fn lock(file: BorrowedFd<'_>) -> VfsResult<()> {
+pub(super) fn try_lock_file(file: BorrowedFd<'_>) -> VfsResult<()> {
     match retry(|| flock(file, FlockOperation::NonBlockingLockExclusive)) {
         Err(Errno::AGAIN) => Err(VfsError::Locked),
-        locked => locked.map_err(on("lock a file")),
+        locked => locked.map_err(os_error("lock a file")),
     }
 }

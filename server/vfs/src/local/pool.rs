@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-use super::mount::Mount;
+use super::mount_monitor::MountMonitor;
 use super::thread_role;
-use crate::{LockHolder, LockHolders, VfsError, VfsResult};
+use crate::{LockHolder, LockHolderSource, VfsError, VfsResult};
 
 /// Limit for the blocking threads of a runtime that calls the storage. Volumes limit their own calls and closes to a few
 /// hundred each, so those that hang leave threads for the others, for logons and for administrators.
@@ -29,35 +29,36 @@ const SYNCS_MAX: usize = 64;
 /// lock for the time of a write or a sync.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first and the longest pause between two attempts to take a lock.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(32)];
+const LOCK_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(32)];
 /// Pause between two attempts to take a lock that a lost node may hold.
-const PAUSE_LOST: Duration = Duration::from_millis(200);
+const LOST_HOLDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The threads of one volume.
 #[derive(Debug)]
-pub(super) struct Pool {
+pub(super) struct BlockingPool {
     calls: Arc<Semaphore>,
     syncs: Arc<Semaphore>,
-    pub(super) patience: Duration,
-    lock_holders: OnceLock<Arc<dyn LockHolders>>,
+    pub(super) lock_timeout: Duration,
+    lock_holder_source: OnceLock<Arc<dyn LockHolderSource>>,
     /// Guards every job, once the volume is open.
-    pub(super) mount: OnceLock<Arc<Mount>>,
+    pub(super) mount: OnceLock<Arc<MountMonitor>>,
 }
 
-impl Default for Pool {
-    fn default() -> Pool {
-        let [calls, syncs] = [CALLS_MAX, SYNCS_MAX].map(|most| Arc::new(Semaphore::new(most)));
-        Pool {
+impl Default for BlockingPool {
+    fn default() -> BlockingPool {
+        let [calls, syncs] =
+            [CALLS_MAX, SYNCS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+        BlockingPool {
             calls,
             syncs,
-            patience: FILE_LOCK_TIMEOUT,
-            lock_holders: OnceLock::new(),
+            lock_timeout: FILE_LOCK_TIMEOUT,
+            lock_holder_source: OnceLock::new(),
             mount: OnceLock::new(),
         }
     }
 }
 
-impl Pool {
+impl BlockingPool {
     /// Runs `work` on a thread that may block. Once begun, the work runs to its end, even if the
     /// caller stops waiting.
     pub(super) async fn run<T, F>(&self, work: F) -> VfsResult<T>
@@ -66,16 +67,16 @@ impl Pool {
         F: FnOnce() -> VfsResult<T> + Send + 'static,
     {
         // The semaphore is never closed.
-        let place = Arc::clone(&self.calls).acquire_owned().await.ok();
+        let permit = Arc::clone(&self.calls).acquire_owned().await.ok();
         match self.mount.get().cloned() {
-            Some(mount) => run_at(place, move || mount.guard(work)).await,
-            None => run_at(place, work).await,
+            Some(mount) => run_blocking(permit, move || mount.guard(work)).await,
+            None => run_blocking(permit, work).await,
         }
     }
 
     /// Sets where operations ask for the holder of a file's lock. Only the first call has an effect.
-    pub(super) fn set_lock_holders(&self, holders: Arc<dyn LockHolders>) {
-        let _ = self.lock_holders.set(holders);
+    pub(super) fn set_lock_holder_source(&self, source: Arc<dyn LockHolderSource>) {
+        let _ = self.lock_holder_source.set(source);
     }
 
     /// Runs work that begins by taking the lock of a file. While another process holds the lock
@@ -87,27 +88,28 @@ impl Pool {
         F: Fn() -> VfsResult<T> + Send + Sync + 'static,
     {
         let work = Arc::new(work);
-        let begun = Instant::now();
-        let mut end = begun + self.patience;
-        let [mut pause, longest] = PAUSES;
+        let started_at = Instant::now();
+        let mut deadline = started_at + self.lock_timeout;
+        let [mut delay, delay_max] = LOCK_RETRY_DELAYS;
         loop {
             let attempt = Arc::clone(&work);
             match self.run(move || attempt()).await {
                 Err(VfsError::Locked) => {}
-                done => return done,
+                result => return result,
             }
-            let holder = self.lock_holders.get().map(|holders| holders.holder(begun.elapsed()));
+            let holder =
+                self.lock_holder_source.get().map(|source| source.holder(started_at.elapsed()));
             match holder.unwrap_or(LockHolder::Alive) {
                 // Other operations may have waited as long. All get their turns after the lost
                 // node's lock is released.
                 LockHolder::Lost => {
-                    sleep(PAUSE_LOST.min(10 * pause)).await;
-                    end = Instant::now() + self.patience;
+                    sleep(LOST_HOLDER_RETRY_DELAY.min(10 * delay)).await;
+                    deadline = Instant::now() + self.lock_timeout;
                 }
-                LockHolder::Alive if Instant::now() < end => sleep(pause).await,
+                LockHolder::Alive if Instant::now() < deadline => sleep(delay).await,
                 LockHolder::Alive | LockHolder::Unknown => return Err(VfsError::Locked),
             }
-            pause = (2 * pause).min(longest);
+            delay = (2 * delay).min(delay_max);
         }
     }
 
@@ -116,24 +118,27 @@ impl Pool {
     where
         F: FnOnce() -> VfsResult<()> + Send + 'static,
     {
-        let place = Arc::clone(&self.syncs).acquire_owned().await.ok();
+        let permit = Arc::clone(&self.syncs).acquire_owned().await.ok();
         self.run(move || {
-            let _place = place;
+            let _permit = permit;
             work()
         })
         .await
     }
 }
 
-/// Runs work on a thread that may block. `place` is held until the work has ended.
-pub(super) async fn run_at<T, F>(place: Option<OwnedSemaphorePermit>, work: F) -> VfsResult<T>
+/// Runs work on a thread that may block. `permit` is held until the work has ended.
+pub(super) async fn run_blocking<T, F>(
+    permit: Option<OwnedSemaphorePermit>,
+    work: F,
+) -> VfsResult<T>
 where
     T: Send + 'static,
     F: FnOnce() -> VfsResult<T> + Send + 'static,
 {
     #[cfg_attr(madsim, allow(deprecated))]
     let job = tokio::task::spawn_blocking(move || {
-        let _place = place;
+        let _permit = permit;
         thread_role::run_storage_job(work)
     });
     // The job panicked, or the runtime is shutting down.
@@ -149,7 +154,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn hanging_syncs_do_not_block_other_storage_calls() {
-        let pool = Arc::new(Pool::default());
+        let pool = Arc::new(BlockingPool::default());
         let (end, ended) = mpsc::channel::<()>();
         let ended = Arc::new(parking_lot::Mutex::new(ended));
         let syncs: Vec<_> = (0..2 * CALLS_MAX)
@@ -174,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_lock_is_retried_up_to_a_limit() {
-        let mut pool = Pool::default();
+        let mut pool = BlockingPool::default();
         let tries = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&tries);
         let third = move || match counted.fetch_add(1, Ordering::Relaxed) {
@@ -183,16 +188,16 @@ mod tests {
         };
         assert_eq!(pool.run_locking(third.clone()).await, Ok(()));
         assert_eq!(tries.load(Ordering::Relaxed), 3);
-        pool.patience = Duration::ZERO;
+        pool.lock_timeout = Duration::ZERO;
         assert_eq!(pool.run_locking(third).await, Err(VfsError::Locked));
         assert_eq!(tries.load(Ordering::Relaxed), 4);
     }
 
     /// Reports a lost node as the holder for this duration, and then the other holder.
     #[derive(Debug)]
-    struct LostFor(Duration, LockHolder);
+    struct TemporarilyLostHolder(Duration, LockHolder);
 
-    impl LockHolders for LostFor {
+    impl LockHolderSource for TemporarilyLostHolder {
         fn holder(&self, waited: Duration) -> LockHolder {
             if waited < self.0 { LockHolder::Lost } else { self.1 }
         }
@@ -201,14 +206,15 @@ mod tests {
     #[tokio::test]
     async fn the_file_lock_of_a_lost_node_is_awaited_longer() {
         let lost = Duration::from_millis(60);
-        let patience = Duration::from_millis(20);
-        for (then, waits) in [(LockHolder::Alive, lost + patience), (LockHolder::Unknown, lost)] {
-            let pool = Pool { patience, ..Pool::default() };
-            pool.set_lock_holders(Arc::new(LostFor(lost, then)));
-            let begun = Instant::now();
+        let lock_timeout = Duration::from_millis(20);
+        for (then, waits) in [(LockHolder::Alive, lost + lock_timeout), (LockHolder::Unknown, lost)]
+        {
+            let pool = BlockingPool { lock_timeout, ..BlockingPool::default() };
+            pool.set_lock_holder_source(Arc::new(TemporarilyLostHolder(lost, then)));
+            let started_at = Instant::now();
             let refused: VfsResult<()> = pool.run_locking(|| Err(VfsError::Locked)).await;
             assert_eq!(refused, Err(VfsError::Locked));
-            assert!(begun.elapsed() >= waits, "{then:?}: {:?}", begun.elapsed());
+            assert!(started_at.elapsed() >= waits, "{then:?}: {:?}", started_at.elapsed());
         }
     }
 }

@@ -3,13 +3,13 @@
 use rustix::fs::{FileType, Statx};
 use sha2::{Digest, Sha256};
 
-use super::errno::on;
-use super::target::Target;
-use crate::unix_rights::{Account, AclEntry, AclTag, UnixRights};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use crate::unix_rights::{AclEntry, AclTag, UnixAccount, UnixRights};
 use crate::{VfsError, VfsResult};
 
-pub(super) const ACCESS: &str = "system.posix_acl_access";
-pub(super) const DEFAULT: &str = "system.posix_acl_default";
+pub(super) const ACCESS_ACL_ATTRIBUTE: &str = "system.posix_acl_access";
+pub(super) const DEFAULT_ACL_ATTRIBUTE: &str = "system.posix_acl_default";
 
 /// Version before the entries of an ACL in an extended attribute (`posix_acl_xattr.h`).
 const ACL_VERSION: u32 = 2;
@@ -17,19 +17,23 @@ const ACL_VERSION: u32 = 2;
 const ENTRY_LEN: usize = 8;
 
 /// Everything by which the kernel decides on a user's access to the object.
-pub(super) fn unix_rights(target: &Target<'_>, statx: &Statx) -> VfsResult<UnixRights> {
-    let read = |name| match target.attribute(name).map_err(on("read a POSIX ACL"))? {
+pub(super) fn unix_rights(target: &FsObject<'_>, statx: &Statx) -> VfsResult<UnixRights> {
+    let read = |name| match target.attribute(name).map_err(os_error("read a POSIX ACL"))? {
         Some(acl) => decode(&acl).map(Some).ok_or(VfsError::AccessDenied),
         None => Ok(None),
     };
     let mode = u32::from(statx.stx_mode);
-    let directory = FileType::from_raw_mode(mode).is_dir();
+    let is_directory = FileType::from_raw_mode(mode).is_dir();
     Ok(UnixRights {
-        owner: Account { user: statx.stx_uid, group: statx.stx_gid },
+        owner: UnixAccount { user: statx.stx_uid, group: statx.stx_gid },
         mode,
-        directory,
-        access: read(ACCESS)?.unwrap_or_else(|| UnixRights::entries_of(mode)),
-        default: if directory { read(DEFAULT)?.unwrap_or_default() } else { Vec::new() },
+        is_directory,
+        access_acl: read(ACCESS_ACL_ATTRIBUTE)?.unwrap_or_else(|| UnixRights::acl_from_mode(mode)),
+        default_acl: if is_directory {
+            read(DEFAULT_ACL_ATTRIBUTE)?.unwrap_or_default()
+        } else {
+            Vec::new()
+        },
     })
 }
 
@@ -79,15 +83,15 @@ pub(super) fn encode(entries: &[AclEntry]) -> Vec<u8> {
 /// at that time: pointers to both lists, owner, group and mode, then the lists.
 pub(super) fn samba_hash(rights: &UnixRights) -> [u8; 32] {
     let mut ndr = Vec::with_capacity(128);
-    let default_pointer = if rights.directory { 0x0002_0004 } else { 0 };
+    let default_pointer = if rights.is_directory { 0x0002_0004 } else { 0 };
     ndr.extend(0x0002_0000u32.to_le_bytes());
     ndr.extend(u32::to_le_bytes(default_pointer));
     ndr.extend(u64::from(rights.owner.user).to_le_bytes());
     ndr.extend(u64::from(rights.owner.group).to_le_bytes());
     ndr.extend(rights.mode.to_le_bytes());
-    push_list(&mut ndr, &rights.access);
-    if rights.directory {
-        push_list(&mut ndr, &rights.default);
+    push_list(&mut ndr, &rights.access_acl);
+    if rights.is_directory {
+        push_list(&mut ndr, &rights.default_acl);
     }
     Sha256::digest(&ndr).into()
 }
@@ -134,9 +138,9 @@ mod tests {
     /// The expected hashes were computed by Samba 4.17.
     #[test]
     fn the_acl_hash_equals_that_of_samba() {
-        let owner = Account { user: 0x3333, group: 0x4444 };
+        let owner = UnixAccount { user: 0x3333, group: 0x4444 };
         let entry = |tag, permissions| AclEntry { tag, permissions };
-        let access = vec![
+        let access_acl = vec![
             entry(AclTag::Owner, 6),
             entry(AclTag::User(0x1122), 7),
             entry(AclTag::OwningGroup, 4),
@@ -144,13 +148,23 @@ mod tests {
             entry(AclTag::Mask, 7),
             entry(AclTag::Other, 5),
         ];
-        let file =
-            UnixRights { owner, mode: 0o100_674, directory: false, access, default: Vec::new() };
+        let file = UnixRights {
+            owner,
+            mode: 0o100_674,
+            is_directory: false,
+            access_acl,
+            default_acl: Vec::new(),
+        };
         let expected = "a2db252813a25edf61e508ce0a0ee87f4444bbad6223b5d62fd0439fb40c967d";
         assert_eq!(hex(&samba_hash(&file)), expected);
-        let access = UnixRights::entries_of(0o754);
-        let directory =
-            UnixRights { owner, mode: 0o40_755, directory: true, access, default: Vec::new() };
+        let access_acl = UnixRights::acl_from_mode(0o754);
+        let directory = UnixRights {
+            owner,
+            mode: 0o40_755,
+            is_directory: true,
+            access_acl,
+            default_acl: Vec::new(),
+        };
         let expected = "79c0f8bfe0992c0761b37fd334bd0b470d80de802461bbf26a7f85f187f210c6";
         assert_eq!(hex(&samba_hash(&directory)), expected);
     }

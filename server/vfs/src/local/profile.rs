@@ -16,7 +16,7 @@ use rustix::io::Errno;
 
 use super::volume::retry;
 use crate::MountReport;
-use crate::mount_table::Mount;
+use crate::mount_table::MountInfo;
 
 /// Types of file systems in `statfs`.
 const CEPH_MAGIC: u64 = 0x00c3_6400;
@@ -36,7 +36,7 @@ const OTHER_REMEDY: &str = "use a cluster file system such as CephFS, or mount t
 
 /// The kinds of file systems that the node treats differently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Profile {
+pub(super) enum FileSystemProfile {
     CephKernel,
     CephFuse,
     Gluster,
@@ -45,31 +45,32 @@ pub(super) enum Profile {
     Other,
 }
 
-impl Profile {
+impl FileSystemProfile {
     /// The profile of the file system that contains `object`. `mount_type` returns its type in the mount table; only
     /// that distinguishes FUSE file systems.
     pub(super) fn detect(
         object: BorrowedFd<'_>,
         mount_type: impl FnOnce() -> Result<Option<String>, Errno>,
-    ) -> Result<Profile, Errno> {
+    ) -> Result<FileSystemProfile, Errno> {
         Ok(match rustix::fs::fstatfs(object)?.f_type as u64 {
-            CEPH_MAGIC => Profile::CephKernel,
-            NFS_MAGIC => Profile::Nfs,
-            FUSE_MAGIC => mount_type()?.map_or(Profile::Other, |name| Profile::of_fuse(&name)),
-            _ => Profile::Other,
+            CEPH_MAGIC => FileSystemProfile::CephKernel,
+            NFS_MAGIC => FileSystemProfile::Nfs,
+            FUSE_MAGIC => mount_type()?
+                .map_or(FileSystemProfile::Other, |name| FileSystemProfile::from_fuse_type(&name)),
+            _ => FileSystemProfile::Other,
         })
     }
 
-    fn of_fuse(mount_type: &str) -> Profile {
+    fn from_fuse_type(mount_type: &str) -> FileSystemProfile {
         match mount_type {
-            "fuse.ceph-fuse" | "fuse.ceph" => Profile::CephFuse,
-            "fuse.glusterfs" => Profile::Gluster,
-            _ => Profile::Other,
+            "fuse.ceph-fuse" | "fuse.ceph" => FileSystemProfile::CephFuse,
+            "fuse.glusterfs" => FileSystemProfile::Gluster,
+            _ => FileSystemProfile::Other,
         }
     }
 
     pub(super) fn is_cephfs(self) -> bool {
-        matches!(self, Profile::CephKernel | Profile::CephFuse)
+        matches!(self, FileSystemProfile::CephKernel | FileSystemProfile::CephFuse)
     }
 
     /// Makes reads through a regular file that was just opened return what other hosts have written.
@@ -78,13 +79,13 @@ impl Profile {
     /// options, but not after a direct access. ceph-fuse invalidates the page cache only after the other host's write
     /// has returned. Both take direct accesses of any offset and length.
     pub(super) fn avoid_stale_data(self, file: BorrowedFd<'_>) -> Result<(), Errno> {
-        if !matches!(self, Profile::Nfs | Profile::CephFuse) {
+        if !matches!(self, FileSystemProfile::Nfs | FileSystemProfile::CephFuse) {
             return Ok(());
         }
         // Set after the open, the flag does not reach ceph-fuse, which keeps using its own, coherent cache.
         let flags = rustix::fs::fcntl_getfl(file)?;
         rustix::fs::fcntl_setfl(file, flags | OFlags::DIRECT)?;
-        if self == Profile::Nfs && flags.contains(OFlags::RDWR) {
+        if self == FileSystemProfile::Nfs && flags.contains(OFlags::RDWR) {
             retry(|| rustix::io::pread(file, &mut [0u8], 0))?;
         }
         Ok(())
@@ -95,9 +96,9 @@ impl Profile {
     pub(super) fn clamp_time(self, time: FileTime) -> FileTime {
         let (seconds, _) = time.to_unix();
         let range = match self {
-            Profile::CephKernel | Profile::CephFuse => CEPH_SECONDS,
-            Profile::Gluster => gluster::SECONDS,
-            Profile::Nfs | Profile::Other => return time,
+            FileSystemProfile::CephKernel | FileSystemProfile::CephFuse => CEPH_SECONDS,
+            FileSystemProfile::Gluster => gluster::TIME_RANGE_SECONDS,
+            FileSystemProfile::Nfs | FileSystemProfile::Other => return time,
         };
         match range.contains(&seconds) {
             true => time,
@@ -107,7 +108,7 @@ impl Profile {
 
     /// See [`Vfs::has_silly_rename`](crate::Vfs::has_silly_rename).
     pub(super) fn has_silly_rename(self) -> bool {
-        self == Profile::Nfs
+        self == FileSystemProfile::Nfs
     }
 
     /// True for the name under which NFS keeps a deleted file until this host has closed it: ".nfs", the file id and a
@@ -116,32 +117,34 @@ impl Profile {
         let is_number = |digits: &str| {
             digits.len() == 24 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
         };
-        self == Profile::Nfs && name.strip_prefix(".nfs").is_some_and(is_number)
+        self == FileSystemProfile::Nfs && name.strip_prefix(".nfs").is_some_and(is_number)
     }
 
     /// True if `fallocate` with `FALLOC_FL_ZERO_RANGE` succeeds without changing the data.
     pub(super) fn ignores_zero_range(self) -> bool {
-        self == Profile::Gluster
+        self == FileSystemProfile::Gluster
     }
 
     /// True if `st_blocks` includes space that was allocated beyond the end of a file.
     pub(super) fn counts_preallocation(self) -> bool {
-        self == Profile::Other
+        self == FileSystemProfile::Other
     }
 
     /// Compares a mount with what it needs. May wait for the storage.
-    pub(super) fn inspect(self, mount: Option<&Mount>) -> MountReport {
+    pub(super) fn inspect(self, mount: Option<&MountInfo>) -> MountReport {
         let (problems, remedy) = match self {
-            Profile::CephKernel | Profile::CephFuse => (None, CEPH_REMEDY.to_owned()),
-            Profile::Gluster => (mount.map(gluster::problems), gluster::remedy(mount)),
-            Profile::Nfs => (mount.map(nfs_problems), NFS_REMEDY.to_owned()),
-            Profile::Other => (None, OTHER_REMEDY.to_owned()),
+            FileSystemProfile::CephKernel | FileSystemProfile::CephFuse => {
+                (None, CEPH_REMEDY.to_owned())
+            }
+            FileSystemProfile::Gluster => (mount.map(gluster::problems), gluster::remedy(mount)),
+            FileSystemProfile::Nfs => (mount.map(nfs_problems), NFS_REMEDY.to_owned()),
+            FileSystemProfile::Other => (None, OTHER_REMEDY.to_owned()),
         };
         MountReport { problems: problems.unwrap_or_default(), remedy }
     }
 }
 
-fn nfs_problems(mount: &Mount) -> Vec<String> {
+fn nfs_problems(mount: &MountInfo) -> Vec<String> {
     let mut problems = Vec::new();
     if !mount.has_option("lookupcache=none") {
         problems.push("lookupcache is not none".to_owned());

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Shorter reads get new memory.
-const SHORTEST: usize = 64 << 10;
+const POOLED_LEN_MIN: usize = 64 << 10;
 /// How much memory is kept while nothing uses it.
-const KEPT_MAX: usize = 32 << 20;
+const POOLED_BYTES_MAX: usize = 32 << 20;
 
-static FREE: Mutex<Free> = Mutex::new(Free { buffers: Vec::new(), bytes: 0 });
+static BUFFER_POOL: Mutex<BufferPool> = Mutex::new(BufferPool { buffers: Vec::new(), bytes: 0 });
 
-struct Free {
+struct BufferPool {
     buffers: Vec<Vec<u8>>,
     /// Size of all buffers.
     bytes: usize,
@@ -28,27 +28,27 @@ pub(super) struct ReadBuffer {
 impl ReadBuffer {
     /// A buffer of `len` bytes, whose content is unknown.
     pub(super) fn new(len: usize) -> ReadBuffer {
-        if len < SHORTEST {
+        if len < POOLED_LEN_MIN {
             return ReadBuffer { memory: vec![0; len], len };
         }
         let size = len.next_power_of_two();
-        let mut free = FREE.lock();
-        let kept = free.buffers.iter().rposition(|buffer| buffer.len() == size);
-        let kept = kept.map(|at| free.buffers.swap_remove(at));
-        free.bytes -= kept.as_ref().map_or(0, Vec::len);
-        drop(free);
-        ReadBuffer { memory: kept.unwrap_or_else(|| vec![0; size]), len }
+        let mut pool = BUFFER_POOL.lock();
+        let reused = pool.buffers.iter().rposition(|buffer| buffer.len() == size);
+        let reused = reused.map(|at| pool.buffers.swap_remove(at));
+        pool.bytes -= reused.as_ref().map_or(0, Vec::len);
+        drop(pool);
+        ReadBuffer { memory: reused.unwrap_or_else(|| vec![0; size]), len }
     }
 
     /// The memory to read into.
-    pub(super) fn space(&mut self) -> &mut [u8] {
+    pub(super) fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.memory[..self.len]
     }
 
     /// The first `filled` bytes. The memory is used again when nothing refers to them any more.
     pub(super) fn into_bytes(mut self, filled: usize) -> Bytes {
         self.len = filled;
-        if self.memory.len() >= SHORTEST {
+        if self.memory.len() >= POOLED_LEN_MIN {
             return Bytes::from_owner(self);
         }
         let mut memory = std::mem::take(&mut self.memory);
@@ -66,13 +66,13 @@ impl AsRef<[u8]> for ReadBuffer {
 impl Drop for ReadBuffer {
     fn drop(&mut self) {
         let size = self.memory.len();
-        if size < SHORTEST {
+        if size < POOLED_LEN_MIN {
             return;
         }
-        let mut free = FREE.lock();
-        if free.bytes + size <= KEPT_MAX {
-            free.bytes += size;
-            free.buffers.push(std::mem::take(&mut self.memory));
+        let mut pool = BUFFER_POOL.lock();
+        if pool.bytes + size <= POOLED_BYTES_MAX {
+            pool.bytes += size;
+            pool.buffers.push(std::mem::take(&mut self.memory));
         }
     }
 }
@@ -83,15 +83,15 @@ mod tests {
 
     #[test]
     fn a_reused_buffer_shows_nothing_of_earlier_reads() {
-        for len in [10, SHORTEST, SHORTEST + 1, 3 * SHORTEST] {
+        for len in [10, POOLED_LEN_MIN, POOLED_LEN_MIN + 1, 3 * POOLED_LEN_MIN] {
             let mut first = ReadBuffer::new(len);
-            assert_eq!(first.space().len(), len);
-            first.space().fill(1);
+            assert_eq!(first.as_mut_slice().len(), len);
+            first.as_mut_slice().fill(1);
             assert_eq!(first.into_bytes(len), vec![1; len]);
             let mut second = ReadBuffer::new(len);
-            second.space()[..5].fill(2);
+            second.as_mut_slice()[..5].fill(2);
             assert_eq!(second.into_bytes(5), vec![2; 5]);
         }
-        assert!(FREE.lock().bytes <= KEPT_MAX);
+        assert!(BUFFER_POOL.lock().bytes <= POOLED_BYTES_MAX);
     }
 }

@@ -8,37 +8,40 @@ use std::os::fd::AsFd;
 use rustix::fs::{Access, AtFlags, Mode, OFlags, Statx, StatxAttributes};
 use rustix::io::Errno;
 
-use super::errno::on;
-use super::names::OwnedNamed;
-use super::target::Target;
-use super::volume::{Volume, beneath};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::names::OwnedEntryRef;
+use super::volume::{VolumeState, open_beneath};
 use crate::{VfsError, VfsResult, is_stream};
 
 /// Mode bit of directories in which only the owners of a file and of the directory may remove the file.
 const STICKY: u16 = 0o1000;
 
-impl Volume {
+impl VolumeState {
     /// Fails if the removal of the name would fail. Streams are not checked, because removing one
     /// only changes attributes.
-    pub(super) fn may_remove(&self, what: &OwnedNamed) -> VfsResult<()> {
-        const FAILED: &str = "check whether a name may be removed";
-        if is_stream(&what.name) {
+    pub(super) fn check_removable(&self, entry: &OwnedEntryRef) -> VfsResult<()> {
+        const OPERATION: &str = "check whether a name may be removed";
+        if is_stream(&entry.name) {
             return Ok(());
         }
-        let (dir, above) = self.open_dir_with_stat(&what.dir)?;
+        let (dir, dir_stat) = self.open_dir_with_stat(&entry.dir)?;
         rustix::fs::accessat(&dir, ".", Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS)
-            .map_err(on(FAILED))?;
+            .map_err(os_error(OPERATION))?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW;
-        let file = match beneath(dir.as_fd(), &what.name, flags, Mode::empty()) {
+        let file = match open_beneath(dir.as_fd(), &entry.name, flags, Mode::empty()) {
             // The removal itself handles a missing name.
             Err(Errno::NOENT) => return Ok(()),
-            found => found.map_err(on(FAILED))?,
+            found => found.map_err(os_error(OPERATION))?,
         };
-        let file = Target::Handle(file.as_fd()).statx().map_err(on(FAILED))?;
+        let file = FsObject::Handle(file.as_fd()).statx().map_err(os_error(OPERATION))?;
         let user = rustix::process::geteuid();
-        let is_sticky = above.stx_mode & STICKY != 0 && !user.is_root();
-        let is_owner = [above.stx_uid, file.stx_uid].contains(&user.as_raw());
-        if is_fixed(&above) || is_fixed(&file) || is_sticky && !is_owner {
+        let is_sticky = dir_stat.stx_mode & STICKY != 0 && !user.is_root();
+        let is_owner = [dir_stat.stx_uid, file.stx_uid].contains(&user.as_raw());
+        if is_immutable_or_append_only(&dir_stat)
+            || is_immutable_or_append_only(&file)
+            || is_sticky && !is_owner
+        {
             return Err(VfsError::AccessDenied);
         }
         Ok(())
@@ -46,7 +49,7 @@ impl Volume {
 }
 
 /// True if not even root may remove the object or its entries (`chattr +i`, `chattr +a`).
-fn is_fixed(statx: &Statx) -> bool {
+fn is_immutable_or_append_only(statx: &Statx) -> bool {
     statx.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
 }
 
@@ -57,28 +60,28 @@ mod tests {
 
     use holdfast_proto::types::VolumeId;
 
-    use super::super::tests::Scratch;
-    use super::super::volume::View;
+    use super::super::tests::ScratchDirectory;
+    use super::super::volume::VolumeView;
     use super::*;
     use crate::VolumePath;
 
     #[test]
     fn a_directory_that_cannot_be_written_keeps_its_names() {
-        let scratch = Scratch::new();
-        let view = View::Now { snapshots: None };
-        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        let scratch = ScratchDirectory::new();
+        let view = VolumeView::Current { snapshots: None };
+        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
         fs::create_dir(scratch.path().join("d")).unwrap();
         fs::write(scratch.path().join("d/f"), "").unwrap();
         let dir = volume.share_root(&VolumePath::parse("d").unwrap()).unwrap();
         let key = volume.lookup(&dir, "f").unwrap().unwrap().stat.key;
-        let what = OwnedNamed { dir, name: "f".to_owned(), key };
-        assert_eq!(volume.may_remove(&what), Ok(()));
+        let entry = OwnedEntryRef { dir, name: "f".to_owned(), key };
+        assert_eq!(volume.check_removable(&entry), Ok(()));
         fs::set_permissions(scratch.path().join("d"), fs::Permissions::from_mode(0o500)).unwrap();
         let expected = match rustix::process::geteuid().is_root() {
             true => Ok(()),
             false => Err(VfsError::AccessDenied),
         };
-        assert_eq!(volume.may_remove(&what), expected);
+        assert_eq!(volume.check_removable(&entry), expected);
         fs::set_permissions(scratch.path().join("d"), fs::Permissions::from_mode(0o700)).unwrap();
     }
 }

@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
 
-use super::errno::on;
+use super::errno::os_error;
 use super::volume::retry;
 use crate::{VfsError, VfsResult};
 
@@ -35,7 +35,7 @@ fn allocate(fd: BorrowedFd<'_>, range: Range<u64>, modes: &[FallocateFlags]) -> 
     for mode in modes {
         match retry(|| rustix::fs::fallocate(fd, *mode, range.start, range.end - range.start)) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
-            result => return result.map_err(on("allocate space")),
+            result => return result.map_err(os_error("allocate space")),
         }
     }
     Ok(())
@@ -45,8 +45,8 @@ fn allocate(fd: BorrowedFd<'_>, range: Range<u64>, modes: &[FallocateFlags]) -> 
 /// the disk full for everybody. That cannot be undone safely, because another open may have written
 /// there meanwhile.
 fn check_free_space(fd: BorrowedFd<'_>, range: &Range<u64>) -> VfsResult<()> {
-    let space = rustix::fs::fstatvfs(fd).map_err(on("read the free space"))?;
-    let blocks = rustix::fs::fstat(fd).map_err(on("stat"))?.st_blocks as u64;
+    let space = rustix::fs::fstatvfs(fd).map_err(os_error("read the free space"))?;
+    let blocks = rustix::fs::fstat(fd).map_err(os_error("stat"))?.st_blocks as u64;
     let needed = range.end.saturating_sub(range.start.max(blocks.saturating_mul(STAT_BLOCK)));
     let reports_space = space.f_blocks > 0;
     if !reports_space || needed <= space.f_bavail.saturating_mul(space.f_frsize) {

@@ -7,49 +7,51 @@ use bytes::Bytes;
 use rustix::fs::{Statx, XattrFlags};
 use rustix::io::Errno;
 
-use super::errno::on;
-use super::metadata::too_much;
-use super::posix_acl::{ACCESS, samba_hash, unix_rights};
-use super::target::Target;
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::metadata::attribute_error;
+use super::posix_acl::{ACCESS_ACL_ATTRIBUTE, samba_hash, unix_rights};
 use crate::VfsResult;
-use crate::unix_rights::{Account, UnixRights};
+use crate::unix_rights::{UnixAccount, UnixRights};
 
 /// Samba's attribute. Any process may read it; writing it requires CAP_SYS_ADMIN.
-const SAMBA: &str = "security.NTACL";
+const SAMBA_ATTRIBUTE: &str = "security.NTACL";
 /// Holdfast's attribute, self-relative. It exists only if Samba's could not be written, and takes
 /// precedence over that.
-const OWN: &str = "user.holdfast.sd";
+const HOLDFAST_ATTRIBUTE: &str = "user.holdfast.sd";
 
 /// Header that Samba puts before the descriptor: version 1, twice, and a mark of NDR.
 ///
 /// Version 4 adds a hash of the file's owner, mode and POSIX ACL. The descriptor becomes invalid when they
 /// change. The hash in version 3 covers a descriptor that only Samba can compute, so version 3 is always valid.
-const HEAD: [u8; 8] = [1, 0, 1, 0, 0, 0, 2, 0];
+const SAMBA_HEADER: [u8; 8] = [1, 0, 1, 0, 0, 0, 2, 0];
 /// Offset of the type of the hashes in version 4, and the type of SHA-256.
-const HASH_KIND: usize = 12;
+const HASH_TYPE_OFFSET: usize = 12;
 const SHA_256: u16 = 1;
 /// Offset of the text in version 4 that names the input of the second hash, and the text for owner,
 /// mode and POSIX ACL.
-const HASHED_TEXT: usize = 78;
-const POSIX_ACL: &[u8] = b"posix_acl\0";
+const HASH_DESCRIPTION_OFFSET: usize = 78;
+const POSIX_ACL_DESCRIPTION: &[u8] = b"posix_acl\0";
 /// Positions of the offsets in the header of a descriptor ([MS-DTYP] 2.4.6): owner, group, SACL, DACL.
-const OFFSETS: [usize; 4] = [4, 8, 12, 16];
+const OFFSET_FIELD_POSITIONS: [usize; 4] = [4, 8, 12, 16];
 
 /// Owner, mode and POSIX ACL, unless a valid descriptor is stored with the object.
-pub(super) fn unix_rights_in_force(target: &Target<'_>) -> VfsResult<Option<UnixRights>> {
-    let statx = target.statx().map_err(on("statx"))?;
+pub(super) fn effective_unix_rights(target: &FsObject<'_>) -> VfsResult<Option<UnixRights>> {
+    let statx = target.statx().map_err(os_error("statx"))?;
     match stored(target, &statx)? {
-        Stored::Valid(_) => Ok(None),
-        Stored::Nothing | Stored::Outdated => unix_rights(target, &statx).map(Some),
+        StoredDescriptor::Valid(_) => Ok(None),
+        StoredDescriptor::Absent | StoredDescriptor::Outdated => {
+            unix_rights(target, &statx).map(Some)
+        }
     }
 }
 
 /// The security of a file or directory. A symbolic link has none.
 #[derive(Clone, Debug)]
-pub(super) struct Security {
+pub(super) struct ObjectSecurity {
     /// The descriptor that follows from owner, mode and POSIX ACL, if these keep some users from passing through. A
     /// directory with a stored descriptor lets everybody pass, as on Windows.
-    pub limit: Option<Bytes>,
+    pub traverse_descriptor: Option<Bytes>,
     /// The security descriptor that applies: the one that is stored with the object, or the one that follows from its
     /// owner, mode and POSIX ACL.
     pub descriptor: Bytes,
@@ -57,135 +59,147 @@ pub(super) struct Security {
     pub is_stored: bool,
 }
 
-impl Security {
+impl ObjectSecurity {
     /// Reads the security of the object whose stat data is `statx`.
-    pub(super) fn of(target: &Target<'_>, statx: &Statx) -> VfsResult<Security> {
+    pub(super) fn read(target: &FsObject<'_>, statx: &Statx) -> VfsResult<ObjectSecurity> {
         let stored = stored(target, statx)?;
-        if let Stored::Valid(descriptor) = stored {
-            return Ok(Security { limit: None, descriptor, is_stored: true });
+        if let StoredDescriptor::Valid(descriptor) = stored {
+            return Ok(ObjectSecurity { traverse_descriptor: None, descriptor, is_stored: true });
         }
         let rights = unix_rights(target, statx)?;
-        let descriptor = rights.descriptor(own_account());
-        let limit = (!rights.lets_everybody_pass()).then(|| descriptor.clone());
-        Ok(Security { limit, descriptor, is_stored: stored == Stored::Outdated })
+        let descriptor = rights.descriptor(server_account());
+        let traverse_descriptor = (!rights.is_traversable_by_all()).then(|| descriptor.clone());
+        Ok(ObjectSecurity {
+            traverse_descriptor,
+            descriptor,
+            is_stored: stored == StoredDescriptor::Outdated,
+        })
     }
 }
 
 /// True if the mode lets every user read a directory and pass through it, and no POSIX ACL restricts that. The directory
-/// then has no [`Security::limit`], whatever descriptor is stored with it. This takes one call instead of up to four.
-pub(super) fn is_open_to_everybody(dir: &Target<'_>, statx: &Statx) -> VfsResult<bool> {
+/// then has no [`ObjectSecurity::traverse_descriptor`], whatever descriptor is stored with it. This takes one call instead of up to four.
+pub(super) fn is_open_to_everybody(dir: &FsObject<'_>, statx: &Statx) -> VfsResult<bool> {
     const READ_AND_SEARCH: u16 = 0o555;
     Ok(statx.stx_mode & READ_AND_SEARCH == READ_AND_SEARCH
-        && dir.attribute(ACCESS).map_err(on("read a POSIX ACL"))?.is_none())
+        && dir.attribute(ACCESS_ACL_ATTRIBUTE).map_err(os_error("read a POSIX ACL"))?.is_none())
 }
 
 /// The descriptor that is stored with an object.
 #[derive(PartialEq, Eq)]
-enum Stored {
-    Nothing,
+enum StoredDescriptor {
+    Absent,
     /// A later `chmod`, `chown` or `setfacl` made it invalid.
     Outdated,
     Valid(Bytes),
 }
 
-fn stored(target: &Target<'_>, statx: &Statx) -> VfsResult<Stored> {
-    let read = |name| target.attribute(name).map_err(on("read a security descriptor"));
-    if let Some(own) = read(OWN)? {
-        return Ok(Stored::Valid(own.into()));
+fn stored(target: &FsObject<'_>, statx: &Statx) -> VfsResult<StoredDescriptor> {
+    let read = |name| target.attribute(name).map_err(os_error("read a security descriptor"));
+    if let Some(own) = read(HOLDFAST_ATTRIBUTE)? {
+        return Ok(StoredDescriptor::Valid(own.into()));
     }
-    let Some(kept) = read(SAMBA)? else { return Ok(Stored::Nothing) };
-    if let Some(hash) = hash_of_rights(&kept)
+    let Some(value) = read(SAMBA_ATTRIBUTE)? else { return Ok(StoredDescriptor::Absent) };
+    if let Some(hash) = hash_of_rights(&value)
         && *hash != samba_hash(&unix_rights(target, statx)?)
     {
-        return Ok(Stored::Outdated);
+        return Ok(StoredDescriptor::Outdated);
     }
     // An unknown format must not count as no descriptor. It is returned unchanged, and decoding it fails.
-    Ok(Stored::Valid(from_samba(&kept).unwrap_or(kept).into()))
+    Ok(StoredDescriptor::Valid(from_samba(&value).unwrap_or(value).into()))
 }
 
 /// The user and group under which this process runs.
-fn own_account() -> Account {
-    Account {
+fn server_account() -> UnixAccount {
+    UnixAccount {
         user: rustix::process::geteuid().as_raw(),
         group: rustix::process::getegid().as_raw(),
     }
 }
 
 /// Replaces the security descriptor.
-pub(super) fn keep_security(target: &Target<'_>, descriptor: &Bytes) -> VfsResult<()> {
-    match store_security(target, descriptor)? {
-        SAMBA if target.has_attribute(OWN) => {
-            target.remove_attribute(OWN).map_err(on("remove an attribute"))
+pub(super) fn replace_descriptor(target: &FsObject<'_>, descriptor: &Bytes) -> VfsResult<()> {
+    match store_descriptor(target, descriptor)? {
+        SAMBA_ATTRIBUTE if target.has_attribute(HOLDFAST_ATTRIBUTE) => {
+            target.remove_attribute(HOLDFAST_ATTRIBUTE).map_err(os_error("remove an attribute"))
         }
         _ => Ok(()),
     }
 }
 
 /// Stores the security descriptor of an object that has none. Returns the name of the attribute.
-pub(super) fn store_security(target: &Target<'_>, descriptor: &Bytes) -> VfsResult<&'static str> {
-    let failed = too_much("store a security descriptor");
-    match target.set_attribute(SAMBA, &to_samba(descriptor), XattrFlags::empty()) {
-        Ok(()) => Ok(SAMBA),
+pub(super) fn store_descriptor(
+    target: &FsObject<'_>,
+    descriptor: &Bytes,
+) -> VfsResult<&'static str> {
+    let failed = attribute_error("store a security descriptor");
+    match target.set_attribute(SAMBA_ATTRIBUTE, &to_samba(descriptor), XattrFlags::empty()) {
+        Ok(()) => Ok(SAMBA_ATTRIBUTE),
         Err(Errno::PERM | Errno::ACCESS | Errno::OPNOTSUPP) => {
-            let stored = target.set_attribute(OWN, descriptor, XattrFlags::empty());
-            stored.map(|()| OWN).map_err(failed)
+            let stored = target.set_attribute(HOLDFAST_ATTRIBUTE, descriptor, XattrFlags::empty());
+            stored.map(|()| HOLDFAST_ATTRIBUTE).map_err(failed)
         }
         Err(errno) => Err(failed(errno)),
     }
 }
 
 /// True if a security descriptor is stored with the object.
-pub(super) fn has_security(target: &Target<'_>) -> bool {
-    target.has_attribute(SAMBA) || target.has_attribute(OWN)
+pub(super) fn has_stored_descriptor(target: &FsObject<'_>) -> bool {
+    target.has_attribute(SAMBA_ATTRIBUTE) || target.has_attribute(HOLDFAST_ATTRIBUTE)
 }
 
 /// Converts a descriptor to Samba's format, in which offsets count from the beginning of the attribute.
 fn to_samba(descriptor: &[u8]) -> Vec<u8> {
-    let mut kept = [&HEAD, descriptor].concat();
-    shift(&mut kept[HEAD.len()..], |offset| offset.checked_add(HEAD.len() as u32));
-    kept
+    let mut value = [&SAMBA_HEADER, descriptor].concat();
+    adjust_offsets(&mut value[SAMBA_HEADER.len()..], |offset| {
+        offset.checked_add(SAMBA_HEADER.len() as u32)
+    });
+    value
 }
 
 /// Extracts the descriptor from Samba's format. `None` if the version is unknown.
-fn from_samba(kept: &[u8]) -> Option<Vec<u8>> {
-    let version = kept.first_chunk().map(|bytes| u16::from_le_bytes(*bytes))?;
+fn from_samba(value: &[u8]) -> Option<Vec<u8>> {
+    let version = value.first_chunk().map(|bytes| u16::from_le_bytes(*bytes))?;
     let at = match version {
-        1 => HEAD.len(),
+        1 => SAMBA_HEADER.len(),
         // Version 2 has a hash of 16 bytes. Version 3 has the type of the hash, and 64 bytes for it.
         2 => 28,
         3 => 80,
         // Version 4 adds a text, a time and another hash to version 3.
         4 => {
-            let text = HASHED_TEXT;
-            let end = text + kept.get(text..)?.iter().position(|byte| *byte == 0)? + 1;
+            let text = HASH_DESCRIPTION_OFFSET;
+            let end = text + value.get(text..)?.iter().position(|byte| *byte == 0)? + 1;
             (end.next_multiple_of(8) + 8 + 64).next_multiple_of(4)
         }
         _ => return None,
     };
-    let mut descriptor = kept.get(at..)?.to_vec();
-    shift(&mut descriptor, |offset| offset.checked_sub(at as u32));
+    let mut descriptor = value.get(at..)?.to_vec();
+    adjust_offsets(&mut descriptor, |offset| offset.checked_sub(at as u32));
     Some(descriptor)
 }
 
 /// The hash of owner, mode and POSIX ACL at the time when Samba wrote the descriptor, if there is one.
-fn hash_of_rights(kept: &[u8]) -> Option<&[u8; 32]> {
-    let word = |at: usize| kept.get(at..)?.first_chunk().map(|bytes| u16::from_le_bytes(*bytes));
-    let is_hashed = word(0)? == 4 && word(HASH_KIND)? == SHA_256;
-    let text = kept.get(HASHED_TEXT..)?.strip_prefix(POSIX_ACL).filter(|_| is_hashed)?;
-    let at = (kept.len() - text.len()).next_multiple_of(8) + size_of::<u64>();
-    kept.get(at..)?.first_chunk()
+fn hash_of_rights(value: &[u8]) -> Option<&[u8; 32]> {
+    let word = |at: usize| value.get(at..)?.first_chunk().map(|bytes| u16::from_le_bytes(*bytes));
+    let is_hashed = word(0)? == 4 && word(HASH_TYPE_OFFSET)? == SHA_256;
+    let text = value
+        .get(HASH_DESCRIPTION_OFFSET..)?
+        .strip_prefix(POSIX_ACL_DESCRIPTION)
+        .filter(|_| is_hashed)?;
+    let at = (value.len() - text.len()).next_multiple_of(8) + size_of::<u64>();
+    value.get(at..)?.first_chunk()
 }
 
 /// Changes all offsets that are not 0. If the result is no valid offset, it becomes `u32::MAX`, so
 /// that decoding fails.
-fn shift(descriptor: &mut [u8], to: impl Fn(u32) -> Option<u32>) {
-    for at in OFFSETS {
+fn adjust_offsets(descriptor: &mut [u8], adjust: impl Fn(u32) -> Option<u32>) {
+    for at in OFFSET_FIELD_POSITIONS {
         let Some(field) = descriptor.get_mut(at..).and_then(|rest| rest.first_chunk_mut()) else {
             return;
         };
         let offset = u32::from_le_bytes(*field);
         if offset != 0 {
-            *field = to(offset).unwrap_or(u32::MAX).to_le_bytes();
+            *field = adjust(offset).unwrap_or(u32::MAX).to_le_bytes();
         }
     }
 }
@@ -200,7 +214,7 @@ mod tests {
     use holdfast_proto::types::security_descriptor::SecurityDescriptor;
     use holdfast_proto::wire::Writer;
 
-    use super::super::tests::Scratch;
+    use super::super::tests::ScratchDirectory;
     use super::*;
 
     fn of(last: u32) -> Bytes {
@@ -211,38 +225,38 @@ mod tests {
         writer.into_bytes()
     }
 
-    fn security(target: &Target<'_>) -> Bytes {
-        Security::of(target, &target.statx().unwrap()).unwrap().descriptor
+    fn security(target: &FsObject<'_>) -> Bytes {
+        ObjectSecurity::read(target, &target.statx().unwrap()).unwrap().descriptor
     }
 
     #[test]
     fn security_descriptors_of_all_samba_versions_are_read() {
         let descriptor = of(1000);
-        let kept = to_samba(&descriptor);
-        assert_eq!(from_samba(&kept).as_deref(), Some(&descriptor[..]));
+        let value = to_samba(&descriptor);
+        assert_eq!(from_samba(&value).as_deref(), Some(&descriptor[..]));
         for (version, before) in [(2u16, 28), (3, 80), (4, 78 + 6 + 4 + 8 + 64)] {
-            let mut kept = vec![1; before];
-            kept[..2].copy_from_slice(&version.to_le_bytes());
+            let mut value = vec![1; before];
+            value[..2].copy_from_slice(&version.to_le_bytes());
             if version == 4 {
-                kept[78..84].copy_from_slice(b"posix\0");
+                value[78..84].copy_from_slice(b"posix\0");
             }
             let mut body = descriptor.to_vec();
-            shift(&mut body, |offset| Some(offset + before as u32));
-            kept.extend(body);
-            assert_eq!(from_samba(&kept).as_deref(), Some(&descriptor[..]), "version {version}");
+            adjust_offsets(&mut body, |offset| Some(offset + before as u32));
+            value.extend(body);
+            assert_eq!(from_samba(&value).as_deref(), Some(&descriptor[..]), "version {version}");
         }
     }
 
     #[test]
     fn damaged_samba_descriptors_are_refused_without_a_panic() {
-        let kept = to_samba(&of(1000));
+        let value = to_samba(&of(1000));
         for version in 0..6 {
-            for end in 0..kept.len() {
-                let mut kept = kept[..end].to_vec();
-                if let Some(first) = kept.first_mut() {
+            for end in 0..value.len() {
+                let mut value = value[..end].to_vec();
+                if let Some(first) = value.first_mut() {
                     *first = version;
                 }
-                if let Some(found) = from_samba(&kept) {
+                if let Some(found) = from_samba(&value) {
                     assert!(SecurityDescriptor::decode(&found).is_err(), "{version}, {end}");
                 }
             }
@@ -251,35 +265,36 @@ mod tests {
 
     #[test]
     fn the_last_stored_security_descriptor_counts() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let file = std::fs::File::create_new(scratch.path().join("file")).unwrap();
-        let target = Target::Open(file.as_fd());
-        assert!(!has_security(&target));
+        let target = FsObject::Open(file.as_fd());
+        assert!(!has_stored_descriptor(&target));
         // First as a process stores it that may not write Samba's attribute, and then as this process does.
-        target.set_attribute(OWN, &of(1000), XattrFlags::empty()).unwrap();
+        target.set_attribute(HOLDFAST_ATTRIBUTE, &of(1000), XattrFlags::empty()).unwrap();
         assert_eq!(security(&target), of(1000));
-        keep_security(&target, &of(1001)).unwrap();
+        replace_descriptor(&target, &of(1001)).unwrap();
         assert_eq!(security(&target), of(1001));
-        assert!(has_security(&target));
+        assert!(has_stored_descriptor(&target));
     }
 
     #[test]
     fn a_descriptor_of_sambas_counts_until_the_mode_changes() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let file = std::fs::File::create_new(scratch.path().join("file")).unwrap();
-        let target = Target::Open(file.as_fd());
+        let target = FsObject::Open(file.as_fd());
         let mode = |bits| file.set_permissions(Permissions::from_mode(bits)).unwrap();
         mode(0o640);
         let rights = unix_rights(&target, &target.statx().unwrap()).unwrap();
-        let mut kept = vec![0; 160];
-        kept[..2].copy_from_slice(&4u16.to_le_bytes());
-        kept[HASH_KIND..][..2].copy_from_slice(&SHA_256.to_le_bytes());
-        kept[HASHED_TEXT..][..POSIX_ACL.len()].copy_from_slice(POSIX_ACL);
-        kept[96..128].copy_from_slice(&samba_hash(&rights));
+        let mut value = vec![0; 160];
+        value[..2].copy_from_slice(&4u16.to_le_bytes());
+        value[HASH_TYPE_OFFSET..][..2].copy_from_slice(&SHA_256.to_le_bytes());
+        value[HASH_DESCRIPTION_OFFSET..][..POSIX_ACL_DESCRIPTION.len()]
+            .copy_from_slice(POSIX_ACL_DESCRIPTION);
+        value[96..128].copy_from_slice(&samba_hash(&rights));
         let mut body = of(1000).to_vec();
-        shift(&mut body, |offset| Some(offset + 160));
-        kept.extend(body);
-        if target.set_attribute(SAMBA, &kept, XattrFlags::empty()) == Err(Errno::PERM) {
+        adjust_offsets(&mut body, |offset| Some(offset + 160));
+        value.extend(body);
+        if target.set_attribute(SAMBA_ATTRIBUTE, &value, XattrFlags::empty()) == Err(Errno::PERM) {
             return;
         }
         assert_eq!(security(&target), of(1000));
@@ -288,8 +303,8 @@ mod tests {
         mode(0o640);
         assert_eq!(security(&target), of(1000));
         // Without a hash, the descriptor applies whatever the mode is.
-        kept[HASH_KIND] = 0;
-        target.set_attribute(SAMBA, &kept, XattrFlags::empty()).unwrap();
+        value[HASH_TYPE_OFFSET] = 0;
+        target.set_attribute(SAMBA_ATTRIBUTE, &value, XattrFlags::empty()).unwrap();
         mode(0o600);
         assert_eq!(security(&target), of(1000));
     }
@@ -298,12 +313,12 @@ mod tests {
     fn a_directory_that_is_open_to_everybody_has_no_limit() {
         use super::super::posix_acl::encode;
         use crate::unix_rights::{AclEntry, AclTag};
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let directory = std::fs::File::open(scratch.path()).unwrap();
-        let target = Target::Open(directory.as_fd());
+        let target = FsObject::Open(directory.as_fd());
         let is_open_and_limited = || {
             let statx = target.statx().unwrap();
-            let limit = Security::of(&target, &statx).unwrap().limit;
+            let limit = ObjectSecurity::read(&target, &statx).unwrap().traverse_descriptor;
             (is_open_to_everybody(&target, &statx).unwrap(), limit.is_some())
         };
         for (mode, expected) in
@@ -320,11 +335,11 @@ mod tests {
             (AclTag::Other, 5),
         ];
         let acl = encode(&acl.map(|(tag, permissions)| AclEntry { tag, permissions }));
-        target.set_attribute(ACCESS, &acl, XattrFlags::empty()).unwrap();
+        target.set_attribute(ACCESS_ACL_ATTRIBUTE, &acl, XattrFlags::empty()).unwrap();
         assert_eq!(is_open_and_limited(), (false, true), "one user is kept out");
     }
 
-    fn rights_of(target: &Target<'_>) -> Bytes {
-        unix_rights(target, &target.statx().unwrap()).unwrap().descriptor(own_account())
+    fn rights_of(target: &FsObject<'_>) -> Bytes {
+        unix_rights(target, &target.statx().unwrap()).unwrap().descriptor(server_account())
     }
 }

@@ -10,48 +10,48 @@ use holdfast_proto::types::FileAttributes;
 use rustix::fs::{FallocateFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
-use super::errno::on;
+use super::errno::os_error;
 use super::file_system::profile_of;
+use super::fs_object::FsObject;
 use super::open_fd::reopen;
 use super::reservation::{reserve, reserve_extension};
-use super::target::Target;
-use super::volume::{Volume, dos_attributes, retry};
+use super::volume::{VolumeState, dos_attributes, retry};
 use crate::{FileKind, VfsError, VfsResult, zeros};
 
-fn is_marked(fd: BorrowedFd<'_>) -> VfsResult<bool> {
-    let kept = dos_attributes(&Target::Open(fd))?.attributes.unwrap_or_default();
-    Ok(kept.contains(FileAttributes::SPARSE_FILE))
+fn is_sparse(fd: BorrowedFd<'_>) -> VfsResult<bool> {
+    let stored = dos_attributes(&FsObject::Open(fd))?.attributes.unwrap_or_default();
+    Ok(stored.contains(FileAttributes::SPARSE_FILE))
 }
 
 fn len(fd: BorrowedFd<'_>) -> VfsResult<u64> {
-    Ok(rustix::fs::fstat(fd).map_err(on("stat"))?.st_size as u64)
+    Ok(rustix::fs::fstat(fd).map_err(os_error("stat"))?.st_size as u64)
 }
 
 /// Marks a file as sparse, or fills its holes and removes the mark. A descriptor for reading is
 /// enough, because clients need only the right to set attributes.
-pub(super) fn set(volume: &Volume, fd: BorrowedFd<'_>, sparse: bool) -> VfsResult<()> {
-    if !sparse && is_marked(fd)? {
-        let writable = reopen(fd, FileKind::File, true).map_err(on("open"))?;
+pub(super) fn set_sparse(volume: &VolumeState, fd: BorrowedFd<'_>, sparse: bool) -> VfsResult<()> {
+    if !sparse && is_sparse(fd)? {
+        let writable = reopen(fd, FileKind::File, true).map_err(os_error("open"))?;
         reserve(writable.as_fd(), len(fd)?.max(1))?;
     }
-    volume.mark(&Target::Open(fd), FileAttributes::SPARSE_FILE, sparse)
+    volume.set_attribute_flag(&FsObject::Open(fd), FileAttributes::SPARSE_FILE, sparse)
 }
 
 /// Sets the size of the data in `fd`. Space for added bytes is reserved, unless `owner` is marked as
 /// sparse. That is the same file, or the one of which `fd` holds a stream.
 pub(super) fn resize(fd: BorrowedFd<'_>, owner: BorrowedFd<'_>, new_len: u64) -> VfsResult<()> {
     let added = len(fd)?..new_len;
-    if !added.is_empty() && !is_marked(owner)? {
+    if !added.is_empty() && !is_sparse(owner)? {
         reserve_extension(fd, added)?;
     }
-    retry(|| rustix::fs::ftruncate(fd, new_len)).map_err(on("truncate"))
+    retry(|| rustix::fs::ftruncate(fd, new_len)).map_err(os_error("truncate"))
 }
 
 /// Fills a range within the file with zeros. A file that is not sparse keeps its space.
 ///
 /// A hole is better than written zeros even then, because a write would extend a file that is truncated meanwhile.
-pub(super) fn zero(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
-    let range = zeros::within(&range, len(fd)?);
+pub(super) fn zero_range(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
+    let range = zeros::clamp_to_len(&range, len(fd)?);
     if range.is_empty() {
         return Ok(());
     }
@@ -59,16 +59,16 @@ pub(super) fn zero(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
         let mode = mode | FallocateFlags::KEEP_SIZE;
         match retry(|| rustix::fs::fallocate(fd, mode, range.start, range.end - range.start)) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(VfsError::NotSupported),
-            done => done.map_err(on("zero")),
+            result => result.map_err(os_error("zero")),
         }
     };
-    if is_marked(fd)? {
+    if is_sparse(fd)? {
         return fallocate(FallocateFlags::PUNCH_HOLE);
     }
     if can_zero_range(fd)? {
         match fallocate(FallocateFlags::ZERO_RANGE) {
             Err(VfsError::NotSupported) => {}
-            done => return done,
+            result => return result,
         }
     }
     fallocate(FallocateFlags::PUNCH_HOLE)?;
@@ -79,47 +79,47 @@ pub(super) fn zero(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
 }
 
 fn can_zero_range(fd: BorrowedFd<'_>) -> VfsResult<bool> {
-    let statx = Target::Open(fd).statx().map_err(on("statx"))?;
-    Ok(!profile_of(fd, &statx).map_err(on("statfs"))?.ignores_zero_range())
+    let statx = FsObject::Open(fd).statx().map_err(os_error("statx"))?;
+    Ok(!profile_of(fd, &statx).map_err(os_error("statfs"))?.ignores_zero_range())
 }
 
 /// The parts of a sparse file that have space allocated, up to its end. Other files have space allocated everywhere.
-pub(super) fn allocated(
+pub(super) fn allocated_ranges(
     fd: BorrowedFd<'_>,
     range: Range<u64>,
     limit: usize,
 ) -> VfsResult<Vec<Range<u64>>> {
-    let mut left = zeros::within(&range, len(fd)?);
-    if left.is_empty() || !is_marked(fd)? {
-        return Ok(if left.is_empty() { Vec::new() } else { vec![left] });
+    let mut remaining = zeros::clamp_to_len(&range, len(fd)?);
+    if remaining.is_empty() || !is_sparse(fd)? {
+        return Ok(if remaining.is_empty() { Vec::new() } else { vec![remaining] });
     }
     let mut found = Vec::new();
-    while !left.is_empty() && found.len() < limit {
-        let start = match rustix::fs::seek(fd, SeekFrom::Data(left.start)) {
-            Ok(start) if start < left.end => start,
+    while !remaining.is_empty() && found.len() < limit {
+        let start = match rustix::fs::seek(fd, SeekFrom::Data(remaining.start)) {
+            Ok(start) if start < remaining.end => start,
             // Nothing but a hole up to the end.
             Ok(_) | Err(Errno::NXIO) => break,
-            Err(errno) => return Err(on("find data")(errno)),
+            Err(errno) => return Err(os_error("find data")(errno)),
         };
-        let hole = rustix::fs::seek(fd, SeekFrom::Hole(start)).map_err(on("find a hole"))?;
-        let end = hole.min(left.end);
+        let hole = rustix::fs::seek(fd, SeekFrom::Hole(start)).map_err(os_error("find a hole"))?;
+        let end = hole.min(remaining.end);
         found.push(start..end);
-        left.start = end;
+        remaining.start = end;
     }
     Ok(found)
 }
 
 /// Tests whether files in a directory can share blocks.
-pub(super) fn shares_blocks(dir: BorrowedFd<'_>) -> bool {
-    let nameless = || {
+pub(super) fn supports_block_cloning(dir: BorrowedFd<'_>) -> bool {
+    let create_tmpfile = || {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         rustix::fs::openat(dir, ".", flags, Mode::RUSR | Mode::WUSR)
     };
-    let try_it = || -> Result<(), Errno> {
-        let one = nameless()?;
-        let other = nameless()?;
+    let probe = || -> Result<(), Errno> {
+        let one = create_tmpfile()?;
+        let other = create_tmpfile()?;
         rustix::io::write(&one, &[1; 4096])?;
         rustix::fs::ioctl_ficlone(&other, &one)
     };
-    try_it().is_ok()
+    probe().is_ok()
 }

@@ -10,57 +10,63 @@ use std::os::fd::AsFd;
 use holdfast_proto::types::{FileKey, NodeId};
 use rustix::fs::{Mode, OFlags, XattrFlags};
 
-use super::create::take_away;
-use super::errno::on;
-use super::inherited::{NewObject, Origin, ParentDirectory};
+use super::create::remove_leftover;
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::journal::device_of;
 use super::node_staging::{NodeStaging, remove_staged};
 use super::sync_group::sync_failed;
-use super::target::Target;
-use super::volume::{Volume, beneath, kind_of};
-use super::walk::each_name;
+use super::volume::{VolumeState, kind_of, open_beneath};
+use super::walk::for_each_name;
 use crate::{
-    DirRef, FileKind, FileRef, IntentMark, Marked, NewNode, Staged, VfsError, VfsResult, is_stream,
+    CreateParams, DirRef, FileKind, FileRef, IntentMarker, MarkedObject, StagedObject, VfsError,
+    VfsResult, is_stream,
 };
 
 /// Attribute for the mark: version, the intent, the id of the file.
-const MARK_ATTRIBUTE: &str = "user.holdfast.intent";
-const MARK_VERSION: u8 = 1;
-const MARK_LEN: usize = 33;
+const MARKER_ATTRIBUTE: &str = "user.holdfast.intent";
+const MARKER_VERSION: u8 = 1;
+const MARKER_LEN: usize = 33;
 
-impl Volume {
+impl VolumeState {
     /// Makes a complete, marked object in the staging directory of `node`.
-    pub(super) fn stage(&self, node: NodeId, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
-        let name = staged_name(mark);
-        let (staging, fd) = match self.make_staged(node, &name, new.kind) {
+    pub(super) fn stage(
+        &self,
+        node: NodeId,
+        marker: IntentMarker,
+        new: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let name = staged_name(marker);
+        let (staging, fd) = match self.create_in_staging(node, &name, new.kind) {
             Err(VfsError::AlreadyExists) => {
-                self.discard_staged(node, mark)?;
-                self.make_staged(node, &name, new.kind)?
+                self.discard_staged(node, marker)?;
+                self.create_in_staging(node, &name, new.kind)?
             }
             other => other?,
         };
         let complete = || {
-            let target = Target::Open(fd.as_fd());
-            let statx = target.statx().map_err(on("statx"))?;
+            let target = FsObject::Open(fd.as_fd());
+            let statx = target.statx().map_err(os_error("statx"))?;
             let key = self.key_of_new(&target, &statx)?;
             target
-                .set_attribute(MARK_ATTRIBUTE, &encode_mark(mark, key), XattrFlags::empty())
-                .map_err(on("mark a new file"))?;
-            self.furnish(&fd, &statx, new)?;
-            Ok(Staged { mark, key, kind: new.kind, mode: new.mode, stable: new.stable })
+                .set_attribute(MARKER_ATTRIBUTE, &encode_marker(marker, key), XattrFlags::empty())
+                .map_err(os_error("mark a new file"))?;
+            self.store_initial_metadata(&fd, &statx, new)?;
+            Ok(StagedObject { marker, key, kind: new.kind, mode: new.mode, stable: new.stable })
         };
         let staged = complete();
         if staged.is_err() {
-            take_away(staging.fd(), &name, new.kind);
+            remove_leftover(staging.fd(), &name, new.kind);
         }
         staged
     }
 
     /// Gives an object its name that `node` has staged.
-    pub(super) fn put_in_place(
+    pub(super) fn publish_staged(
         &self,
         node: NodeId,
-        staged: &Staged,
+        staged: &StagedObject,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
@@ -69,7 +75,7 @@ impl Volume {
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let staging = self.staging_of(node)?;
         self.inherit_staged(&staging, staged, parent)?;
-        staging.move_out(&staged_name(staged.mark), staged.kind, parent.fd, name)?;
+        staging.move_out(&staged_name(staged.marker), staged.kind, parent.fd, name)?;
         if !staged.stable {
             staging.flush_journal_later(false);
         }
@@ -81,21 +87,24 @@ impl Volume {
     fn inherit_staged(
         &self,
         staging: &NodeStaging,
-        staged: &Staged,
+        staged: &StagedObject,
         parent: ParentDirectory<'_>,
     ) -> VfsResult<()> {
-        let fd = beneath(staging.fd(), &staged_name(staged.mark), OFlags::RDONLY, Mode::empty())
-            .map_err(on("open a staged file"))?;
-        let target = Target::Open(fd.as_fd());
-        let statx = &target.statx().map_err(on("statx"))?;
+        let fd =
+            open_beneath(staging.fd(), &staged_name(staged.marker), OFlags::RDONLY, Mode::empty())
+                .map_err(os_error("open a staged file"))?;
+        let target = FsObject::Open(fd.as_fd());
+        let statx = &target.statx().map_err(os_error("statx"))?;
         let found = self.key_of(&target, statx)?;
         if found != staged.key {
             return Err(VfsError::Replaced { expected: staged.key, found: Some(found) });
         }
-        let origin = Origin::Staging(staging);
+        let site = CreationSite::Staging(staging);
         let object =
-            NewObject { fd: fd.as_fd(), statx, kind: staged.kind, mode: staged.mode, origin };
-        if object.inherit_from(parent) && staged.stable && self.journaled != Some(device_of(statx))
+            NewObject { fd: fd.as_fd(), statx, kind: staged.kind, mode: staged.mode, site };
+        if object.inherit_from(parent)
+            && staged.stable
+            && self.journaled_device != Some(device_of(statx))
         {
             rustix::fs::fsync(&fd).map_err(sync_failed)?;
         }
@@ -103,49 +112,49 @@ impl Volume {
     }
 
     /// The mark of the object that a name denotes.
-    pub(super) fn find_mark(&self, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
+    pub(super) fn find_marker(&self, dir: &DirRef, name: &str) -> VfsResult<Option<MarkedObject>> {
         if is_stream(name) {
-            return self.find_stream_mark(dir, name);
+            return self.find_stream_marker(dir, name);
         }
         let parent = self.open_dir(dir)?;
         if self.is_hidden(dir.key, name) {
             return Ok(None);
         }
-        let Some((key, kind)) = self.denoted(parent.as_fd(), name)? else { return Ok(None) };
+        let Some((key, kind)) = self.key_and_kind(parent.as_fd(), name)? else { return Ok(None) };
         let Some(kind @ (FileKind::File | FileKind::Directory)) = kind else { return Ok(None) };
-        let mark = self.mark_of(&Target::Child(parent.as_fd(), name), key)?;
-        Ok(mark.map(|mark| Marked { mark, key, kind }))
+        let marker = self.marker_of(&FsObject::Child(parent.as_fd(), name), key)?;
+        Ok(marker.map(|marker| MarkedObject { marker, key, kind }))
     }
 
     /// The mark of the object at a place.
-    pub(super) fn find_mark_by_key(&self, place: &FileRef) -> VfsResult<Option<IntentMark>> {
-        if place.stream().is_some() {
-            return self.stream_mark(place);
+    pub(super) fn find_marker_by_key(&self, location: &FileRef) -> VfsResult<Option<IntentMarker>> {
+        if location.stream().is_some() {
+            return self.stream_marker(location);
         }
-        let (handle, statx) = self.open_handle(place)?;
+        let (handle, statx) = self.open_handle(location)?;
         match kind_of(&statx) {
             Some(FileKind::File | FileKind::Directory) => {}
             _ => return Ok(None),
         }
-        self.mark_of(&Target::Handle(handle.as_fd()), place.key)
+        self.marker_of(&FsObject::Handle(handle.as_fd()), location.key)
     }
 
     /// Removes a mark, if it is the given one.
-    pub(super) fn clear_mark(&self, place: &FileRef, mark: IntentMark) -> VfsResult<()> {
-        if place.stream().is_some() {
-            return self.clear_stream_mark(place, mark);
+    pub(super) fn clear_marker(&self, location: &FileRef, marker: IntentMarker) -> VfsResult<()> {
+        if location.stream().is_some() {
+            return self.clear_stream_marker(location, marker);
         }
-        let (handle, _) = self.open_handle(place)?;
-        let target = Target::Handle(handle.as_fd());
-        if self.mark_of(&target, place.key)? == Some(mark) {
-            target.remove_attribute(MARK_ATTRIBUTE).map_err(on("clear a mark"))?;
+        let (handle, _) = self.open_handle(location)?;
+        let target = FsObject::Handle(handle.as_fd());
+        if self.marker_of(&target, location.key)? == Some(marker) {
+            target.remove_attribute(MARKER_ATTRIBUTE).map_err(os_error("clear a mark"))?;
         }
         Ok(())
     }
 
     /// Removes what an intent has staged. Unless `node` has done that itself, it is taking over from any other node.
-    pub(super) fn discard_staged(&self, node: NodeId, mark: IntentMark) -> VfsResult<()> {
-        let name = staged_name(mark);
+    pub(super) fn discard_staged(&self, node: NodeId, marker: IntentMarker) -> VfsResult<()> {
+        let name = staged_name(marker);
         let own = self.node_stagings.lock().get(&node).cloned();
         if let Some(own) = own
             && remove_staged(own.fd(), &name)?
@@ -156,51 +165,51 @@ impl Volume {
     }
 
     /// The intents that have a staged object.
-    pub(super) fn staged_marks(&self, limit: usize) -> VfsResult<Vec<IntentMark>> {
-        let mut marks = std::collections::BTreeSet::new();
+    pub(super) fn staged_markers(&self, limit: usize) -> VfsResult<Vec<IntentMarker>> {
+        let mut markers = std::collections::BTreeSet::new();
         self.for_each_staging(|directory| {
-            each_name(directory, |name| {
-                let mark = (name.len() == 32).then(|| u128::from_str_radix(name, 16).ok());
-                if let Some(mark) = mark.flatten() {
-                    marks.insert(IntentMark(mark));
-                    if marks.len() > limit {
-                        marks.pop_last();
+            for_each_name(directory, |name| {
+                let marker = (name.len() == 32).then(|| u128::from_str_radix(name, 16).ok());
+                if let Some(marker) = marker.flatten() {
+                    markers.insert(IntentMarker(marker));
+                    if markers.len() > limit {
+                        markers.pop_last();
                     }
                 }
             })
         })?;
-        Ok(marks.into_iter().collect())
+        Ok(markers.into_iter().collect())
     }
 
-    fn mark_of(&self, target: &Target<'_>, key: FileKey) -> VfsResult<Option<IntentMark>> {
-        let value = target.attribute(MARK_ATTRIBUTE).map_err(on("read a mark"))?;
-        Ok(value.and_then(|value| read_mark(&value, key)))
+    fn marker_of(&self, target: &FsObject<'_>, key: FileKey) -> VfsResult<Option<IntentMarker>> {
+        let value = target.attribute(MARKER_ATTRIBUTE).map_err(os_error("read a mark"))?;
+        Ok(value.and_then(|value| decode_marker(&value, key)))
     }
 }
 
-fn staged_name(mark: IntentMark) -> String {
-    format!("{:032x}", mark.0)
+fn staged_name(marker: IntentMarker) -> String {
+    format!("{:032x}", marker.0)
 }
 
 /// Encodes a mark for the object `key`.
-pub(super) fn encode_mark(mark: IntentMark, key: FileKey) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(MARK_LEN);
-    bytes.push(MARK_VERSION);
-    bytes.extend_from_slice(&mark.0.to_le_bytes());
+pub(super) fn encode_marker(marker: IntentMarker, key: FileKey) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(MARKER_LEN);
+    bytes.push(MARKER_VERSION);
+    bytes.extend_from_slice(&marker.0.to_le_bytes());
     bytes.extend_from_slice(&key.file.to_le_bytes());
     bytes
 }
 
 /// Decodes a mark that was found with the object `key`. `None` if the mark is bound to another object.
-pub(super) fn read_mark(value: &[u8], key: FileKey) -> Option<IntentMark> {
-    decode(value).filter(|(_, file)| *file == key.file).map(|(mark, _)| mark)
+pub(super) fn decode_marker(value: &[u8], key: FileKey) -> Option<IntentMarker> {
+    decode(value).filter(|(_, file)| *file == key.file).map(|(marker, _)| marker)
 }
 
-fn decode(bytes: &[u8]) -> Option<(IntentMark, u128)> {
-    let bytes: &[u8; MARK_LEN] = bytes.try_into().ok()?;
-    let half = |at: usize| bytes[at..at + 16].try_into().ok().map(u128::from_le_bytes);
-    (bytes[0] == MARK_VERSION).then_some(())?;
-    Some((IntentMark(half(1)?), half(17)?))
+fn decode(bytes: &[u8]) -> Option<(IntentMarker, u128)> {
+    let bytes: &[u8; MARKER_LEN] = bytes.try_into().ok()?;
+    let u128_at = |at: usize| bytes[at..at + 16].try_into().ok().map(u128::from_le_bytes);
+    (bytes[0] == MARKER_VERSION).then_some(())?;
+    Some((IntentMarker(u128_at(1)?), u128_at(17)?))
 }
 
 #[cfg(test)]
@@ -212,7 +221,7 @@ mod tests {
     #[test]
     fn marks_round_trip_and_refuse_foreign_bytes() {
         let key = FileKey { volume: VolumeId(3), file: 9 };
-        assert_eq!(decode(&encode_mark(IntentMark(7), key)), Some((IntentMark(7), 9)));
+        assert_eq!(decode(&encode_marker(IntentMarker(7), key)), Some((IntentMarker(7), 9)));
         assert_eq!(decode(&[1; 32]), None);
         assert_eq!(decode(&[1; 34]), None);
         assert_eq!(decode(&[2; 33]), None);

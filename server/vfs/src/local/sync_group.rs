@@ -14,41 +14,45 @@ use tokio::sync::Mutex;
 use crate::{VfsError, VfsResult};
 
 /// The error of the first sync that failed. It stays for good.
-pub(super) type Lost = OnceLock<VfsError>;
+pub(super) type SyncFailure = OnceLock<VfsError>;
 
 /// Syncs of one kind of one descriptor, or of one directory.
 #[derive(Debug, Default)]
 pub(super) struct SyncGroup {
     /// Number of calls so far.
-    asked: AtomicU64,
+    requested: AtomicU64,
     /// The last call that a successful sync has served.
     served: Mutex<u64>,
 }
 
 impl SyncGroup {
     /// Returns when a sync that began after this call has ended. Runs `sync` unless another caller's
-    /// sync serves this call, too. The first failure is stored in `lost`, and all later calls return it.
-    pub(super) async fn sync<F>(&self, lost: &Lost, sync: impl FnOnce() -> F) -> VfsResult<()>
+    /// sync serves this call, too. The first failure is stored in `first_failure`, and all later calls return it.
+    pub(super) async fn sync<F>(
+        &self,
+        first_failure: &SyncFailure,
+        sync: impl FnOnce() -> F,
+    ) -> VfsResult<()>
     where
         F: Future<Output = VfsResult<()>>,
     {
-        let ticket = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
+        let ticket = self.requested.fetch_add(1, Ordering::SeqCst) + 1;
         let mut served = self.served.lock().await;
-        if let Some(failure) = lost.get() {
+        if let Some(failure) = first_failure.get() {
             return Err(failure.clone());
         }
         if *served >= ticket {
             return Ok(());
         }
-        let serves = self.asked.load(Ordering::SeqCst);
+        let last_covered = self.requested.load(Ordering::SeqCst);
         match sync().await {
             Ok(()) => {
-                *served = serves;
+                *served = last_covered;
                 Ok(())
             }
             Err(failure) => {
                 if matches!(failure, VfsError::SyncFailed(_)) {
-                    let _ = lost.set(failure.clone());
+                    let _ = first_failure.set(failure.clone());
                 }
                 Err(failure)
             }
@@ -58,7 +62,7 @@ impl SyncGroup {
 
 /// Converts an error of a sync.
 pub(super) fn sync_failed(errno: rustix::io::Errno) -> VfsError {
-    super::mount::note_error(errno);
+    super::mount_monitor::record_error(errno);
     VfsError::SyncFailed(errno.to_string())
 }
 
@@ -72,16 +76,16 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn many_callers_share_few_syncs() {
         let group = Arc::new(SyncGroup::default());
-        let lost = Arc::new(Lost::new());
+        let first_failure = Arc::new(SyncFailure::new());
         let runs = Arc::new(AtomicUsize::new(0));
         let callers: Vec<_> = (0..64)
             .map(|_| {
                 let group = group.clone();
-                let lost = lost.clone();
+                let first_failure = first_failure.clone();
                 let runs = runs.clone();
                 tokio::spawn(async move {
                     group
-                        .sync(&lost, || async {
+                        .sync(&first_failure, || async {
                             runs.fetch_add(1, Ordering::SeqCst);
                             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                             Ok(())
@@ -99,11 +103,11 @@ mod tests {
     #[tokio::test]
     async fn a_failed_sync_is_final() {
         let group = SyncGroup::default();
-        let lost = Lost::new();
+        let first_failure = SyncFailure::new();
         let failure = VfsError::SyncFailed("broken".into());
-        let first = group.sync(&lost, || std::future::ready(Err(failure.clone()))).await;
+        let first = group.sync(&first_failure, || std::future::ready(Err(failure.clone()))).await;
         assert_eq!(first, Err(failure.clone()));
-        let second = group.sync(&lost, || std::future::ready(Ok(()))).await;
+        let second = group.sync(&first_failure, || std::future::ready(Ok(()))).await;
         assert_eq!(second, Err(failure));
     }
 }

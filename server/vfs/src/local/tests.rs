@@ -14,22 +14,22 @@ use tempfile::TempDir;
 
 use super::LocalVolume;
 use super::dos_attributes::DOS_ATTRIBUTE;
-use super::listing::KEPT_SHORT_MAX;
-use super::target::Target;
-use crate::conformance::{BY, Bench, conformance_suite, named};
-use crate::foreign_names::told;
-use crate::name_rules::STREAMS_FOLDER;
+use super::fs_object::FsObject;
+use super::listing::CACHED_NAMES_HARD_MAX;
+use crate::conformance::{ISSUER, TestVolume, conformance_suite, entry_ref};
+use crate::name_rules::STREAMS_DIRECTORY;
+use crate::name_translation::to_client_name;
 use crate::{
-    FileKind, NewNode, Overwrite, Removed, RenameMode, Renamed, SetTimes, Vfs, VfsError,
-    VolumePath, link_to,
+    CreateParams, FileKind, OverwriteParams, RemoveResult, RenameMode, RenameResult, SetTimes, Vfs,
+    VfsError, VolumePath, symlink_reparse_point,
 };
 
 /// A directory with a volume. It is removed at the end of its test.
-pub(super) struct Scratch(TempDir);
+pub(super) struct ScratchDirectory(TempDir);
 
-impl Scratch {
-    pub(super) fn new() -> Scratch {
-        Scratch(TempDir::new().unwrap())
+impl ScratchDirectory {
+    pub(super) fn new() -> ScratchDirectory {
+        ScratchDirectory(TempDir::new().unwrap())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -41,8 +41,8 @@ impl Scratch {
     }
 }
 
-fn volume() -> (Arc<dyn Vfs>, Scratch) {
-    let scratch = Scratch::new();
+fn volume() -> (Arc<dyn Vfs>, ScratchDirectory) {
+    let scratch = ScratchDirectory::new();
     (scratch.volume(), scratch)
 }
 
@@ -53,16 +53,16 @@ async fn agrees_with_the_volume_in_memory() {
     for seed in 0..12 {
         let (vfs, _scratch) = volume();
         let memory = Arc::new(crate::memory::MemoryVolume::new(VolumeId(7)));
-        crate::conformance::differential::agree(vec![vfs, memory], seed, 300).await;
+        crate::conformance::differential::assert_same_results(vec![vfs, memory], seed, 300).await;
     }
 }
 
 #[tokio::test]
 async fn a_deleted_file_is_closed_soon_after_its_last_use() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let new = NewNode::new(FileKind::File, FileAttributes::NONE);
-    let created = bench.vfs.create_new(BY, &bench.root, "f", &new).await.unwrap();
+    let fixture = TestVolume::new(vfs).await;
+    let new = CreateParams::new(FileKind::File, FileAttributes::NONE);
+    let created = fixture.vfs.create_new(ISSUER, &fixture.root, "f", &new).await.unwrap();
     let is_open = || {
         let mut all = std::fs::read_dir("/proc/self/fd").unwrap();
         all.any(|fd| {
@@ -71,12 +71,12 @@ async fn a_deleted_file_is_closed_soon_after_its_last_use() {
             path.starts_with(scratch.path()) && path.to_string_lossy().ends_with(" (deleted)")
         })
     };
-    bench.vfs.remove(BY, named(&bench.root, "f", created.key)).await.unwrap();
+    fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, "f", created.key)).await.unwrap();
     assert!(is_open());
     drop(created);
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     while is_open() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the file stays open");
+        assert!(started_at.elapsed() < Duration::from_secs(30), "the file stays open");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -84,25 +84,34 @@ async fn a_deleted_file_is_closed_soon_after_its_last_use() {
 #[tokio::test]
 async fn a_new_file_of_another_program_is_found_by_the_next_create() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
+    let fixture = TestVolume::new(vfs).await;
     for _ in 0..3 {
-        let missing = bench.vfs.resolve_new(BY, &bench.root, &["new"]).await.unwrap();
+        let missing =
+            fixture.vfs.resolve_for_create(ISSUER, &fixture.root, &["new"]).await.unwrap();
         assert!(missing.leaf.is_none());
     }
     std::fs::write(scratch.path().join("new"), "").unwrap();
-    assert!(bench.vfs.lookup(BY, &bench.root, "new").await.unwrap().is_some());
-    assert!(bench.vfs.resolve_new(BY, &bench.root, &["new"]).await.unwrap().leaf.is_some());
+    assert!(fixture.vfs.lookup(ISSUER, &fixture.root, "new").await.unwrap().is_some());
+    assert!(
+        fixture
+            .vfs
+            .resolve_for_create(ISSUER, &fixture.root, &["new"])
+            .await
+            .unwrap()
+            .leaf
+            .is_some()
+    );
 }
 
 #[tokio::test]
 async fn a_new_file_stays_open_under_its_name() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let new = NewNode::new(FileKind::File, FileAttributes::NONE);
-    let made = bench.vfs.create_new(BY, &bench.root, "new", &new).await.unwrap();
+    let fixture = TestVolume::new(vfs).await;
+    let new = CreateParams::new(FileKind::File, FileAttributes::NONE);
+    let created = fixture.vfs.create_new(ISSUER, &fixture.root, "new", &new).await.unwrap();
     // Not every file system can name a file later.
-    let Some(opened) = made.opened else { return };
-    assert_eq!(opened.key(), made.key);
+    let Some(opened) = created.opened else { return };
+    assert_eq!(opened.key(), created.key);
     opened.write_at(0, Bytes::from_static(b"data"), false).await.unwrap();
     assert_eq!(std::fs::read(scratch.path().join("new")).unwrap(), b"data");
 }
@@ -110,35 +119,35 @@ async fn a_new_file_stays_open_under_its_name() {
 #[tokio::test]
 async fn links_are_shown_and_never_followed() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let target = Scratch::new();
+    let fixture = TestVolume::new(vfs).await;
+    let target = ScratchDirectory::new();
     std::fs::write(target.path().join("secret"), "secret").unwrap();
     symlink(target.path(), scratch.path().join("out")).unwrap();
     symlink(target.path().join("secret"), scratch.path().join("leaf")).unwrap();
-    let through = bench.vfs.resolve(BY, &bench.root, &["OUT", "secret"]).await;
+    let through = fixture.vfs.resolve(ISSUER, &fixture.root, &["OUT", "secret"]).await;
     // Targets on this host are not disclosed to clients.
     assert_eq!(through, Err(VfsError::ReparsePointInPath { component: 0, point: None }));
-    let leaf = bench.vfs.resolve(BY, &bench.root, &["leaf"]).await.unwrap();
+    let leaf = fixture.vfs.resolve(ISSUER, &fixture.root, &["leaf"]).await.unwrap();
     assert_eq!(leaf.reparse_point, None);
     assert_eq!(leaf.leaf.as_ref().unwrap().stat.kind, FileKind::Symlink);
-    let opened = bench.open(&leaf.place().unwrap()).await;
+    let opened = fixture.open(&leaf.file_ref().unwrap()).await;
     assert_eq!(opened.read_at(0, 6).await, Err(VfsError::NotAFile));
     assert_eq!(opened.reparse_point().await, Err(VfsError::AccessDenied));
-    let share = bench.vfs.root(BY, &VolumePath::parse("out").unwrap()).await;
+    let share = fixture.vfs.share_root(ISSUER, &VolumePath::parse("out").unwrap()).await;
     assert_eq!(share, Err(VfsError::PathNotFound));
 }
 
 #[tokio::test]
 async fn a_link_can_be_looked_at_moved_and_removed() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
+    let fixture = TestVolume::new(vfs).await;
     std::fs::write(scratch.path().join("file"), "content").unwrap();
     symlink("file", scratch.path().join("link")).unwrap();
-    let found = bench.vfs.resolve(BY, &bench.root, &["LINK"]).await.unwrap();
-    let place = found.place().unwrap();
-    assert_eq!(found.reparse_point, link_to("file"));
-    let link = bench.open(&place).await;
-    assert_eq!(link.reparse_point().await, Ok(link_to("file")));
+    let found = fixture.vfs.resolve(ISSUER, &fixture.root, &["LINK"]).await.unwrap();
+    let location = found.file_ref().unwrap();
+    assert_eq!(found.reparse_point, symlink_reparse_point("file"));
+    let link = fixture.open(&location).await;
+    assert_eq!(link.reparse_point().await, Ok(symlink_reparse_point("file")));
     let write = FileTime(132_000_000_000_000_000);
     link.set_times(SetTimes { write: Some(write), ..SetTimes::default() }).await.unwrap();
     let stat = link.stat().await.unwrap();
@@ -148,16 +157,20 @@ async fn a_link_can_be_looked_at_moved_and_removed() {
     let refused = Err(VfsError::NotSupported);
     assert_eq!(link.set_attributes(FileAttributes::HIDDEN).await, refused);
     assert_eq!(link.set_attributes(FileAttributes::NORMAL).await, Ok(()));
-    assert_eq!(link.set_security(Bytes::new()).await, refused);
+    assert_eq!(link.set_security_descriptor(Bytes::new()).await, refused);
     assert_eq!(link.set_extended_attribute("A", Bytes::new()).await, refused);
     assert_eq!(link.set_reparse_point(None).await, refused);
     assert_eq!(link.write_at(0, Bytes::new(), true).await, Err(VfsError::NotAFile));
-    assert_eq!((link.security().await, link.streams().await), (Ok(None), Ok(vec![])));
+    assert_eq!((link.security_descriptor().await, link.streams().await), (Ok(None), Ok(vec![])));
     assert_eq!((link.sync().await, link.extended_attributes().await), (Ok(()), Ok(vec![])));
-    let from = named(&bench.root, "link", place.key);
-    bench.vfs.rename(BY, from, &bench.root, "moved", RenameMode::NeverReplace).await.unwrap();
-    bench.vfs.remove(BY, named(&bench.root, "moved", place.key)).await.unwrap();
-    assert_eq!(bench.names(&bench.root).await, ["file"]);
+    let from = entry_ref(&fixture.root, "link", location.key);
+    fixture
+        .vfs
+        .rename(ISSUER, from, &fixture.root, "moved", RenameMode::NeverReplace)
+        .await
+        .unwrap();
+    fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, "moved", location.key)).await.unwrap();
+    assert_eq!(fixture.names(&fixture.root).await, ["file"]);
     assert_eq!(std::fs::read(scratch.path().join("file")).unwrap(), b"content");
 }
 
@@ -171,17 +184,18 @@ async fn unusual_names_can_be_listed_opened_and_removed() {
     }
     let pipe = scratch.path().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR).unwrap();
-    let bench = Bench::new(vfs).await;
-    let names = bench.names(&bench.root).await;
+    let fixture = TestVolume::new(vfs).await;
+    let names = fixture.names(&fixture.root).await;
     let others = ["\u{ef3a}stream", "\u{efff}\u{effe}"];
     let plain = ["a:b", "a\\b", "dot.", "ok", "pipe", "star*"];
     assert_eq!(names, [&plain[..], &others].concat());
     for name in names {
-        let found = bench.vfs.resolve(BY, &bench.root, &[&*told(&name)]).await.unwrap();
-        let place = found.place().unwrap();
-        assert_eq!(place.path.as_str(), name);
-        let gone = bench.vfs.remove(BY, named(&bench.root, &name, place.key)).await;
-        assert_eq!(gone, Ok(Removed::Gone));
+        let found =
+            fixture.vfs.resolve(ISSUER, &fixture.root, &[&*to_client_name(&name)]).await.unwrap();
+        let location = found.file_ref().unwrap();
+        assert_eq!(location.path.as_str(), name);
+        let gone = fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, &name, location.key)).await;
+        assert_eq!(gone, Ok(RemoveResult::Removed));
     }
 }
 
@@ -192,8 +206,8 @@ async fn large_directories_are_listed_in_parts() {
     for n in 0..count {
         std::fs::write(scratch.path().join(format!("file-{n:06}")), "").unwrap();
     }
-    let bench = Bench::new(vfs).await;
-    let open = bench.open_dir(&bench.root).await;
+    let fixture = TestVolume::new(vfs).await;
+    let open = fixture.open_dir(&fixture.root).await;
     let mut after: Option<String> = None;
     let mut seen = 0;
     loop {
@@ -202,7 +216,7 @@ async fn large_directories_are_listed_in_parts() {
             assert_eq!(entry.name, format!("file-{seen:06}"));
             seen += 1;
         }
-        if batch.end {
+        if batch.is_at_end {
             break;
         }
         after = batch.entries.last().map(|entry| entry.name.clone());
@@ -212,36 +226,40 @@ async fn large_directories_are_listed_in_parts() {
 
 #[tokio::test]
 async fn listings_keep_no_more_names_than_there_is_room_for() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     for n in 0..20_000 {
         std::fs::write(scratch.path().join(format!("file-{n:06}")), "").unwrap();
     }
     let volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    let kept = volume.0.kept_names.clone();
-    let bench = Bench::new(Arc::new(volume)).await;
-    let mut begun = Vec::new();
+    let budget = volume.0.window_budget.clone();
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let mut open_listings = Vec::new();
     for _ in 0..20 {
-        let open = bench.open_dir(&bench.root).await;
+        let open = fixture.open_dir(&fixture.root).await;
         assert_eq!(open.list(None, 10).await.unwrap().entries.len(), 10);
-        assert!(kept.count() > 0 && kept.count() <= KEPT_SHORT_MAX, "{}", kept.count());
-        begun.push(open);
+        assert!(
+            budget.count() > 0 && budget.count() <= CACHED_NAMES_HARD_MAX,
+            "{}",
+            budget.count()
+        );
+        open_listings.push(open);
     }
     // Listings whose window was dropped continue all the same.
-    for open in begun {
+    for open in open_listings {
         let next = open.list(Some("file-000009"), 10).await.unwrap();
         assert_eq!(next.entries[0].name, "file-000010");
         let last = open.list(Some("file-010000"), 10_000).await.unwrap();
-        assert_eq!((last.entries.len(), last.end), (9_999, true));
+        assert_eq!((last.entries.len(), last.is_at_end), (9_999, true));
     }
-    assert_eq!(kept.count(), 0, "nothing is left of a listing that came to its end");
+    assert_eq!(budget.count(), 0, "nothing is left of a listing that came to its end");
 }
 
 #[tokio::test]
 async fn two_volumes_over_one_tree_agree_on_keys() {
     let (vfs, scratch) = volume();
-    let here = Bench::new(vfs).await;
-    let there = Bench::new(scratch.volume()).await;
-    let key = here.file(&here.root, "a", "shared").await;
+    let here = TestVolume::new(vfs).await;
+    let there = TestVolume::new(scratch.volume()).await;
+    let key = here.create_file(&here.root, "a", "shared").await;
     assert_eq!(there.root, here.root);
     assert_eq!(there.content(&there.root.child("a", key)).await, "shared");
 }
@@ -249,12 +267,12 @@ async fn two_volumes_over_one_tree_agree_on_keys() {
 #[tokio::test]
 async fn attributes_are_kept_the_way_samba_keeps_them() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let key = bench.file(&bench.root, "a", "").await;
-    let file = bench.open(&bench.root.child("a", key)).await;
+    let fixture = TestVolume::new(vfs).await;
+    let key = fixture.create_file(&fixture.root, "a", "").await;
+    let file = fixture.open(&fixture.root.child("a", key)).await;
     file.set_attributes(FileAttributes::HIDDEN | FileAttributes::ARCHIVE).await.unwrap();
     let opened = std::fs::File::open(scratch.path().join("a")).unwrap();
-    let value = Target::Open(opened.as_fd()).attribute(DOS_ATTRIBUTE).unwrap().unwrap();
+    let value = FsObject::Open(opened.as_fd()).attribute(DOS_ATTRIBUTE).unwrap().unwrap();
     assert_eq!(value.len(), 24 + 16, "ChangeTime follows");
     assert_eq!(value[..16], [0, 0, 5, 0, 5, 0, 0, 0, 0x11, 0, 0, 0, 0x22, 0, 0, 0]);
 }
@@ -262,8 +280,8 @@ async fn attributes_are_kept_the_way_samba_keeps_them() {
 #[tokio::test]
 async fn descriptors_are_closed() {
     let (vfs, _scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let key = bench.file(&bench.root, "a", "x").await;
+    let fixture = TestVolume::new(vfs).await;
+    let key = fixture.create_file(&fixture.root, "a", "x").await;
     // Other tests open descriptors too: only what leads to this very file is counted.
     let leads_here = |entry: std::io::Result<std::fs::DirEntry>| {
         let to = std::fs::read_link(entry.unwrap().path());
@@ -276,16 +294,16 @@ async fn descriptors_are_closed() {
             .count()
     };
     // The descriptor through which the file was written is closed by another thread.
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     while count() > 0 {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the file stays open");
+        assert!(started_at.elapsed() < Duration::from_secs(30), "the file stays open");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let open = bench.open(&bench.root.child("a", key)).await;
+    let open = fixture.open(&fixture.root.child("a", key)).await;
     assert_eq!(count(), 1);
     drop(open);
     for _ in 0..10 {
-        bench.content(&bench.root.child("a", key)).await;
+        fixture.content(&fixture.root.child("a", key)).await;
     }
     assert_eq!(count(), 0);
 }
@@ -303,17 +321,17 @@ async fn an_unusable_volume_is_refused_with_the_reason() {
 #[tokio::test]
 async fn long_paths_are_opened_in_pieces() {
     let (vfs, _scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let mut dir = bench.root.clone();
+    let fixture = TestVolume::new(vfs).await;
+    let mut dir = fixture.root.clone();
     let name = "d".repeat(200);
     for _ in 0..30 {
-        dir = bench.dir(&dir, &name).await;
+        dir = fixture.create_dir(&dir, &name).await;
     }
     assert!(dir.path.as_str().len() > 6000);
-    let key = bench.file(&dir, "a", "deep").await;
-    assert_eq!(bench.content(&dir.child("a", key)).await, "deep");
+    let key = fixture.create_file(&dir, "a", "deep").await;
+    assert_eq!(fixture.content(&dir.child("a", key)).await, "deep");
     let path = vec![name.as_str(); 30];
-    let found = bench.vfs.resolve(BY, &bench.root, &path).await.unwrap();
+    let found = fixture.vfs.resolve(ISSUER, &fixture.root, &path).await.unwrap();
     assert_eq!(found.leaf.unwrap().stat.key, dir.key);
 }
 
@@ -323,11 +341,11 @@ async fn an_append_never_covers_what_was_written_a_moment_before() {
     const BLOCK: usize = 32;
     const BLOCKS: u64 = 50_000;
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let key = bench.file(&bench.root, "a", "").await;
-    let place = bench.root.child("a", key);
-    let writing = bench.open(&place).await;
-    let appending = bench.open(&place).await;
+    let fixture = TestVolume::new(vfs).await;
+    let key = fixture.create_file(&fixture.root, "a", "").await;
+    let location = fixture.root.child("a", key);
+    let writing = fixture.open(&location).await;
+    let appending = fixture.open(&location).await;
     let writer = tokio::spawn(async move {
         for number in 0..BLOCKS {
             let block = Bytes::from_static(&[b'w'; BLOCK]);
@@ -355,24 +373,24 @@ async fn streams_are_kept_the_way_samba_keeps_them() {
     let (vfs, scratch) = volume();
     std::fs::write(scratch.path().join("f"), "").unwrap();
     let opened = std::fs::File::open(scratch.path().join("f")).unwrap();
-    let target = Target::Open(opened.as_fd());
+    let target = FsObject::Open(opened.as_fd());
     let attribute = "user.DosStream.Zone.Identifier:$DATA";
     let value = |attribute| target.attribute(attribute).unwrap();
     target.set_attribute(attribute, b"[Zone]\0", XattrFlags::empty()).unwrap();
     // Samba can spread a stream over several attributes.
     target.set_attribute("user.DosStream.b:$DATA", b"one \x01", XattrFlags::empty()).unwrap();
     target.set_attribute("user.DosStreamExt.1.b:$DATA", b"two", XattrFlags::empty()).unwrap();
-    let bench = Bench::new(vfs).await;
-    let file = bench.root.child_dir("f", bench.key(&bench.root, "f").await.unwrap());
-    let found = bench.key(&file, ":zone.identifier").await.unwrap();
-    let place = file.child(":Zone.Identifier", found);
-    assert_eq!(bench.content(&place).await, "[Zone]");
-    let stream = bench.open(&place).await;
+    let fixture = TestVolume::new(vfs).await;
+    let file = fixture.root.child_dir("f", fixture.key(&fixture.root, "f").await.unwrap());
+    let found = fixture.key(&file, ":zone.identifier").await.unwrap();
+    let location = file.child(":Zone.Identifier", found);
+    assert_eq!(fixture.content(&location).await, "[Zone]");
+    let stream = fixture.open(&location).await;
     stream.write_at(6, Bytes::from_static(b"!"), true).await.unwrap();
     assert_eq!(value(attribute).as_deref(), Some(&b"[Zone]!\0"[..]));
-    let spread = file.child(":b", bench.key(&file, ":b").await.unwrap());
-    assert_eq!(bench.content(&spread).await, "one two");
-    bench.open(&spread).await.set_len(3).await.unwrap();
+    let spread = file.child(":b", fixture.key(&file, ":b").await.unwrap());
+    assert_eq!(fixture.content(&spread).await, "one two");
+    fixture.open(&spread).await.set_len(3).await.unwrap();
     assert_eq!(value("user.DosStream.b:$DATA").as_deref(), Some(&b"one\0"[..]));
     assert_eq!(value("user.DosStreamExt.1.b:$DATA"), None);
     assert_eq!(stream.extended_attributes().await, Ok(vec![]));
@@ -381,64 +399,68 @@ async fn streams_are_kept_the_way_samba_keeps_them() {
 #[tokio::test]
 async fn nothing_is_left_of_a_large_stream() {
     let (vfs, scratch) = volume();
-    let bench = Bench::new(vfs).await;
-    let apart = || {
-        let Ok(folders) = std::fs::read_dir(scratch.path().join(STREAMS_FOLDER)) else { return 0 };
-        folders.map(|folder| 1 + std::fs::read_dir(folder.unwrap().path()).unwrap().count()).sum()
+    let fixture = TestVolume::new(vfs).await;
+    let count_external = || {
+        let Ok(directories) = std::fs::read_dir(scratch.path().join(STREAMS_DIRECTORY)) else {
+            return 0;
+        };
+        directories
+            .map(|directory| 1 + std::fs::read_dir(directory.unwrap().path()).unwrap().count())
+            .sum()
     };
     let file = async |name: &str| {
-        let key = bench.file(&bench.root, name, "").await;
-        let file = bench.root.child_dir(name, key);
+        let key = fixture.create_file(&fixture.root, name, "").await;
+        let file = fixture.root.child_dir(name, key);
         for stream in [":a", ":b"] {
-            let key = bench.vfs.create_stream(BY, &file, stream, None).await.unwrap();
-            let open = bench.open(&file.child(stream, key)).await;
+            let key = fixture.vfs.create_stream(ISSUER, &file, stream, None).await.unwrap();
+            let open = fixture.open(&file.child(stream, key)).await;
             open.write_at(0, Bytes::from(vec![7; 4000]), false).await.unwrap();
         }
         file
     };
     let f = file("f").await;
     let g = file("g").await;
-    assert_eq!(apart(), 6);
-    let stream = bench.key(&f, ":a").await.unwrap();
-    bench.vfs.remove(BY, named(&f, ":a", stream)).await.unwrap();
-    assert_eq!(apart(), 5);
-    let from = named(&bench.root, "f", f.key);
+    assert_eq!(count_external(), 6);
+    let stream = fixture.key(&f, ":a").await.unwrap();
+    fixture.vfs.remove(ISSUER, entry_ref(&f, ":a", stream)).await.unwrap();
+    assert_eq!(count_external(), 5);
+    let from = entry_ref(&fixture.root, "f", f.key);
     let over = RenameMode::Replace(g.key);
-    bench.vfs.rename(BY, from, &bench.root, "g", over).await.unwrap();
-    assert_eq!(apart(), 2);
+    fixture.vfs.rename(ISSUER, from, &fixture.root, "g", over).await.unwrap();
+    assert_eq!(count_external(), 2);
     // A pointer that was copied from another file leads to no content here.
     let copy = std::fs::File::create(scratch.path().join("copy")).unwrap();
     let original = std::fs::File::open(scratch.path().join("g")).unwrap();
     let attribute = "user.DosStream.b:$DATA";
-    let value = Target::Open(original.as_fd()).attribute(attribute).unwrap().unwrap();
-    Target::Open(copy.as_fd()).set_attribute(attribute, &value, XattrFlags::empty()).unwrap();
-    let copy = bench.root.child_dir("copy", bench.key(&bench.root, "copy").await.unwrap());
-    assert_eq!(bench.key(&copy, ":b").await, None);
-    bench.vfs.create_stream(BY, &copy, ":b", None).await.unwrap();
+    let value = FsObject::Open(original.as_fd()).attribute(attribute).unwrap().unwrap();
+    FsObject::Open(copy.as_fd()).set_attribute(attribute, &value, XattrFlags::empty()).unwrap();
+    let copy = fixture.root.child_dir("copy", fixture.key(&fixture.root, "copy").await.unwrap());
+    assert_eq!(fixture.key(&copy, ":b").await, None);
+    fixture.vfs.create_stream(ISSUER, &copy, ":b", None).await.unwrap();
     // A file that still has another name keeps its streams.
     std::fs::hard_link(scratch.path().join("g"), scratch.path().join("h")).unwrap();
-    bench.vfs.remove(BY, named(&bench.root, "g", f.key)).await.unwrap();
-    assert_eq!(apart(), 2);
-    bench.vfs.remove(BY, named(&bench.root, "h", f.key)).await.unwrap();
-    assert_eq!(apart(), 0);
+    fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, "g", f.key)).await.unwrap();
+    assert_eq!(count_external(), 2);
+    fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, "h", f.key)).await.unwrap();
+    assert_eq!(count_external(), 0);
     // The node that renamed the file failed right after. It is unknown whether the replaced file has another name.
     let from = file("from").await;
     let over = file("over").await;
     std::fs::rename(scratch.path().join("from"), scratch.path().join("over")).unwrap();
-    let what = named(&bench.root, "from", from.key);
+    let what = entry_ref(&fixture.root, "from", from.key);
     let mode = RenameMode::Replace(over.key);
-    let again = bench.vfs.rename(BY, what, &bench.root, "over", mode).await;
-    assert_eq!((again, apart()), (Ok(Renamed::AlreadyThere), 6));
+    let again = fixture.vfs.rename(ISSUER, what, &fixture.root, "over", mode).await;
+    assert_eq!((again, count_external()), (Ok(RenameResult::AlreadyMoved), 6));
 }
 
 #[tokio::test]
 async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    Arc::get_mut(&mut volume.0).unwrap().pool.patience = Duration::from_millis(100);
-    let bench = Bench::new(Arc::new(volume)).await;
-    let directory = bench.dir(&bench.root, "d").await;
-    bench.vfs.create_stream(BY, &directory, ":a", None).await.unwrap();
+    Arc::get_mut(&mut volume.0).unwrap().pool.lock_timeout = Duration::from_millis(100);
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let directory = fixture.create_dir(&fixture.root, "d").await;
+    fixture.vfs.create_stream(ISSUER, &directory, ":a", None).await.unwrap();
     let own_files = std::fs::read_dir(scratch.path().join(".holdfast")).unwrap().flatten();
     let mut locks = own_files.filter(|file| file.file_name().to_string_lossy().contains("lock"));
     let lock_file = locks.next().expect("a lock file").path();
@@ -446,40 +468,40 @@ async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
     for (path, name) in [(lock_file, ":b"), (scratch.path().join("d"), ":c")] {
         let other = std::fs::File::open(path).unwrap();
         flock(&other, FlockOperation::LockExclusive).unwrap();
-        let made = bench.vfs.create_stream(BY, &directory, name, None).await;
-        assert_eq!(made, Err(VfsError::Locked), "{name}");
+        let created = fixture.vfs.create_stream(ISSUER, &directory, name, None).await;
+        assert_eq!(created, Err(VfsError::Locked), "{name}");
         // A child process that another test starts just now has a copy of the descriptor.
         flock(&other, FlockOperation::Unlock).unwrap();
-        assert!(bench.vfs.create_stream(BY, &directory, name, None).await.is_ok(), "{name}");
+        assert!(fixture.vfs.create_stream(ISSUER, &directory, name, None).await.is_ok(), "{name}");
     }
 }
 
 #[tokio::test]
 async fn a_file_that_another_process_has_locked_is_in_use() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    Arc::get_mut(&mut volume.0).unwrap().pool.patience = Duration::from_millis(10);
-    let bench = Bench::new(Arc::new(volume)).await;
-    let key = bench.file(&bench.root, "a", "a").await;
-    let file = bench.root.child_dir("a", key);
-    bench.vfs.create_stream(BY, &file, ":a", None).await.unwrap();
-    let open = bench.open(&file.place()).await;
+    Arc::get_mut(&mut volume.0).unwrap().pool.lock_timeout = Duration::from_millis(10);
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let key = fixture.create_file(&fixture.root, "a", "a").await;
+    let file = fixture.root.child_dir("a", key);
+    fixture.vfs.create_stream(ISSUER, &file, ":a", None).await.unwrap();
+    let open = fixture.open(&file.file_ref()).await;
     let other = std::fs::File::open(scratch.path().join("a")).unwrap();
     flock(&other, FlockOperation::LockShared).unwrap();
     let appended = open.append_at(1, Bytes::from_static(b"b"), false).await;
     assert_eq!(appended, Err(VfsError::Locked));
-    let made = bench.vfs.create_stream(BY, &file, ":b", None).await;
-    assert_eq!(made, Err(VfsError::Locked));
-    let what = Overwrite {
+    let created = fixture.vfs.create_stream(ISSUER, &file, ":b", None).await;
+    assert_eq!(created, Err(VfsError::Locked));
+    let what = OverwriteParams {
         attributes: FileAttributes::NONE,
         supersede: false,
         allocation: 0,
-        attributes_extended: Vec::new(),
+        extended_attributes: Vec::new(),
         streams_in_use: Vec::new(),
         stable: false,
     };
     assert_eq!(open.overwrite(&what).await, Err(VfsError::Locked));
-    assert_eq!(bench.content(&file.place()).await, "a");
+    assert_eq!(fixture.content(&file.file_ref()).await, "a");
     flock(&other, FlockOperation::Unlock).unwrap();
     assert_eq!(open.append_at(1, Bytes::from_static(b"b"), false).await, Ok(1));
 }

@@ -50,16 +50,16 @@ mod tests {
     use std::fs::File;
     use std::os::fd::AsFd;
 
-    use super::super::target::Target;
-    use super::super::tests::Scratch;
+    use super::super::tests::ScratchDirectory;
     use super::*;
+    use crate::local::fs_object::FsObject;
 
     #[test]
     #[cfg(debug_assertions)]
     fn a_connection_thread_calls_the_storage_only_within_an_attempt() {
-        let scratch = Scratch::new();
+        let scratch = ScratchDirectory::new();
         let directory = File::open(scratch.path()).unwrap();
-        let stat = || Target::Open(directory.as_fd()).statx().is_ok();
+        let stat = || FsObject::Open(directory.as_fd()).statx().is_ok();
         let on_connection_thread = |work: &(dyn Fn() -> bool + Sync)| {
             std::thread::scope(|scope| {
                 let thread = scope.spawn(|| {

@@ -11,30 +11,30 @@ use holdfast_proto::types::FileKey;
 use rustix::fs::{Mode, OFlags, RawDir, Statx};
 use rustix::io::Errno;
 
-use super::errno::on;
+use super::errno::os_error;
+use super::fs_object::FsObject;
 use super::in_memory;
-use super::name_cache::Missing;
+use super::name_cache::MissPolicy;
 use super::reparse::{self, reparse_point};
-use super::target::Target;
-use super::volume::{StatFields, Volume, beneath, kind_of, retry_gone};
-use crate::byte_names::text_of;
-use crate::unix_rights::{security_above, security_of_share};
+use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
+use crate::byte_names::decode_name;
+use crate::unix_rights::{parent_descriptor_for, share_root_descriptor};
 use crate::{
-    DirRef, Entry, FileKind, KeptSecurity, MAX_DEPTH, Resolved, VfsError, VfsResult, VolumePath,
-    WatchScope, check_name, is_stream,
+    DirEntry, DirRef, FileKind, MAX_DEPTH, PathSecurity, ResolvedPath, VfsError, VfsResult,
+    VolumePath, WatchScope, check_name, is_stream,
 };
 
 /// What the caller does with the last component of a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ResolvePurpose {
     Open,
     /// Creates it if it is missing, after it has reserved the name.
     Create,
-    /// Reports its metadata, including [`Entry::ea_size`], without opening it.
+    /// Reports its metadata, including [`DirEntry::ea_size`], without opening it.
     Query,
 }
 
-impl Volume {
+impl VolumeState {
     /// The directory that a share exports.
     pub(super) fn share_root(&self, path: &VolumePath) -> VfsResult<DirRef> {
         let mut handle = self.open_path(&VolumePath::root(), OFlags::PATH | OFlags::DIRECTORY);
@@ -43,10 +43,10 @@ impl Volume {
         loop {
             let fd = handle.map_err(|errno| match errno {
                 Errno::NOENT | Errno::NOTDIR | Errno::LOOP => VfsError::PathNotFound,
-                other => on("open a share's folder")(other),
+                other => os_error("open a share's folder")(other),
             })?;
-            let target = Target::Handle(fd.as_fd());
-            let statx = target.statx().map_err(on("statx"))?;
+            let target = FsObject::Handle(fd.as_fd());
+            let statx = target.statx().map_err(os_error("statx"))?;
             let key = self.key_of(&target, &statx)?;
             let here = match dir {
                 None => DirRef { key, path: VolumePath::root(), ancestors: Vec::new() },
@@ -58,13 +58,18 @@ impl Volume {
             }
             // The key of the next directory is filled in once it is open.
             dir = Some(here.child_dir(part, key));
-            handle = beneath(fd.as_fd(), part, OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
+            handle =
+                open_beneath(fd.as_fd(), part, OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
         }
     }
 
     /// Resolves a client's path from a share's root, except for its last component.
-    pub(super) fn resolve_parent(&self, root: &DirRef, components: &[String]) -> VfsResult<Parent> {
-        let (name, above) = components.split_last().ok_or(VfsError::InvalidPath)?;
+    pub(super) fn resolve_parent(
+        &self,
+        root: &DirRef,
+        components: &[String],
+    ) -> VfsResult<ResolvedParent> {
+        let (name, ancestors) = components.split_last().ok_or(VfsError::InvalidPath)?;
         if root.depth() + components.len() > MAX_DEPTH {
             return Err(VfsError::TooDeep);
         }
@@ -73,68 +78,86 @@ impl Volume {
         }
         let (mut fd, mut statx) = self.open_dir_with_stat(root)?;
         let mut dir = root.clone();
-        let mut way = Vec::new();
+        let mut traversed = Vec::new();
         let at_depth = |depth, descriptor| match depth {
-            0 => security_of_share(descriptor),
+            0 => share_root_descriptor(descriptor),
             _ => descriptor,
         };
-        for (component, asked) in above.iter().enumerate() {
-            way.extend(at_depth(component, self.limit_of(&Target::Handle(fd.as_fd()), &statx)?));
-            let step = self.step(fd.as_fd(), dir.key, asked, component);
+        for (component, requested) in ancestors.iter().enumerate() {
+            traversed.extend(at_depth(
+                component,
+                self.traverse_descriptor_of(&FsObject::Handle(fd.as_fd()), &statx)?,
+            ));
+            let step = self.open_component(fd.as_fd(), dir.key, requested, component);
             if matches!(step, Err(VfsError::PathNotFound)) {
-                self.leads_on(fd.as_fd(), component)?;
+                self.check_not_reparse_point(fd.as_fd(), component)?;
             }
-            let (next, real) = step?;
-            let target = Target::Handle(next.as_fd());
+            let (next, stored_name) = step?;
+            let target = FsObject::Handle(next.as_fd());
             statx = self.statx_after_lookup(&target, StatFields::Permissions)?;
-            dir = dir.child_dir(&real, self.key_of(&target, &statx)?);
+            dir = dir.child_dir(&stored_name, self.key_of(&target, &statx)?);
             fd = next;
         }
-        let security = self.security_of(&Target::Handle(fd.as_fd()), &statx)?;
-        way.extend(at_depth(above.len(), security.limit));
-        let security = at_depth(above.len(), Some(security.descriptor));
-        Ok(Parent { fd, dir, way, security, name: name.clone(), depth: above.len() })
+        let security = self.security_of(&FsObject::Handle(fd.as_fd()), &statx)?;
+        traversed.extend(at_depth(ancestors.len(), security.traverse_descriptor));
+        let security = at_depth(ancestors.len(), Some(security.descriptor));
+        Ok(ResolvedParent {
+            fd,
+            dir,
+            traversed,
+            security,
+            name: name.clone(),
+            depth: ancestors.len(),
+        })
     }
 
     /// Looks up the last component of a path.
-    pub(super) fn resolve_in(&self, parent: &Parent, purpose: Purpose) -> VfsResult<Resolved> {
-        let Parent { fd, dir, way, security, name, depth } = parent;
-        let missing = match purpose {
-            Purpose::Create => Missing::IsReserved,
-            Purpose::Open | Purpose::Query => Missing::IsFinal,
+    pub(super) fn resolve_in(
+        &self,
+        parent: &ResolvedParent,
+        purpose: ResolvePurpose,
+    ) -> VfsResult<ResolvedPath> {
+        let ResolvedParent { fd, dir, traversed, security, name, depth } = parent;
+        let miss_policy = match purpose {
+            ResolvePurpose::Create => MissPolicy::NameReserved,
+            ResolvePurpose::Open | ResolvePurpose::Query => MissPolicy::Confirm,
         };
-        let look = |volume: &Volume, dir: BorrowedFd<'_>, name: &str| {
-            retry_gone(|| volume.examine_leaf(dir, name, purpose))
+        let examine = |volume: &VolumeState, dir: BorrowedFd<'_>, name: &str| {
+            retry_if_removed(|| volume.examine_leaf(dir, name, purpose))
         };
-        let is_new =
-            missing == Missing::IsReserved && self.spellings.lacks(fd.as_fd(), dir.key, name)?;
+        let is_new = miss_policy == MissPolicy::NameReserved
+            && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)?;
         let found = match is_new {
             true => None,
-            false => self.find(fd.as_fd(), dir.key, name, missing, look)?,
+            false => self.find(fd.as_fd(), dir.key, name, miss_policy, examine)?,
         };
         if found.is_none() {
-            self.leads_on(fd.as_fd(), *depth)?;
+            self.check_not_reparse_point(fd.as_fd(), *depth)?;
         }
         let found = found.unwrap_or_default();
-        let above = security_above(security.clone(), found.security.as_ref());
-        Ok(Resolved {
+        let parent_descriptor = parent_descriptor_for(security.clone(), found.security.as_ref());
+        Ok(ResolvedPath {
             parent: dir.clone(),
             name: name.clone(),
             leaf: found.entry,
             reparse_point: found.reparse_point,
-            security: KeptSecurity { way: way.clone(), parent: above, leaf: found.security },
+            security: PathSecurity {
+                traversed: traversed.clone(),
+                parent: parent_descriptor,
+                leaf: found.security,
+            },
         })
     }
 
     /// Fails if `dir` is a reparse point. `component` is the index of a path's component that was not found in `dir`. A
     /// directory that is a reparse point has no entries, so that the component lies where it leads.
-    fn leads_on(&self, dir: BorrowedFd<'_>, component: usize) -> VfsResult<()> {
+    fn check_not_reparse_point(&self, dir: BorrowedFd<'_>, component: usize) -> VfsResult<()> {
         let Some(component) = component.checked_sub(1) else { return Ok(()) };
-        let dir = Target::Handle(dir);
-        let point = match self.stats_at_once {
-            true => dir.read_as_directory(reparse::kept)?,
+        let dir = FsObject::Handle(dir);
+        let point = match self.has_metadata_in_memory {
+            true => dir.read_as_directory(reparse::stored_reparse_point)?,
             // Opening a directory of another host may take a message.
-            false => reparse::kept(&dir)?,
+            false => reparse::stored_reparse_point(&dir)?,
         };
         match point {
             None => Ok(()),
@@ -143,16 +166,17 @@ impl Volume {
     }
 
     /// Finds the entry that `name` denotes in `dir`.
-    pub(super) fn lookup(&self, dir: &DirRef, name: &str) -> VfsResult<Option<Entry>> {
+    pub(super) fn lookup(&self, dir: &DirRef, name: &str) -> VfsResult<Option<DirEntry>> {
         if is_stream(name) {
             return self.lookup_stream(dir, name);
         }
         check_name(name)?;
         let fd = self.open_dir(dir)?;
-        let found = self.find(fd.as_fd(), dir.key, name, Missing::IsReserved, Volume::entry)?;
-        if found.is_some() && self.spellings.lacks(fd.as_fd(), dir.key, name)? {
+        let found =
+            self.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved, VolumeState::entry)?;
+        if found.is_some() && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)? {
             // Another program has just created the name. A CREATE that fails because of it must find it next time.
-            self.spellings.forget(Some(&[dir.key]));
+            self.name_cache.invalidate(Some(&[dir.key]));
         }
         Ok(found)
     }
@@ -163,72 +187,78 @@ impl Volume {
         dir: BorrowedFd<'_>,
         key: FileKey,
         name: &str,
-    ) -> VfsResult<Option<Entry>> {
+    ) -> VfsResult<Option<DirEntry>> {
         check_name(name)?;
-        self.find(dir, key, name, Missing::IsFinal, Volume::entry)
+        self.find(dir, key, name, MissPolicy::Confirm, VolumeState::entry)
     }
 
     /// Opens the directory that a component of a path denotes. Also returns its real name.
-    fn step(
+    fn open_component(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        asked: &str,
+        requested: &str,
         component: usize,
     ) -> VfsResult<(OwnedFd, String)> {
-        if self.is_hidden(key, asked) {
+        if self.is_hidden(key, requested) {
             return Err(VfsError::PathNotFound);
         }
         let flags = OFlags::PATH | OFlags::DIRECTORY;
-        let open = |name: &str| match beneath(dir, name, flags, Mode::empty()) {
+        let open = |name: &str| match open_beneath(dir, name, flags, Mode::empty()) {
             Ok(fd) => Ok(Some(fd)),
             Err(Errno::NOENT) => Ok(None),
             Err(Errno::NOTDIR) => Err(VfsError::PathNotFound),
             Err(Errno::LOOP) => {
-                let point = reparse_point(&Target::Child(dir, name), FileKind::Symlink)?;
+                let point = reparse_point(&FsObject::Child(dir, name), FileKind::Symlink)?;
                 Err(VfsError::ReparsePointInPath { component, point })
             }
-            Err(errno) => Err(on("open a directory")(errno)),
+            Err(errno) => Err(os_error("open a directory")(errno)),
         };
-        if let Some(fd) = open(asked)? {
-            return Ok((fd, asked.to_owned()));
+        if let Some(fd) = open(requested)? {
+            return Ok((fd, requested.to_owned()));
         }
-        let real = self.spellings.find(dir, key, asked, Missing::IsFinal)?;
-        let real = real.filter(|real| !self.is_hidden(key, real)).ok_or(VfsError::PathNotFound)?;
-        let fd = open(&real)?.ok_or(VfsError::PathNotFound)?;
-        Ok((fd, real))
+        let stored_name = self.name_cache.find(dir, key, requested, MissPolicy::Confirm)?;
+        let stored_name = stored_name
+            .filter(|stored_name| !self.is_hidden(key, stored_name))
+            .ok_or(VfsError::PathNotFound)?;
+        let fd = open(&stored_name)?.ok_or(VfsError::PathNotFound)?;
+        Ok((fd, stored_name))
     }
 
-    /// Finds the object that the last component of a path denotes. `look` examines exactly one name.
+    /// Finds the object that the last component of a path denotes. `examine` examines exactly one name.
     fn find<T>(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
-        asked: &str,
-        missing: Missing,
-        look: impl Fn(&Volume, BorrowedFd<'_>, &str) -> VfsResult<Option<T>>,
+        requested: &str,
+        miss_policy: MissPolicy,
+        examine: impl Fn(&VolumeState, BorrowedFd<'_>, &str) -> VfsResult<Option<T>>,
     ) -> VfsResult<Option<T>> {
-        if self.is_hidden(key, asked) {
+        if self.is_hidden(key, requested) {
             return Ok(None);
         }
-        if let Some(found) = look(self, dir, asked)? {
+        if let Some(found) = examine(self, dir, requested)? {
             return Ok(Some(found));
         }
-        match self.spellings.find(dir, key, asked, missing)? {
+        match self.name_cache.find(dir, key, requested, miss_policy)? {
             // Hidden folders have short names, too.
-            Some(real) if !self.is_hidden(key, &real) => look(self, dir, &real),
+            Some(stored_name) if !self.is_hidden(key, &stored_name) => {
+                examine(self, dir, &stored_name)
+            }
             _ => Ok(None),
         }
     }
 
     /// The entry with exactly this name, if clients may see it.
-    pub(super) fn entry(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<Entry>> {
+    pub(super) fn entry(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<DirEntry>> {
         if self.watch_scope == WatchScope::AllHosts {
-            return self.shown(&Target::Child(dir, name), name);
+            return self.read_entry(&FsObject::Child(dir, name), name);
         }
         // A file system that other hosts share may ask its server for the name at every call that takes one.
-        retry_gone(|| match open_entry(dir, name)? {
-            Some((fd, statx)) => self.listed(&Target::Handle(fd.as_fd()), &statx, name),
+        retry_if_removed(|| match open_entry(dir, name)? {
+            Some((fd, statx)) => {
+                self.entry_with_ea_size(&FsObject::Handle(fd.as_fd()), &statx, name)
+            }
             None => Ok(None),
         })
     }
@@ -239,13 +269,15 @@ impl Volume {
         &self,
         dir: BorrowedFd<'_>,
         name: &str,
-        purpose: Purpose,
-    ) -> VfsResult<Option<Leaf>> {
+        purpose: ResolvePurpose,
+    ) -> VfsResult<Option<ResolvedLeaf>> {
         let Some((fd, statx)) = open_entry(dir, name)? else { return Ok(None) };
-        let target = Target::Handle(fd.as_fd());
+        let target = FsObject::Handle(fd.as_fd());
         let entry = match purpose {
-            Purpose::Query => self.listed(&target, &statx, name)?,
-            Purpose::Open | Purpose::Create => self.shown_with(&target, &statx, name)?,
+            ResolvePurpose::Query => self.entry_with_ea_size(&target, &statx, name)?,
+            ResolvePurpose::Open | ResolvePurpose::Create => {
+                self.entry_from_stat(&target, &statx, name)?
+            }
         };
         let Some(entry) = entry else { return Ok(None) };
         let reparse_point = match entry.stat.reparse_tag {
@@ -253,7 +285,7 @@ impl Volume {
             _ => reparse_point(&target, entry.stat.kind)?,
         };
         let security = self.descriptor_of(&target, &statx)?;
-        Ok(Some(Leaf { entry: Some(entry), reparse_point, security }))
+        Ok(Some(ResolvedLeaf { entry: Some(entry), reparse_point, security }))
     }
 
     /// The security descriptor that applies to the entry with exactly this name.
@@ -262,14 +294,14 @@ impl Volume {
         dir: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<Option<Bytes>> {
-        retry_gone(|| match open_entry(dir, name)? {
-            Some((fd, statx)) => self.descriptor_of(&Target::Handle(fd.as_fd()), &statx),
+        retry_if_removed(|| match open_entry(dir, name)? {
+            Some((fd, statx)) => self.descriptor_of(&FsObject::Handle(fd.as_fd()), &statx),
             None => Ok(None),
         })
     }
 
     /// The security descriptor that applies to an object. Links and devices have none.
-    fn descriptor_of(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<Option<Bytes>> {
+    fn descriptor_of(&self, target: &FsObject<'_>, statx: &Statx) -> VfsResult<Option<Bytes>> {
         match kind_of(statx) {
             Some(FileKind::File | FileKind::Directory) => {
                 Ok(Some(self.security_of(target, statx)?.descriptor))
@@ -278,40 +310,45 @@ impl Volume {
         }
     }
 
-    fn shown(&self, target: &Target<'_>, name: &str) -> VfsResult<Option<Entry>> {
+    fn read_entry(&self, target: &FsObject<'_>, name: &str) -> VfsResult<Option<DirEntry>> {
         match target.statx() {
-            Ok(statx) => self.listed(target, &statx, name),
+            Ok(statx) => self.entry_with_ea_size(target, &statx, name),
             Err(Errno::NOENT) => Ok(None),
-            Err(errno) => Err(on("statx")(errno)),
+            Err(errno) => Err(os_error("statx")(errno)),
         }
     }
 
-    /// An entry with its [`Entry::ea_size`], which takes a call of its own.
-    fn listed(&self, target: &Target<'_>, statx: &Statx, name: &str) -> VfsResult<Option<Entry>> {
-        let Some(entry) = self.shown_with(target, statx, name)? else { return Ok(None) };
-        if entry.stat.kind.is_only_named() {
+    /// An entry with its [`DirEntry::ea_size`], which takes a call of its own.
+    fn entry_with_ea_size(
+        &self,
+        target: &FsObject<'_>,
+        statx: &Statx,
+        name: &str,
+    ) -> VfsResult<Option<DirEntry>> {
+        let Some(entry) = self.entry_from_stat(target, statx, name)? else { return Ok(None) };
+        if entry.stat.kind.is_link_or_special() {
             return Ok(Some(entry));
         }
-        match self.room_of_extended(target, statx) {
-            Ok(ea_size) => Ok(Some(Entry { ea_size, ..entry })),
+        match self.ea_size(target, statx) {
+            Ok(ea_size) => Ok(Some(DirEntry { ea_size, ..entry })),
             Err(VfsError::AccessDenied) => Ok(Some(entry)),
             Err(VfsError::NotFound) => Ok(None),
             Err(failure) => Err(failure),
         }
     }
 
-    /// An entry without its [`Entry::ea_size`].
-    fn shown_with(
+    /// An entry without its [`DirEntry::ea_size`].
+    fn entry_from_stat(
         &self,
-        target: &Target<'_>,
+        target: &FsObject<'_>,
         statx: &Statx,
         name: &str,
-    ) -> VfsResult<Option<Entry>> {
+    ) -> VfsResult<Option<DirEntry>> {
         if kind_of(statx).is_none() {
             return Ok(None);
         }
         match self.key_of(target, statx).and_then(|key| self.stat_of(target, statx, key)) {
-            Ok(stat) => Ok(stat.map(|stat| Entry { name: name.to_owned(), stat, ea_size: 0 })),
+            Ok(stat) => Ok(stat.map(|stat| DirEntry { name: name.to_owned(), stat, ea_size: 0 })),
             // The object was removed between two calls.
             Err(VfsError::NotFound) => Ok(None),
             Err(failure) => Err(failure),
@@ -319,46 +356,46 @@ impl Volume {
     }
 
     /// The key and kind of the object with exactly this name, hidden or not.
-    pub(super) fn denoted(
+    pub(super) fn key_and_kind(
         &self,
         dir: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<Option<(FileKey, Option<FileKind>)>> {
-        Ok(self.denoted_with_stat(dir, name)?.map(|(key, statx)| (key, kind_of(&statx))))
+        Ok(self.key_and_stat(dir, name)?.map(|(key, statx)| (key, kind_of(&statx))))
     }
 
     /// The key and the stat data of the object with exactly this name, hidden or not.
-    pub(super) fn denoted_with_stat(
+    pub(super) fn key_and_stat(
         &self,
         dir: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<Option<(FileKey, Statx)>> {
-        let target = Target::Child(dir, name);
+        let target = FsObject::Child(dir, name);
         match target.statx() {
             Ok(statx) => Ok(Some((self.key_of(&target, &statx)?, statx))),
             Err(Errno::NOENT) => Ok(None),
-            Err(errno) => Err(on("statx")(errno)),
+            Err(errno) => Err(os_error("statx")(errno)),
         }
     }
 }
 
 /// Opens the entry with exactly this name as a handle, and returns its stat data, too.
 fn open_entry(dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<(OwnedFd, Statx)>> {
-    let fd = match beneath(dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty()) {
+    let fd = match open_beneath(dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty()) {
         Ok(fd) => fd,
         Err(Errno::NOENT) => return Ok(None),
-        Err(errno) => return Err(on("open")(errno)),
+        Err(errno) => return Err(os_error("open")(errno)),
     };
-    let statx = Target::Handle(fd.as_fd()).statx().map_err(on("statx"))?;
+    let statx = FsObject::Handle(fd.as_fd()).statx().map_err(os_error("statx"))?;
     Ok(Some((fd, statx)))
 }
 
 /// The directory to which a path leads without its last component.
-pub(super) struct Parent {
+pub(super) struct ResolvedParent {
     fd: OwnedFd,
     dir: DirRef,
     /// Descriptors of the directories on the way that keep some users from passing through.
-    way: Vec<Bytes>,
+    traversed: Vec<Bytes>,
     /// The descriptor that applies to the directory itself.
     security: Option<Bytes>,
     /// The last component.
@@ -369,17 +406,17 @@ pub(super) struct Parent {
 
 /// Result of a search for the last component of a path.
 #[derive(Default)]
-struct Leaf {
-    entry: Option<Entry>,
+struct ResolvedLeaf {
+    entry: Option<DirEntry>,
     reparse_point: Option<ReparsePoint>,
     security: Option<Bytes>,
 }
 
-/// Calls `show` with every name in a directory as text ([`byte_names`](crate::byte_names)),
+/// Calls `visit` with every name in a directory as text ([`byte_names`](crate::byte_names)),
 /// including `.` and `..`.
-pub(super) fn each_name(dir: BorrowedFd<'_>, mut show: impl FnMut(&str)) -> VfsResult<()> {
-    each_entry(dir, |name| {
-        show(&text_of(name.to_bytes()));
+pub(super) fn for_each_name(dir: BorrowedFd<'_>, mut visit: impl FnMut(&str)) -> VfsResult<()> {
+    for_each_entry(dir, |name| {
+        visit(&decode_name(name.to_bytes()));
         true
     })
 }
@@ -387,30 +424,30 @@ pub(super) fn each_name(dir: BorrowedFd<'_>, mut show: impl FnMut(&str)) -> VfsR
 /// True if a directory has no entries and can be removed.
 pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
     let mut is_empty = true;
-    each_entry(dir, |name| {
+    for_each_entry(dir, |name| {
         is_empty = matches!(name.to_bytes(), b"." | b"..");
         is_empty
     })?;
     Ok(is_empty)
 }
 
-/// Calls `show` for each entry of a directory until it returns false. The directory is read from
+/// Calls `visit` for each entry of a directory until it returns false. The directory is read from
 /// its beginning, through a descriptor of its own.
-fn each_entry(dir: BorrowedFd<'_>, mut show: impl FnMut(&CStr) -> bool) -> VfsResult<()> {
-    const FAILED: &str = "read a directory";
-    if in_memory::misses() {
+fn for_each_entry(dir: BorrowedFd<'_>, mut visit: impl FnMut(&CStr) -> bool) -> VfsResult<()> {
+    const OPERATION: &str = "read a directory";
+    if in_memory::miss_if_attempting() {
         return Err(VfsError::Unavailable);
     }
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-    let fd = beneath(dir, ".", flags, Mode::empty()).map_err(on(FAILED))?;
+    let fd = open_beneath(dir, ".", flags, Mode::empty()).map_err(os_error(OPERATION))?;
     let mut buffer = vec![MaybeUninit::uninit(); 64 << 10];
     let mut entries = RawDir::new(fd, &mut buffer);
     while let Some(entry) = entries.next() {
         match entry {
-            Ok(entry) if !show(entry.file_name()) => break,
+            Ok(entry) if !visit(entry.file_name()) => break,
             Ok(_) => {}
             Err(Errno::INTR) => {}
-            Err(errno) => return Err(on(FAILED)(errno)),
+            Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
     }
     Ok(())

@@ -9,22 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::types::NodeId;
 
-use super::pages::Pages;
-use super::state::State;
-use super::tree::{Body, Id};
-use super::world::{Operation, Submitted};
+use super::environment::{StorageOperation, SubmittedOperation};
+use super::pages::FilePages;
+use super::state::StorageState;
+use super::tree::{InodeBody, InodeId};
 
 #[derive(Debug, Default)]
 pub(super) struct HostCaches {
-    holders: BTreeMap<Id, Holders>,
-    dirty: BTreeMap<Id, DirtyFile>,
+    holders: BTreeMap<InodeId, CacheHolders>,
+    dirty: BTreeMap<InodeId, DirtyFile>,
     /// Objects whose attributes or names the present operation has read.
-    examined: RefCell<BTreeSet<Id>>,
+    examined: RefCell<BTreeSet<InodeId>>,
 }
 
 /// The hosts that cache an object.
 #[derive(Debug)]
-enum Holders {
+enum CacheHolders {
     Readers(BTreeSet<NodeId>),
     Writer(NodeId),
 }
@@ -34,22 +34,22 @@ enum Holders {
 struct DirtyFile {
     host: NodeId,
     /// The content that the storage has.
-    written_back: Pages,
+    written_back: FilePages,
 }
 
 impl HostCaches {
     /// Lets `host` cache an object for reading. Returns the host that had to write it back.
-    fn read(&mut self, host: NodeId, id: Id) -> Option<NodeId> {
-        let holders = self.holders.entry(id).or_insert(Holders::Readers(BTreeSet::new()));
+    fn read(&mut self, host: NodeId, id: InodeId) -> Option<NodeId> {
+        let holders = self.holders.entry(id).or_insert(CacheHolders::Readers(BTreeSet::new()));
         match holders {
-            Holders::Writer(writer) if *writer == host => None,
-            Holders::Writer(writer) => {
+            CacheHolders::Writer(writer) if *writer == host => None,
+            CacheHolders::Writer(writer) => {
                 let writer = *writer;
-                *holders = Holders::Readers([writer, host].into());
+                *holders = CacheHolders::Readers([writer, host].into());
                 self.dirty.remove(&id);
                 Some(writer)
             }
-            Holders::Readers(readers) => {
+            CacheHolders::Readers(readers) => {
                 readers.insert(host);
                 None
             }
@@ -57,10 +57,10 @@ impl HostCaches {
     }
 
     /// Lets `host` alone cache an object. Returns the hosts that had to drop it.
-    fn change(&mut self, host: NodeId, id: Id) -> BTreeSet<NodeId> {
-        let mut others = match self.holders.insert(id, Holders::Writer(host)) {
-            Some(Holders::Readers(readers)) => readers,
-            Some(Holders::Writer(writer)) => [writer].into(),
+    fn change(&mut self, host: NodeId, id: InodeId) -> BTreeSet<NodeId> {
+        let mut others = match self.holders.insert(id, CacheHolders::Writer(host)) {
+            Some(CacheHolders::Readers(readers)) => readers,
+            Some(CacheHolders::Writer(writer)) => [writer].into(),
             None => BTreeSet::new(),
         };
         others.remove(&host);
@@ -71,9 +71,9 @@ impl HostCaches {
     }
 }
 
-impl State {
+impl StorageState {
     /// Records that the present operation reads attributes or names of an object.
-    pub(super) fn note_examined(&self, id: Id) {
+    pub(super) fn record_examined(&self, id: InodeId) {
         if let Some(caches) = &self.caches {
             caches.examined.borrow_mut().insert(id);
         }
@@ -83,10 +83,10 @@ impl State {
     /// something, too.
     pub(super) fn through_cache<T>(
         &mut self,
-        submitted: &Submitted,
-        step: impl FnOnce(&mut State) -> T,
+        submitted: &SubmittedOperation,
+        step: impl FnOnce(&mut StorageState) -> T,
     ) -> (T, BTreeSet<NodeId>) {
-        let host = submitted.by.node;
+        let host = submitted.issuer.node;
         let mut recalled = self.prepare_cache(host, &submitted.operation);
         let result = step(self);
         if let Some(caches) = &mut self.caches {
@@ -97,28 +97,28 @@ impl State {
     }
 
     /// Recalls what an operation is about to use, and decides whether its data stays in the cache.
-    fn prepare_cache(&mut self, host: NodeId, operation: &Operation) -> BTreeSet<NodeId> {
+    fn prepare_cache(&mut self, host: NodeId, operation: &StorageOperation) -> BTreeSet<NodeId> {
         let Some(caches) = &mut self.caches else { return BTreeSet::new() };
         caches.examined.get_mut().clear();
-        let objects = operation.objects().into_iter().map(State::id);
+        let objects = operation.objects().into_iter().map(StorageState::id);
         let recalled = match operation.is_change() {
             true => objects.flat_map(|id| caches.change(host, id)).collect(),
             false => objects.filter_map(|id| caches.read(host, id)).collect(),
         };
         match operation {
-            Operation::Write { key, stable: false, .. } => {
-                let id = State::id(*key);
-                let body = self.trees.seen.nodes.get(&id).map(|node| &node.body);
-                if let Some(Body::File(pages)) = body {
+            StorageOperation::Write { key, stable: false, .. } => {
+                let id = StorageState::id(*key);
+                let body = self.trees.current.inodes.get(&id).map(|node| &node.body);
+                if let Some(InodeBody::File(pages)) = body {
                     let clean = || DirtyFile { host, written_back: pages.clone() };
                     caches.dirty.entry(id).or_insert_with(clean);
                 }
             }
-            Operation::Write { key, .. }
-            | Operation::Sync { key }
-            | Operation::Resize { key, .. }
-            | Operation::Overwrite { key, .. } => {
-                caches.dirty.remove(&State::id(*key));
+            StorageOperation::Write { key, .. }
+            | StorageOperation::Sync { key }
+            | StorageOperation::Resize { key, .. }
+            | StorageOperation::Overwrite { key, .. } => {
+                caches.dirty.remove(&StorageState::id(*key));
             }
             _ => {}
         }
@@ -136,9 +136,10 @@ impl State {
         let dirty = caches.dirty.extract_if(.., |_, file| file.host == host);
         let mut lost = 0;
         for (id, file) in dirty.filter(|_| !keep()) {
-            let body = self.trees.seen.nodes.get_mut(&id).map(|node| &mut node.body);
-            if let Some(Body::File(pages)) = body {
-                self.used = self.used - pages.size() + file.written_back.size();
+            let body = self.trees.current.inodes.get_mut(&id).map(|node| &mut node.body);
+            if let Some(InodeBody::File(pages)) = body {
+                self.used =
+                    self.used - pages.allocated_bytes() + file.written_back.allocated_bytes();
                 *pages = file.written_back;
                 lost += 1;
             }
@@ -150,11 +151,11 @@ impl State {
     pub(super) fn forget_cache(&mut self, host: NodeId) {
         let Some(caches) = &mut self.caches else { return };
         caches.holders.retain(|_, holders| match holders {
-            Holders::Readers(readers) => {
+            CacheHolders::Readers(readers) => {
                 readers.remove(&host);
                 true
             }
-            Holders::Writer(writer) => *writer != host,
+            CacheHolders::Writer(writer) => *writer != host,
         });
     }
 }

@@ -1,6 +1,6 @@
 //! A volume in memory, for unit tests and for the simulator. All its holders share it.
 //!
-//! Each operation is one step on the state. The [`World`] decides when it is carried out, perhaps
+//! Each operation is one step on the state. The [`StorageEnvironment`] decides when it is carried out, perhaps
 //! after its issuer is gone. Only what a sync has covered survives a power cut. Nothing here
 //! depends on the order of a hash map, on a clock of its own, or on chance.
 //!
@@ -8,6 +8,7 @@
 //! notice a missing reservation.
 
 mod durable;
+mod environment;
 mod file;
 mod host_caches;
 mod metadata;
@@ -19,7 +20,6 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod world;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,17 +29,20 @@ use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 use parking_lot::Mutex;
 
 use super::{
-    DirRef, Entry, FileRef, FileStat, IntentMark, Issuer, Marked, Named, NewNode, OpenAccess,
-    ProbeDepth, Removed, RenameMode, Renamed, Resolved, Staged, StorageLock, Vfs, VfsError,
-    VfsFile, VfsResult, VolumePath, VolumeStatistics,
+    CreateParams, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker, IoIssuer,
+    MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode, RenameResult, ResolvedPath,
+    StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
+};
+pub use environment::{
+    ApplyFn, DropReason, ImmediateEnvironment, StorageEnvironment, StorageObserver,
+    StorageOperation, SubmittedOperation,
 };
 use file::MemoryFile;
-pub use queued::{Faults, Latency, Queued, StorageClock, StorageService};
-pub use state::Counters;
-use state::State;
+pub use queued::{FaultInjector, QueuedEnvironment, StorageClock, StorageLatency, StorageService};
+pub use state::StorageCounters;
+use state::StorageState;
+use store::SharedStorage;
 pub use store::StorageControl;
-use store::Store;
-pub use world::{Apply, Dropped, Immediate, Observer, Operation, Submitted, World};
 
 /// Default capacity of a volume: 1 TiB.
 const CAPACITY: u64 = 1 << 40;
@@ -48,18 +51,18 @@ const CAPACITY: u64 = 1 << 40;
 #[derive(Clone, Debug)]
 pub struct MemoryVolume {
     id: VolumeId,
-    store: Arc<Store>,
+    store: Arc<SharedStorage>,
     /// Objects that are locked.
     locked: Arc<Mutex<BTreeSet<FileKey>>>,
 }
 
 /// The lock of an object, which is released when this value is dropped.
-struct HeldLock {
+struct MemoryLockGuard {
     object: FileKey,
     locked: Arc<Mutex<BTreeSet<FileKey>>>,
 }
 
-impl Drop for HeldLock {
+impl Drop for MemoryLockGuard {
     fn drop(&mut self) {
         self.locked.lock().remove(&self.object);
     }
@@ -68,12 +71,16 @@ impl Drop for HeldLock {
 impl MemoryVolume {
     /// An empty volume in a world without latency.
     pub fn new(id: VolumeId) -> MemoryVolume {
-        MemoryVolume::in_world(id, CAPACITY, Arc::new(Immediate::default()))
+        MemoryVolume::with_environment(id, CAPACITY, Arc::new(ImmediateEnvironment::default()))
     }
 
-    /// An empty volume with room for `capacity` bytes of data in `world`.
-    pub fn in_world(id: VolumeId, capacity: u64, world: Arc<dyn World>) -> MemoryVolume {
-        let store = Arc::new(Store::new(id, capacity, world));
+    /// An empty volume with room for `capacity` bytes of data in `environment`.
+    pub fn with_environment(
+        id: VolumeId,
+        capacity: u64,
+        environment: Arc<dyn StorageEnvironment>,
+    ) -> MemoryVolume {
+        let store = Arc::new(SharedStorage::new(id, capacity, environment));
         MemoryVolume { id, store, locked: Arc::default() }
     }
 
@@ -82,12 +89,17 @@ impl MemoryVolume {
         StorageControl(Arc::clone(&self.store))
     }
 
-    async fn submit<T, F>(&self, by: Issuer, operation: Operation, step: F) -> VfsResult<T>
+    async fn submit<T, F>(
+        &self,
+        issuer: IoIssuer,
+        operation: StorageOperation,
+        step: F,
+    ) -> VfsResult<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut State, FileTime) -> VfsResult<T> + Send + 'static,
+        F: FnOnce(&mut StorageState, FileTime) -> VfsResult<T> + Send + 'static,
     {
-        self.store.submit(by, None, operation, step).await
+        self.store.submit(issuer, None, operation, step).await
     }
 }
 
@@ -97,87 +109,105 @@ impl Vfs for MemoryVolume {
         self.id
     }
 
-    async fn root(&self, by: Issuer, share_path: &VolumePath) -> VfsResult<DirRef> {
+    async fn share_root(&self, issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef> {
         let path = share_path.clone();
-        self.submit(by, Operation::Look, move |state, _| state.share_root(&path)).await
+        self.submit(issuer, StorageOperation::Lookup, move |state, _| state.share_root(&path)).await
     }
 
-    async fn resolve(&self, by: Issuer, root: &DirRef, components: &[&str]) -> VfsResult<Resolved> {
+    async fn resolve(
+        &self,
+        issuer: IoIssuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<ResolvedPath> {
         let root = root.clone();
         let components: Vec<String> = components.iter().map(|part| (*part).to_owned()).collect();
-        let step = move |state: &mut State, _| state.resolve(&root, &components);
-        self.submit(by, Operation::Look, step).await
+        let step = move |state: &mut StorageState, _| state.resolve(&root, &components);
+        self.submit(issuer, StorageOperation::Lookup, step).await
     }
 
-    async fn lookup(&self, by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Entry>> {
+    async fn lookup(
+        &self,
+        issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<DirEntry>> {
         match super::is_stream(name) {
             true => super::check_stream_name(name)?,
             false => super::check_name(name)?,
         }
         let dir = dir.clone();
         let name = name.to_owned();
-        let step = move |state: &mut State, _| state.find(state.holder(&dir, &name)?, &name);
-        self.submit(by, Operation::Look, step).await
+        let step =
+            move |state: &mut StorageState, _| state.find(state.container_of(&dir, &name)?, &name);
+        self.submit(issuer, StorageOperation::Lookup, step).await
     }
 
     async fn open(
         &self,
-        by: Issuer,
-        place: &FileRef,
+        issuer: IoIssuer,
+        location: &FileRef,
         access: OpenAccess,
     ) -> VfsResult<Arc<dyn VfsFile>> {
-        Ok(Arc::new(MemoryFile::open(&self.store, by, place, access).await?))
+        Ok(Arc::new(MemoryFile::open(&self.store, issuer, location, access).await?))
     }
 
-    async fn stat(&self, by: Issuer, place: &FileRef) -> VfsResult<FileStat> {
-        let place = place.clone();
-        let step = move |state: &mut State, _| state.stat(state.at_place(&place)?);
-        self.submit(by, Operation::Look, step).await
+    async fn stat(&self, issuer: IoIssuer, location: &FileRef) -> VfsResult<FileStat> {
+        let location = location.clone();
+        let step = move |state: &mut StorageState, _| state.stat(state.at_location(&location)?);
+        self.submit(issuer, StorageOperation::Lookup, step).await
     }
 
     async fn create_exclusive(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
+        new: &CreateParams,
     ) -> VfsResult<FileKey> {
-        let operation = Operation::Create { dir: dir.key, name: name.to_owned() };
+        let operation = StorageOperation::Create { dir: dir.key, name: name.to_owned() };
         let dir = dir.clone();
         let name = name.to_owned();
         let new = new.clone();
-        self.submit(by, operation, move |state, at| state.create(&dir, &name, &new, at)).await
+        self.submit(issuer, operation, move |state, at| state.create(&dir, &name, &new, at)).await
     }
 
     async fn create_stream(
         &self,
-        by: Issuer,
+        issuer: IoIssuer,
         file: &DirRef,
         name: &str,
-        mark: Option<IntentMark>,
+        marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey> {
-        let operation = Operation::Create { dir: file.key, name: name.to_owned() };
+        let operation = StorageOperation::Create { dir: file.key, name: name.to_owned() };
         let file = file.clone();
         let name = name.to_owned();
-        self.submit(by, operation, move |state, at| state.create_stream(&file, &name, mark, at))
-            .await
+        self.submit(issuer, operation, move |state, at| {
+            state.create_stream(&file, &name, marker, at)
+        })
+        .await
     }
 
-    async fn stage(&self, by: Issuer, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
-        let new = new.clone();
-        let step = move |state: &mut State, at| state.stage(mark, &new, at);
-        self.submit(by, Operation::Stage { mark }, step).await
-    }
-
-    async fn put_in_place(
+    async fn stage(
         &self,
-        by: Issuer,
-        staged: &Staged,
+        issuer: IoIssuer,
+        marker: IntentMarker,
+        new: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let new = new.clone();
+        let step = move |state: &mut StorageState, at| state.stage(marker, &new, at);
+        self.submit(issuer, StorageOperation::Stage { marker }, step).await
+    }
+
+    async fn publish_staged(
+        &self,
+        issuer: IoIssuer,
+        staged: &StagedObject,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
-        let operation = Operation::PutInPlace {
-            mark: staged.mark,
+        let operation = StorageOperation::PublishStaged {
+            marker: staged.marker,
             key: staged.key,
             dir: dir.key,
             name: name.to_owned(),
@@ -185,49 +215,71 @@ impl Vfs for MemoryVolume {
         let staged = staged.clone();
         let dir = dir.clone();
         let name = name.to_owned();
-        let step = move |state: &mut State, at| state.put_in_place(&staged, &dir, &name, at);
-        self.submit(by, operation, step).await
+        let step =
+            move |state: &mut StorageState, at| state.publish_staged(&staged, &dir, &name, at);
+        self.submit(issuer, operation, step).await
     }
 
-    async fn find_mark(&self, by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
+    async fn find_marker(
+        &self,
+        issuer: IoIssuer,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<Option<MarkedObject>> {
         let dir = dir.clone();
         let name = name.to_owned();
-        self.submit(by, Operation::Look, move |state, _| state.find_mark(&dir, &name)).await
+        self.submit(issuer, StorageOperation::Lookup, move |state, _| {
+            state.find_marker(&dir, &name)
+        })
+        .await
     }
 
-    async fn find_mark_by_key(&self, by: Issuer, place: &FileRef) -> VfsResult<Option<IntentMark>> {
-        let place = place.clone();
-        self.submit(by, Operation::Look, move |state, _| state.mark_at(&place)).await
+    async fn find_marker_by_key(
+        &self,
+        issuer: IoIssuer,
+        location: &FileRef,
+    ) -> VfsResult<Option<IntentMarker>> {
+        let location = location.clone();
+        self.submit(issuer, StorageOperation::Lookup, move |state, _| state.marker_at(&location))
+            .await
     }
 
-    async fn clear_mark(&self, by: Issuer, place: &FileRef, mark: IntentMark) -> VfsResult<()> {
-        let operation = Operation::ClearMark { key: place.key, mark };
-        let place = place.clone();
-        self.submit(by, operation, move |state, _| state.clear_mark(&place, mark)).await
+    async fn clear_marker(
+        &self,
+        issuer: IoIssuer,
+        location: &FileRef,
+        marker: IntentMarker,
+    ) -> VfsResult<()> {
+        let operation = StorageOperation::ClearMarker { key: location.key, marker };
+        let location = location.clone();
+        self.submit(issuer, operation, move |state, _| state.clear_marker(&location, marker)).await
     }
 
-    async fn discard_staged(&self, by: Issuer, mark: IntentMark) -> VfsResult<()> {
-        let step = move |state: &mut State, _| {
-            state.discard(mark);
+    async fn discard_staged(&self, issuer: IoIssuer, marker: IntentMarker) -> VfsResult<()> {
+        let step = move |state: &mut StorageState, _| {
+            state.discard(marker);
             Ok(())
         };
-        self.submit(by, Operation::Discard { mark }, step).await
+        self.submit(issuer, StorageOperation::Discard { marker }, step).await
     }
 
-    async fn staged_marks(&self, by: Issuer, limit: usize) -> VfsResult<Vec<IntentMark>> {
-        self.submit(by, Operation::Look, move |state, _| Ok(state.staged_marks(limit))).await
+    async fn staged_markers(&self, issuer: IoIssuer, limit: usize) -> VfsResult<Vec<IntentMarker>> {
+        self.submit(issuer, StorageOperation::Lookup, move |state, _| {
+            Ok(state.staged_markers(limit))
+        })
+        .await
     }
 
     async fn rename(
         &self,
-        by: Issuer,
-        from: Named<'_>,
+        issuer: IoIssuer,
+        from: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-    ) -> VfsResult<Renamed> {
+    ) -> VfsResult<RenameResult> {
         let key = from.key;
-        let operation = Operation::Rename {
+        let operation = StorageOperation::Rename {
             key,
             from: (from.dir.key, from.name.to_owned()),
             to: (dir.key, name.to_owned()),
@@ -236,7 +288,7 @@ impl Vfs for MemoryVolume {
         let old_name = from.name.to_owned();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.submit(by, operation, move |state, at| {
+        self.submit(issuer, operation, move |state, at| {
             state.rename((&old_dir, &old_name, key), &dir, &name, mode, at)
         })
         .await
@@ -244,73 +296,77 @@ impl Vfs for MemoryVolume {
 
     async fn link(
         &self,
-        by: Issuer,
-        what: Named<'_>,
+        issuer: IoIssuer,
+        entry: EntryRef<'_>,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
     ) -> VfsResult<()> {
-        let key = what.key;
-        let operation = Operation::Link { key, dir: dir.key, name: name.to_owned() };
-        let old_dir = what.dir.clone();
-        let old_name = what.name.to_owned();
+        let key = entry.key;
+        let operation = StorageOperation::Link { key, dir: dir.key, name: name.to_owned() };
+        let old_dir = entry.dir.clone();
+        let old_name = entry.name.to_owned();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.submit(by, operation, move |state, at| {
-            state.give_name((&old_dir, &old_name, key), &dir, &name, mode, at)
+        self.submit(issuer, operation, move |state, at| {
+            state.link((&old_dir, &old_name, key), &dir, &name, mode, at)
         })
         .await
     }
 
-    async fn folder_aside(&self, _by: Issuer) -> VfsResult<DirRef> {
-        Ok(self.store.peek(|state| state.folder_aside()))
+    async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
+        Ok(self.store.with_state(|state| state.orphan_directory()))
     }
 
-    async fn remove(&self, by: Issuer, what: Named<'_>) -> VfsResult<Removed> {
-        let key = what.key;
-        let operation = Operation::Remove { key, dir: what.dir.key, name: what.name.to_owned() };
-        let dir = what.dir.clone();
-        let name = what.name.to_owned();
-        self.submit(by, operation, move |state, at| state.remove_name(&dir, &name, key, at)).await
+    async fn remove(&self, issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult> {
+        let key = entry.key;
+        let operation =
+            StorageOperation::Remove { key, dir: entry.dir.key, name: entry.name.to_owned() };
+        let dir = entry.dir.clone();
+        let name = entry.name.to_owned();
+        self.submit(issuer, operation, move |state, at| state.remove_name(&dir, &name, key, at))
+            .await
     }
 
-    async fn sync_dir(&self, by: Issuer, dir: &DirRef) -> VfsResult<()> {
-        let operation = Operation::SyncDir { dir: dir.key };
+    async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()> {
+        let operation = StorageOperation::SyncDir { dir: dir.key };
         let dir = dir.clone();
-        self.submit(by, operation, move |state, _| {
-            let id = state.at_place(&dir.place())?;
+        self.submit(issuer, operation, move |state, _| {
+            let id = state.at_location(&dir.file_ref())?;
             state.trees.sync_names(id);
             Ok(())
         })
         .await
     }
 
-    async fn lock(&self, by: Issuer, object: &DirRef) -> VfsResult<StorageLock> {
-        self.stat(by, &object.place()).await?;
+    async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
+        self.stat(issuer, &object.file_ref()).await?;
         match self.locked.lock().insert(object.key) {
-            true => Ok(Box::new(HeldLock { object: object.key, locked: self.locked.clone() })),
+            true => {
+                Ok(Box::new(MemoryLockGuard { object: object.key, locked: self.locked.clone() }))
+            }
             false => Err(VfsError::Locked),
         }
     }
 
-    async fn trial_folder(&self, by: Issuer) -> VfsResult<DirRef> {
-        let name = super::name_rules::TRIAL_FOLDER.to_owned();
-        let operation = Operation::Create { dir: state::key_in(self.id, tree::ROOT), name };
-        self.submit(by, operation, |state, at| state.trial_folder(at)).await
+    async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef> {
+        let name = super::name_rules::DOCTOR_DIRECTORY.to_owned();
+        let operation = StorageOperation::Create { dir: state::key_in(self.id, tree::ROOT), name };
+        self.submit(issuer, operation, |state, at| state.doctor_directory(at)).await
     }
 
-    async fn probe(&self, by: Issuer, _depth: ProbeDepth) -> VfsResult<()> {
-        self.submit(by, Operation::Probe, |_, _| Ok(())).await
+    async fn probe(&self, issuer: IoIssuer, _depth: ProbeDepth) -> VfsResult<()> {
+        self.submit(issuer, StorageOperation::Probe, |_, _| Ok(())).await
     }
 
-    async fn statistics(&self, by: Issuer) -> VfsResult<VolumeStatistics> {
-        self.submit(by, Operation::Look, |state, _| {
+    async fn statistics(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics> {
+        self.submit(issuer, StorageOperation::Lookup, |state, _| {
             let free = state.capacity.saturating_sub(state.used);
             Ok(VolumeStatistics {
                 total: state.capacity,
                 free,
                 available: free,
-                block_size: pages::PAGE as u32,
+                block_size: pages::PAGE_SIZE as u32,
                 name_max: super::name_rules::MAX_NAME_BYTES as u32,
             })
         })

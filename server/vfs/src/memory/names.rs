@@ -3,31 +3,35 @@
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, FoldedName};
 
 use super::metadata;
-use super::state::State;
-use super::tree::{Id, Node, ROOT, STAGING};
-use crate::name_rules::{STAGING_FOLDER, TRIAL_FOLDER};
+use super::state::StorageState;
+use super::tree::{Inode, InodeId, ROOT, STAGING};
+use crate::name_rules::{DOCTOR_DIRECTORY, STAGING_DIRECTORY};
 use crate::{
-    DirRef, FileKind, FileRef, IntentMark, KeptSecurity, MAX_DEPTH, Marked, NewNode, Removed,
-    RenameMode, Renamed, Resolved, Staged, VfsError, VfsResult, VolumePath, check_name,
-    check_stream_name, is_stream,
+    CreateParams, DirRef, FileKind, FileRef, IntentMarker, MAX_DEPTH, MarkedObject, PathSecurity,
+    RemoveResult, RenameMode, RenameResult, ResolvedPath, StagedObject, VfsError, VfsResult,
+    VolumePath, check_name, check_stream_name, is_stream,
 };
 
-impl State {
+impl StorageState {
     /// The directory that a share exports.
     pub(super) fn share_root(&self, path: &VolumePath) -> VfsResult<DirRef> {
         let mut here =
             DirRef { key: self.key(ROOT), path: VolumePath::root(), ancestors: Vec::new() };
         for name in path.components() {
-            let dir = State::id(here.key);
-            let next = self.trees.seen.exact(dir, name).filter(|_| !State::is_hidden(dir, name));
-            here = here.child_dir(name, self.key(self.is_dir(next)?));
+            let dir = StorageState::id(here.key);
+            let next = self
+                .trees
+                .current
+                .find_exact(dir, name)
+                .filter(|_| !StorageState::is_hidden(dir, name));
+            here = here.child_dir(name, self.key(self.require_directory(next)?));
         }
         Ok(here)
     }
 
     /// Resolves a client's path from a share's root.
-    pub(super) fn resolve(&self, root: &DirRef, components: &[String]) -> VfsResult<Resolved> {
-        let (name, above) = components.split_last().ok_or(VfsError::InvalidPath)?;
+    pub(super) fn resolve(&self, root: &DirRef, components: &[String]) -> VfsResult<ResolvedPath> {
+        let (name, ancestors) = components.split_last().ok_or(VfsError::InvalidPath)?;
         if root.depth() + components.len() > MAX_DEPTH {
             return Err(VfsError::TooDeep);
         }
@@ -36,35 +40,35 @@ impl State {
         }
         let mut id = self.dir(root)?;
         let mut parent = root.clone();
-        for (component, asked) in above.iter().enumerate() {
-            let found = self.trees.seen.folded(id, asked);
-            let found = found.filter(|(real, _)| !State::is_hidden(id, real));
+        for (component, requested) in ancestors.iter().enumerate() {
+            let found = self.trees.current.find_ignoring_case(id, requested);
+            let found = found.filter(|(stored_name, _)| !StorageState::is_hidden(id, stored_name));
             if found.is_none() {
-                self.leads_on(id, component)?;
+                self.check_not_reparse_point(id, component)?;
             }
-            let (real, next) = found.ok_or(VfsError::PathNotFound)?;
-            id = self.is_dir(Some(next))?;
-            parent = parent.child_dir(&real, self.key(id));
+            let (stored_name, next) = found.ok_or(VfsError::PathNotFound)?;
+            id = self.require_directory(Some(next))?;
+            parent = parent.child_dir(&stored_name, self.key(id));
         }
         let leaf = self.find(id, name)?;
         if leaf.is_none() {
-            self.leads_on(id, above.len())?;
+            self.check_not_reparse_point(id, ancestors.len())?;
         }
-        let found = leaf.as_ref().and_then(|leaf| self.node(State::id(leaf.stat.key)).ok());
+        let found = leaf.as_ref().and_then(|leaf| self.node(StorageState::id(leaf.stat.key)).ok());
         let found = found.map(|node| &node.metadata);
-        let security = KeptSecurity {
-            way: Vec::new(),
+        let security = PathSecurity {
+            traversed: Vec::new(),
             parent: self.node(id)?.metadata.security.clone(),
             leaf: found.and_then(|metadata| metadata.security.clone()),
         };
         let reparse_point = found.and_then(|metadata| metadata.reparse_point.clone());
-        Ok(Resolved { parent, name: name.clone(), leaf, reparse_point, security })
+        Ok(ResolvedPath { parent, name: name.clone(), leaf, reparse_point, security })
     }
 
     /// Fails if `dir` is a reparse point. `component` is the index of a path's component that was
     /// not found in `dir`. A directory that is a reparse point has no entries, so that the
     /// component lies where it leads.
-    fn leads_on(&self, dir: Id, component: usize) -> VfsResult<()> {
+    fn check_not_reparse_point(&self, dir: InodeId, component: usize) -> VfsResult<()> {
         let Some(component) = component.checked_sub(1) else { return Ok(()) };
         match self.node(dir)?.metadata.reparse_point.clone() {
             None => Ok(()),
@@ -72,7 +76,7 @@ impl State {
         }
     }
 
-    fn is_dir(&self, id: Option<Id>) -> VfsResult<Id> {
+    fn require_directory(&self, id: Option<InodeId>) -> VfsResult<InodeId> {
         let id = id.ok_or(VfsError::PathNotFound)?;
         match self.node(id)?.kind() {
             FileKind::Directory => Ok(id),
@@ -85,18 +89,18 @@ impl State {
         &mut self,
         dir: &DirRef,
         name: &str,
-        new: &NewNode,
+        new: &CreateParams,
         at: FileTime,
     ) -> VfsResult<FileKey> {
         let parent = self.dir(dir)?;
-        State::check_new_name(parent, name)?;
-        let node = furnished(new, at)?;
-        if self.trees.seen.exact(parent, name).is_some() {
+        StorageState::check_new_name(parent, name)?;
+        let node = new_inode(new, at)?;
+        if self.trees.current.find_exact(parent, name).is_some() {
             return Err(VfsError::AlreadyExists);
         }
         let id = self.add(node);
-        self.seen().link(id, parent, name);
-        self.seen().touch(parent, at);
+        self.current_tree().link(id, parent, name);
+        self.current_tree().touch(parent, at);
         if new.stable {
             self.trees.sync(id);
         }
@@ -108,115 +112,129 @@ impl State {
         &mut self,
         file: &DirRef,
         name: &str,
-        mark: Option<IntentMark>,
+        marker: Option<IntentMarker>,
         at: FileTime,
     ) -> VfsResult<FileKey> {
         check_stream_name(name)?;
-        let file = self.holder(file, name)?;
-        if self.trees.seen.exact(file, name).is_some() {
+        let file = self.container_of(file, name)?;
+        if self.trees.current.find_exact(file, name).is_some() {
             return Err(VfsError::AlreadyExists);
         }
-        let mut node = Node { stream_of: Some(file), ..Node::new(FileKind::File, at) };
-        node.metadata.mark = mark;
+        let mut node = Inode { stream_of: Some(file), ..Inode::new(FileKind::File, at) };
+        node.metadata.marker = marker;
         let id = self.add(node);
-        self.seen().link(id, file, name);
+        self.current_tree().link(id, file, name);
         self.node_mut(file)?.metadata.change = at;
         Ok(self.key(id))
     }
 
     /// The folder for tests of the storage. It is created if it is missing.
-    pub(super) fn trial_folder(&mut self, at: FileTime) -> VfsResult<DirRef> {
-        let id = match self.trees.seen.exact(ROOT, TRIAL_FOLDER) {
+    pub(super) fn doctor_directory(&mut self, at: FileTime) -> VfsResult<DirRef> {
+        let id = match self.trees.current.find_exact(ROOT, DOCTOR_DIRECTORY) {
             Some(id) => id,
             None => {
-                let id = self.add(Node::new(FileKind::Directory, at));
-                self.seen().link(id, ROOT, TRIAL_FOLDER);
+                let id = self.add(Inode::new(FileKind::Directory, at));
+                self.current_tree().link(id, ROOT, DOCTOR_DIRECTORY);
                 id
             }
         };
         let root = self.share_root(&VolumePath::root())?;
-        Ok(root.child_dir(TRIAL_FOLDER, self.key(id)))
+        Ok(root.child_dir(DOCTOR_DIRECTORY, self.key(id)))
     }
 
     /// Makes a marked object in the staging folder.
     pub(super) fn stage(
         &mut self,
-        mark: IntentMark,
-        new: &NewNode,
+        marker: IntentMarker,
+        new: &CreateParams,
         at: FileTime,
-    ) -> VfsResult<Staged> {
-        let mut node = furnished(new, at)?;
-        node.metadata.mark = Some(mark);
-        self.discard(mark);
+    ) -> VfsResult<StagedObject> {
+        let mut node = new_inode(new, at)?;
+        node.metadata.marker = Some(marker);
+        self.discard(marker);
         let id = self.add(node);
-        self.seen().link(id, STAGING, &staged_name(mark));
+        self.current_tree().link(id, STAGING, &staged_name(marker));
         if new.stable {
             self.trees.sync(id);
         }
-        Ok(Staged { mark, key: self.key(id), kind: new.kind, mode: new.mode, stable: new.stable })
+        Ok(StagedObject {
+            marker,
+            key: self.key(id),
+            kind: new.kind,
+            mode: new.mode,
+            stable: new.stable,
+        })
     }
 
     /// Gives a staged object its name.
-    pub(super) fn put_in_place(
+    pub(super) fn publish_staged(
         &mut self,
-        staged: &Staged,
+        staged: &StagedObject,
         dir: &DirRef,
         name: &str,
         at: FileTime,
     ) -> VfsResult<FileKey> {
         let parent = self.dir(dir)?;
-        State::check_new_name(parent, name)?;
-        let found = self.trees.seen.exact(STAGING, &staged_name(staged.mark));
+        StorageState::check_new_name(parent, name)?;
+        let found = self.trees.current.find_exact(STAGING, &staged_name(staged.marker));
         let id = found.ok_or(VfsError::NotFound)?;
         if self.key(id) != staged.key {
             let found = Some(self.key(id));
             return Err(VfsError::Replaced { expected: staged.key, found });
         }
-        if self.trees.seen.exact(parent, name).is_some() {
+        if self.trees.current.find_exact(parent, name).is_some() {
             return Err(VfsError::AlreadyExists);
         }
-        self.seen().unlink(STAGING, &staged_name(staged.mark));
-        self.seen().link(id, parent, name);
-        self.seen().touch(parent, at);
+        self.current_tree().unlink(STAGING, &staged_name(staged.marker));
+        self.current_tree().link(id, parent, name);
+        self.current_tree().touch(parent, at);
         Ok(staged.key)
     }
 
     /// The mark of the object with exactly this name.
-    pub(super) fn find_mark(&self, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
-        let parent = self.holder(dir, name)?;
-        let found = self.trees.seen.exact(parent, name).filter(|_| !State::is_hidden(parent, name));
+    pub(super) fn find_marker(&self, dir: &DirRef, name: &str) -> VfsResult<Option<MarkedObject>> {
+        let parent = self.container_of(dir, name)?;
+        let found = self
+            .trees
+            .current
+            .find_exact(parent, name)
+            .filter(|_| !StorageState::is_hidden(parent, name));
         let Some(id) = found else { return Ok(None) };
         let node = self.node(id)?;
         let key = self.key(id);
         let kind = node.kind();
-        Ok(node.metadata.mark.map(|mark| Marked { mark, key, kind }))
+        Ok(node.metadata.marker.map(|marker| MarkedObject { marker, key, kind }))
     }
 
     /// The mark of the object at a place.
-    pub(super) fn mark_at(&self, place: &FileRef) -> VfsResult<Option<IntentMark>> {
-        Ok(self.node(self.at_place(place)?)?.metadata.mark)
+    pub(super) fn marker_at(&self, location: &FileRef) -> VfsResult<Option<IntentMarker>> {
+        Ok(self.node(self.at_location(location)?)?.metadata.marker)
     }
 
     /// Removes a mark, if it is the given one.
-    pub(super) fn clear_mark(&mut self, place: &FileRef, mark: IntentMark) -> VfsResult<()> {
-        let id = self.at_place(place)?;
+    pub(super) fn clear_marker(
+        &mut self,
+        location: &FileRef,
+        marker: IntentMarker,
+    ) -> VfsResult<()> {
+        let id = self.at_location(location)?;
         let metadata = &mut self.node_mut(id)?.metadata;
-        if metadata.mark == Some(mark) {
-            metadata.mark = None;
+        if metadata.marker == Some(marker) {
+            metadata.marker = None;
         }
         Ok(())
     }
 
     /// Removes what an intent has staged.
-    pub(super) fn discard(&mut self, mark: IntentMark) {
-        self.remove(STAGING, &staged_name(mark));
+    pub(super) fn discard(&mut self, marker: IntentMarker) {
+        self.remove(STAGING, &staged_name(marker));
     }
 
     /// The intents that have an object in the staging folder.
-    pub(super) fn staged_marks(&self, limit: usize) -> Vec<IntentMark> {
-        let marks = self.trees.seen.entries(STAGING);
-        marks
-            .filter_map(|(name, _)| u128::from_str_radix(name, 16).ok().map(IntentMark))
+    pub(super) fn staged_markers(&self, limit: usize) -> Vec<IntentMarker> {
+        let entries = self.trees.current.entries(STAGING);
+        entries
+            .filter_map(|(name, _)| u128::from_str_radix(name, 16).ok().map(IntentMarker))
             .take(limit)
             .collect()
     }
@@ -229,59 +247,59 @@ impl State {
         name: &str,
         mode: RenameMode,
         at: FileTime,
-    ) -> VfsResult<Renamed> {
+    ) -> VfsResult<RenameResult> {
         let (old_dir, old_name, key) = from;
         if dir.key == key || dir.ancestors.contains(&key) {
             return Err(VfsError::IntoItself);
         }
-        let old = self.holder(old_dir, old_name)?;
-        let new = self.holder(dir, name)?;
-        State::check_new_name(new, name)?;
+        let old = self.container_of(old_dir, old_name)?;
+        let new = self.container_of(dir, name)?;
+        StorageState::check_new_name(new, name)?;
         if is_stream(name) != is_stream(old_name) || is_stream(name) && old != new {
             return Err(VfsError::NotSupported);
         }
-        let target = self.trees.seen.exact(new, name);
-        let is_there = target.is_some_and(|id| self.key(id) == key);
-        match self.trees.seen.exact(old, old_name).map(|id| self.key(id)) {
+        let target = self.trees.current.find_exact(new, name);
+        let target_is_source = target.is_some_and(|id| self.key(id) == key);
+        match self.trees.current.find_exact(old, old_name).map(|id| self.key(id)) {
             Some(found) if found == key => {}
-            _ if is_there => return Ok(Renamed::AlreadyThere),
+            _ if target_is_source => return Ok(RenameResult::AlreadyMoved),
             Some(found) => {
                 return Err(VfsError::Replaced { expected: key, found: Some(found) });
             }
             None => return Err(VfsError::NotFound),
         }
-        if is_there && (old, old_name) == (new, name) {
-            return Ok(Renamed::AlreadyThere);
+        if target_is_source && (old, old_name) == (new, name) {
+            return Ok(RenameResult::AlreadyMoved);
         }
-        if is_there {
+        if target_is_source {
             // The file has both names.
             self.remove(old, old_name);
-            self.seen().touch(old, at);
-            return Ok(Renamed::Moved);
+            self.current_tree().touch(old, at);
+            return Ok(RenameResult::Moved);
         }
-        if self.trees.seen.is_above(State::id(key), new) {
+        if self.trees.current.is_ancestor_or_self(StorageState::id(key), new) {
             return Err(VfsError::IntoItself);
         }
         if let Some(target) = target {
-            self.may_replace(target, mode)?;
+            self.check_replaceable(target, mode)?;
             self.remove(new, name);
         } else if !is_stream(name) {
             self.check_other_spellings((old, old_name), new, name)?;
         }
-        self.seen().unlink(old, old_name);
-        self.seen().link(State::id(key), new, name);
-        let moved = self.node_mut(State::id(key))?;
+        self.current_tree().unlink(old, old_name);
+        self.current_tree().link(StorageState::id(key), new, name);
+        let moved = self.node_mut(StorageState::id(key))?;
         moved.metadata.change = at;
         if moved.kind() == FileKind::File {
-            metadata::mark(&mut moved.metadata, FileAttributes::ARCHIVE, true);
+            metadata::set_attribute_flag(&mut moved.metadata, FileAttributes::ARCHIVE, true);
         }
-        self.seen().touch(old, at);
-        self.seen().touch(new, at);
-        Ok(Renamed::Moved)
+        self.current_tree().touch(old, at);
+        self.current_tree().touch(new, at);
+        Ok(RenameResult::Moved)
     }
 
     /// Gives a file a further name.
-    pub(super) fn give_name(
+    pub(super) fn link(
         &mut self,
         from: (&DirRef, &str, FileKey),
         dir: &DirRef,
@@ -292,12 +310,12 @@ impl State {
         let (old_dir, old_name, key) = from;
         let old = self.dir(old_dir)?;
         let new = self.dir(dir)?;
-        State::check_new_name(new, name)?;
-        let target = self.trees.seen.exact(new, name);
+        StorageState::check_new_name(new, name)?;
+        let target = self.trees.current.find_exact(new, name);
         if target.is_some_and(|id| self.key(id) == key) {
             return Ok(());
         }
-        let found = self.trees.seen.exact(old, old_name).ok_or(VfsError::NotFound)?;
+        let found = self.trees.current.find_exact(old, old_name).ok_or(VfsError::NotFound)?;
         if self.key(found) != key {
             return Err(VfsError::Replaced { expected: key, found: Some(self.key(found)) });
         }
@@ -305,19 +323,24 @@ impl State {
             return Err(VfsError::IsADirectory);
         }
         if let Some(target) = target {
-            self.may_replace(target, mode)?;
+            self.check_replaceable(target, mode)?;
             self.remove(new, name);
         } else if !is_stream(name) {
             self.check_other_spellings((old, old_name), new, name)?;
         }
-        self.seen().link(found, new, name);
+        self.current_tree().link(found, new, name);
         self.node_mut(found)?.metadata.change = at;
-        self.seen().touch(new, at);
+        self.current_tree().touch(new, at);
         Ok(())
     }
 
     /// Fails if `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
-    fn check_other_spellings(&self, from: (Id, &str), dir: Id, name: &str) -> VfsResult<()> {
+    fn check_other_spellings(
+        &self,
+        from: (InodeId, &str),
+        dir: InodeId,
+        name: &str,
+    ) -> VfsResult<()> {
         let is_source =
             |found: &str| dir == from.0 && FoldedName::new(found) == FoldedName::new(from.1);
         match self.find(dir, name)? {
@@ -327,13 +350,13 @@ impl State {
     }
 
     /// The folder for open files that have lost their names.
-    pub(super) fn folder_aside(&self) -> DirRef {
-        let path = VolumePath::root().join(STAGING_FOLDER);
+    pub(super) fn orphan_directory(&self) -> DirRef {
+        let path = VolumePath::root().join(STAGING_DIRECTORY);
         DirRef { key: self.key(STAGING), path, ancestors: vec![self.key(ROOT)] }
     }
 
     /// Checks whether another object may take the name of `target`.
-    fn may_replace(&self, target: Id, mode: RenameMode) -> VfsResult<()> {
+    fn check_replaceable(&self, target: InodeId, mode: RenameMode) -> VfsResult<()> {
         let found = self.key(target);
         match mode {
             RenameMode::NeverReplace => Err(VfsError::AlreadyExists),
@@ -354,43 +377,43 @@ impl State {
         name: &str,
         key: FileKey,
         at: FileTime,
-    ) -> VfsResult<Removed> {
-        let parent = self.holder(dir, name)?;
-        State::check_new_name(parent, name)?;
-        let Some(id) = self.trees.seen.exact(parent, name) else {
-            return Ok(Removed::AlreadyGone);
+    ) -> VfsResult<RemoveResult> {
+        let parent = self.container_of(dir, name)?;
+        StorageState::check_new_name(parent, name)?;
+        let Some(id) = self.trees.current.find_exact(parent, name) else {
+            return Ok(RemoveResult::AlreadyRemoved);
         };
         if self.key(id) != key {
             return Err(VfsError::Replaced { expected: key, found: Some(self.key(id)) });
         }
-        if self.trees.seen.entries(id).next().is_some() {
+        if self.trees.current.entries(id).next().is_some() {
             return Err(VfsError::DirectoryNotEmpty);
         }
         self.remove(parent, name);
-        self.seen().touch(parent, at);
-        Ok(Removed::Gone)
+        self.current_tree().touch(parent, at);
+        Ok(RemoveResult::Removed)
     }
 }
 
 /// Creates a new object with its metadata.
-fn furnished(new: &NewNode, at: FileTime) -> VfsResult<Node> {
-    if new.kind.is_only_named() {
+fn new_inode(new: &CreateParams, at: FileTime) -> VfsResult<Inode> {
+    if new.kind.is_link_or_special() {
         return Err(VfsError::NotSupported);
     }
-    let mut node = Node::new(new.kind, at);
-    metadata::keep_attributes(&mut node.metadata, new.attributes);
+    let mut node = Inode::new(new.kind, at);
+    metadata::set_attributes(&mut node.metadata, new.attributes);
     node.metadata.creation = new.creation.unwrap_or(at);
     node.metadata.security = new.security.clone();
     if new.kind == FileKind::File {
         node.metadata.allocation = new.allocation;
     }
-    for (name, value) in &new.attributes_extended {
-        metadata::set_extended(&mut node.metadata, name, value)?;
+    for (name, value) in &new.extended_attributes {
+        metadata::set_extended_attribute(&mut node.metadata, name, value)?;
     }
     Ok(node)
 }
 
 /// Staged objects are named after their intent.
-fn staged_name(mark: IntentMark) -> String {
-    format!("{:032x}", mark.0)
+fn staged_name(marker: IntentMarker) -> String {
+    format!("{:032x}", marker.0)
 }

@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Bytes in a page.
-pub(super) const PAGE: usize = 4096;
+pub(super) const PAGE_SIZE: usize = 4096;
 
-type Page = Arc<[u8; PAGE]>;
+type SharedPage = Arc<[u8; PAGE_SIZE]>;
 
 /// A sparse file. Bytes of a page beyond the end of the file are zero.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pages {
-    pages: BTreeMap<u64, Page>,
+pub(super) struct FilePages {
+    pages: BTreeMap<u64, SharedPage>,
     len: u64,
 }
 
-impl Pages {
+impl FilePages {
     /// EndOfFile.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
 
     /// Bytes that the pages occupy.
-    pub(super) fn size(&self) -> u64 {
-        (self.pages.len() * PAGE) as u64
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        (self.pages.len() * PAGE_SIZE) as u64
     }
 
     /// Bytes in new pages that a write would add.
@@ -31,10 +31,10 @@ impl Pages {
         if len == 0 {
             return 0;
         }
-        let first = offset / PAGE as u64;
-        let last = (offset + len as u64 - 1) / PAGE as u64;
-        let held = self.pages.range(first..=last).count() as u64;
-        (last - first + 1 - held) * PAGE as u64
+        let first = offset / PAGE_SIZE as u64;
+        let last = (offset + len as u64 - 1) / PAGE_SIZE as u64;
+        let existing = self.pages.range(first..=last).count() as u64;
+        (last - first + 1 - existing) * PAGE_SIZE as u64
     }
 
     /// The bytes from `offset` on, at most `len`.
@@ -43,10 +43,10 @@ impl Pages {
         let mut out = vec![0; len];
         let mut at = 0;
         while at < len {
-            let (page, within) = position(offset + at as u64);
-            let step = (PAGE - within).min(len - at);
+            let (page, offset_in_page) = position(offset + at as u64);
+            let step = (PAGE_SIZE - offset_in_page).min(len - at);
             if let Some(page) = self.pages.get(&page) {
-                out[at..at + step].copy_from_slice(&page[within..within + step]);
+                out[at..at + step].copy_from_slice(&page[offset_in_page..offset_in_page + step]);
             }
             at += step;
         }
@@ -57,10 +57,11 @@ impl Pages {
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         let mut at = 0;
         while at < data.len() {
-            let (page, within) = position(offset + at as u64);
-            let step = (PAGE - within).min(data.len() - at);
-            let page = self.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE]));
-            Arc::make_mut(page)[within..within + step].copy_from_slice(&data[at..at + step]);
+            let (page, offset_in_page) = position(offset + at as u64);
+            let step = (PAGE_SIZE - offset_in_page).min(data.len() - at);
+            let page = self.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE_SIZE]));
+            Arc::make_mut(page)[offset_in_page..offset_in_page + step]
+                .copy_from_slice(&data[at..at + step]);
             at += step;
         }
         if !data.is_empty() {
@@ -71,18 +72,18 @@ impl Pages {
     /// Sets EndOfFile. Bytes beyond it are lost for good.
     pub(super) fn set_len(&mut self, len: u64) {
         self.len = len;
-        let (page, within) = position(len);
-        let whole = if within == 0 { page } else { page + 1 };
+        let (page, offset_in_page) = position(len);
+        let whole = if offset_in_page == 0 { page } else { page + 1 };
         self.pages.split_off(&whole);
-        if within != 0
+        if offset_in_page != 0
             && let Some(page) = self.pages.get_mut(&page)
         {
-            Arc::make_mut(page)[within..].fill(0);
+            Arc::make_mut(page)[offset_in_page..].fill(0);
         }
     }
 
     /// Copies those differences from `newer` that `keep` selects, like a disk that loses power while it writes.
-    pub(super) fn tear(&mut self, newer: &Pages, keep: &mut dyn FnMut() -> bool) {
+    pub(super) fn apply_torn_write(&mut self, newer: &FilePages, keep: &mut dyn FnMut() -> bool) {
         let numbers: std::collections::BTreeSet<u64> =
             self.pages.keys().chain(newer.pages.keys()).copied().collect();
         for number in numbers {
@@ -105,7 +106,7 @@ impl Pages {
 }
 
 fn position(offset: u64) -> (u64, usize) {
-    (offset / PAGE as u64, (offset % PAGE as u64) as usize)
+    (offset / PAGE_SIZE as u64, (offset % PAGE_SIZE as u64) as usize)
 }
 
 #[cfg(test)]
@@ -114,28 +115,28 @@ mod tests {
 
     #[test]
     fn copies_do_not_see_each_other() {
-        let mut a = Pages::default();
-        a.write(PAGE as u64 - 2, b"abcd");
+        let mut a = FilePages::default();
+        a.write(PAGE_SIZE as u64 - 2, b"abcd");
         let b = a.clone();
-        a.write(PAGE as u64, b"XX");
-        assert_eq!(b.read(PAGE as u64 - 2, 10), b"abcd");
-        assert_eq!(a.read(PAGE as u64 - 2, 10), b"abXX");
-        assert_eq!(a.growth(0, 3 * PAGE), PAGE as u64);
+        a.write(PAGE_SIZE as u64, b"XX");
+        assert_eq!(b.read(PAGE_SIZE as u64 - 2, 10), b"abcd");
+        assert_eq!(a.read(PAGE_SIZE as u64 - 2, 10), b"abXX");
+        assert_eq!(a.growth(0, 3 * PAGE_SIZE), PAGE_SIZE as u64);
     }
 
     #[test]
     fn torn_writes_keep_whole_pages() {
-        let mut old = Pages::default();
-        old.write(0, &[1; 2 * PAGE]);
+        let mut old = FilePages::default();
+        old.write(0, &[1; 2 * PAGE_SIZE]);
         let mut new = old.clone();
-        new.write(0, &[2; 3 * PAGE]);
+        new.write(0, &[2; 3 * PAGE_SIZE]);
         let mut turn = 0;
-        old.tear(&new, &mut || {
+        old.apply_torn_write(&new, &mut || {
             turn += 1;
             turn == 2
         });
-        assert_eq!(old.len(), 2 * PAGE as u64);
+        assert_eq!(old.len(), 2 * PAGE_SIZE as u64);
         assert_eq!(old.read(0, 1), [1]);
-        assert_eq!(old.read(PAGE as u64, 1), [2]);
+        assert_eq!(old.read(PAGE_SIZE as u64, 1), [2]);
     }
 }

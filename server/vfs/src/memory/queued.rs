@@ -12,91 +12,94 @@ use futures::future::BoxFuture;
 use holdfast_proto::types::FileTime;
 use tokio::sync::{mpsc, oneshot};
 
-use super::world::{Apply, Submitted, World};
+use super::environment::{ApplyFn, StorageEnvironment, SubmittedOperation};
 use crate::VfsError;
 
 /// Delays of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Latency {
+pub struct StorageLatency {
     /// Delay until the operation is applied.
     pub until_applied: Duration,
     /// Delay from then until the issuer gets the result.
-    pub until_answered: Duration,
+    pub until_replied: Duration,
 }
 
 /// The storage's clock, which the simulator defines.
 pub type StorageClock = Arc<dyn Fn() -> FileTime + Send + Sync>;
 
 /// Decides which operations fail.
-pub type Faults = Arc<dyn Fn(&Submitted) -> Option<VfsError> + Send + Sync>;
+pub type FaultInjector = Arc<dyn Fn(&SubmittedOperation) -> Option<VfsError> + Send + Sync>;
 
 /// The issuers' end of the queue.
-pub struct Queued {
-    jobs: mpsc::UnboundedSender<Job>,
+pub struct QueuedEnvironment {
+    jobs: mpsc::UnboundedSender<QueuedOperation>,
     clock: StorageClock,
-    faults: Faults,
+    faults: FaultInjector,
 }
 
 /// The service's end of the queue.
 pub struct StorageService {
-    jobs: mpsc::UnboundedReceiver<Job>,
+    jobs: mpsc::UnboundedReceiver<QueuedOperation>,
 }
 
-struct Job {
-    operation: Submitted,
-    apply: Apply,
-    answer: oneshot::Sender<()>,
+struct QueuedOperation {
+    operation: SubmittedOperation,
+    apply: ApplyFn,
+    reply: oneshot::Sender<()>,
 }
 
-impl Queued {
+impl QueuedEnvironment {
     /// A queue and the service that must [run](StorageService::run) for it.
-    pub fn new(clock: StorageClock, faults: Faults) -> (Queued, StorageService) {
+    pub fn new(clock: StorageClock, faults: FaultInjector) -> (QueuedEnvironment, StorageService) {
         let (jobs, service) = mpsc::unbounded_channel();
-        (Queued { jobs, clock, faults }, StorageService { jobs: service })
+        (QueuedEnvironment { jobs, clock, faults }, StorageService { jobs: service })
     }
 }
 
-impl fmt::Debug for Queued {
+impl fmt::Debug for QueuedEnvironment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Queued")
     }
 }
 
-impl World for Queued {
+impl StorageEnvironment for QueuedEnvironment {
     fn now(&self) -> FileTime {
         (self.clock)()
     }
 
-    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
-        let (answer, answered) = oneshot::channel();
-        let job = Job { operation: operation.clone(), apply, answer };
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        let (reply, replied) = oneshot::channel();
+        let job = QueuedOperation { operation: operation.clone(), apply, reply };
         let sent = self.jobs.send(job).is_ok();
         Box::pin(async move {
             // If there is no service, the operation is lost. If the sender is gone, the result is
             // lost. In both cases the issuer does not learn what happened.
             if sent {
-                let _ = answered.await;
+                let _ = replied.await;
             }
         })
     }
 
-    fn fault(&self, operation: &Submitted) -> Option<VfsError> {
+    fn fault(&self, operation: &SubmittedOperation) -> Option<VfsError> {
         (self.faults)(operation)
     }
 }
 
 impl StorageService {
     /// Serves until all issuers are gone. Must run on the simulated node that stands for the
-    /// storage. `draw` is called in the order of submission.
-    pub async fn run(mut self, mut draw: impl FnMut(&Submitted) -> Latency + Send) {
+    /// storage. `draw_latency` is called in the order of submission.
+    pub async fn run(
+        mut self,
+        mut draw_latency: impl FnMut(&SubmittedOperation) -> StorageLatency + Send,
+    ) {
         while let Some(job) = self.jobs.recv().await {
-            let latency = draw(&job.operation);
+            let latency = draw_latency(&job.operation);
             tokio::spawn(async move {
                 wait(latency.until_applied).await;
                 (job.apply)();
-                wait(latency.until_answered).await;
+                wait(latency.until_replied).await;
                 // If the issuer is gone, nothing needs the result.
-                let _ = job.answer.send(());
+                let _ = job.reply.send(());
             });
         }
     }

@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, Incarnation, NodeId, VolumeId};
 
-use super::durable::Trees;
+use super::durable::VolumeTrees;
 use super::host_caches::HostCaches;
 use super::metadata;
-use super::tree::{Body, Id, Metadata, Node, ROOT, STAGING, Tree};
-use crate::name_rules::{is_own_folder, is_sayable};
+use super::tree::{Inode, InodeBody, InodeId, InodeMetadata, InodeTree, ROOT, STAGING};
+use crate::name_rules::{is_internal_directory, is_listable};
 use crate::{
-    DirRef, Entry, FileKind, FileRef, FileStat, FileTimes, NameRefusal, VfsError, VfsResult,
-    VolumePath, check_name, check_stream_name, ea_size, is_stream, shown_attributes,
+    DirEntry, DirRef, FileKind, FileRef, FileStat, FileTimes, NameError, VfsError, VfsResult,
+    VolumePath, check_name, check_stream_name, client_attributes, ea_size, is_stream,
 };
 
 /// Counts of operations and power cuts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counters {
+pub struct StorageCounters {
     /// Operations that were applied.
     pub applied: u64,
     /// Operations that were refused because their incarnation was fenced.
@@ -32,16 +32,16 @@ pub struct Counters {
 
 /// The storage.
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct StorageState {
     pub(super) volume: VolumeId,
-    pub(super) trees: Trees,
-    pub(super) next_id: Id,
+    pub(super) trees: VolumeTrees,
+    pub(super) next_id: InodeId,
     /// Bytes that all pages together may occupy.
     pub(super) capacity: u64,
     /// Bytes that all pages together occupy.
     pub(super) used: u64,
     /// Number of open descriptors of each object.
-    pub(super) opens: BTreeMap<Id, usize>,
+    pub(super) opens: BTreeMap<InodeId, usize>,
     /// Number of power cuts. Operations and descriptors from before the last one are invalid.
     pub(super) boot: u64,
     /// The last incarnation of each node that was fenced.
@@ -51,19 +51,19 @@ pub(super) struct State {
     /// Operations that were submitted and neither applied nor dropped.
     pub(super) in_flight: BTreeMap<(NodeId, Incarnation), usize>,
     pub(super) submitted: u64,
-    pub(super) counters: Counters,
+    pub(super) counters: StorageCounters,
 }
 
 /// The key of an object of a volume.
-pub(super) fn key_in(volume: VolumeId, id: Id) -> FileKey {
+pub(super) fn key_in(volume: VolumeId, id: InodeId) -> FileKey {
     FileKey { volume, file: u128::from(id) << 64 | u128::from(id) }
 }
 
-impl State {
-    pub(super) fn new(volume: VolumeId, capacity: u64, at: FileTime) -> State {
-        State {
+impl StorageState {
+    pub(super) fn new(volume: VolumeId, capacity: u64, at: FileTime) -> StorageState {
+        StorageState {
             volume,
-            trees: Trees::new(at),
+            trees: VolumeTrees::new(at),
             next_id: STAGING + 1,
             capacity,
             used: 0,
@@ -73,71 +73,72 @@ impl State {
             caches: None,
             in_flight: BTreeMap::new(),
             submitted: 0,
-            counters: Counters::default(),
+            counters: StorageCounters::default(),
         }
     }
 
     /// The current tree.
-    pub(super) fn seen(&mut self) -> &mut Tree {
-        &mut self.trees.seen
+    pub(super) fn current_tree(&mut self) -> &mut InodeTree {
+        &mut self.trees.current
     }
 
     /// The key of an object. The upper half of a stream's key is that of its file.
-    pub(super) fn key(&self, id: Id) -> FileKey {
+    pub(super) fn key(&self, id: InodeId) -> FileKey {
         let file = u128::from(self.file_of(id)) << 64 | u128::from(id);
         FileKey { volume: self.volume, file }
     }
 
     /// The id of the object with this key. The object need not exist.
-    pub(super) fn id(key: FileKey) -> Id {
-        key.file as Id
+    pub(super) fn id(key: FileKey) -> InodeId {
+        key.file as InodeId
     }
 
     /// The file to which a stream belongs, or any other object itself. That object has the metadata.
-    pub(super) fn file_of(&self, id: Id) -> Id {
-        self.trees.seen.nodes.get(&id).and_then(|node| node.stream_of).unwrap_or(id)
+    pub(super) fn file_of(&self, id: InodeId) -> InodeId {
+        self.trees.current.inodes.get(&id).and_then(|node| node.stream_of).unwrap_or(id)
     }
 
-    pub(super) fn node(&self, id: Id) -> VfsResult<&Node> {
-        self.trees.seen.nodes.get(&id).ok_or(VfsError::NotFound)
+    pub(super) fn node(&self, id: InodeId) -> VfsResult<&Inode> {
+        self.trees.current.inodes.get(&id).ok_or(VfsError::NotFound)
     }
 
     /// Metadata of an object. A stream has that of its file.
-    pub(super) fn about(&self, id: Id) -> VfsResult<&Metadata> {
+    pub(super) fn metadata_of(&self, id: InodeId) -> VfsResult<&InodeMetadata> {
         Ok(&self.node(self.file_of(id))?.metadata)
     }
 
-    pub(super) fn node_mut(&mut self, id: Id) -> VfsResult<&mut Node> {
-        self.trees.seen.nodes.get_mut(&id).ok_or(VfsError::NotFound)
+    pub(super) fn node_mut(&mut self, id: InodeId) -> VfsResult<&mut Inode> {
+        self.trees.current.inodes.get_mut(&id).ok_or(VfsError::NotFound)
     }
 
     /// Adds an object that has no name yet.
-    pub(super) fn add(&mut self, node: Node) -> Id {
+    pub(super) fn add(&mut self, node: Inode) -> InodeId {
         let id = self.next_id;
         self.next_id += 1;
-        self.trees.seen.nodes.insert(id, node);
+        self.trees.current.inodes.insert(id, node);
         id
     }
 
     /// The object at a path. `None` if there is none.
-    pub(super) fn at_path(&self, path: &VolumePath) -> Option<Id> {
-        path.components().try_fold(ROOT, |dir, name| self.trees.seen.exact(dir, name))
+    pub(super) fn at_path(&self, path: &VolumePath) -> Option<InodeId> {
+        path.components().try_fold(ROOT, |dir, name| self.trees.current.find_exact(dir, name))
     }
 
     /// The object at a place, if it still has the key of the place.
-    pub(super) fn at_place(&self, place: &FileRef) -> VfsResult<Id> {
-        let found = self.at_path(&place.path);
+    pub(super) fn at_location(&self, location: &FileRef) -> VfsResult<InodeId> {
+        let found = self.at_path(&location.path);
         match found {
-            Some(id) if self.key(id) == place.key => Ok(id),
-            _ => {
-                Err(VfsError::Replaced { expected: place.key, found: found.map(|id| self.key(id)) })
-            }
+            Some(id) if self.key(id) == location.key => Ok(id),
+            _ => Err(VfsError::Replaced {
+                expected: location.key,
+                found: found.map(|id| self.key(id)),
+            }),
         }
     }
 
     /// The id of a directory, if it still has the key of `dir`.
-    pub(super) fn dir(&self, dir: &DirRef) -> VfsResult<Id> {
-        let id = self.at_place(&dir.place())?;
+    pub(super) fn dir(&self, dir: &DirRef) -> VfsResult<InodeId> {
+        let id = self.at_location(&dir.file_ref())?;
         match self.node(id)?.kind() {
             FileKind::Directory => Ok(id),
             _ => Err(VfsError::NotADirectory),
@@ -146,40 +147,42 @@ impl State {
 
     /// The object to which names like this one belong: a directory, or the file of a stream. Fails
     /// if it does not have the key of `dir` any more.
-    pub(super) fn holder(&self, dir: &DirRef, name: &str) -> VfsResult<Id> {
-        if is_stream(name) { self.at_place(&dir.place()) } else { self.dir(dir) }
+    pub(super) fn container_of(&self, dir: &DirRef, name: &str) -> VfsResult<InodeId> {
+        if is_stream(name) { self.at_location(&dir.file_ref()) } else { self.dir(dir) }
     }
 
     /// True if `name` in `dir` is hidden from clients.
-    pub(super) fn is_hidden(dir: Id, name: &str) -> bool {
-        dir == ROOT && is_own_folder(name)
+    pub(super) fn is_hidden(dir: InodeId, name: &str) -> bool {
+        dir == ROOT && is_internal_directory(name)
     }
 
     /// Fails for names that clients may not create in `dir`.
-    pub(super) fn check_new_name(dir: Id, name: &str) -> VfsResult<()> {
+    pub(super) fn check_new_name(dir: InodeId, name: &str) -> VfsResult<()> {
         if is_stream(name) {
             return Ok(check_stream_name(name)?);
         }
         check_name(name)?;
-        if State::is_hidden(dir, name) {
-            return Err(VfsError::InvalidName(NameRefusal::Reserved));
+        if StorageState::is_hidden(dir, name) {
+            return Err(VfsError::InvalidName(NameError::Reserved));
         }
         Ok(())
     }
 
     /// All metadata of an object.
-    pub(super) fn stat(&self, id: Id) -> VfsResult<FileStat> {
-        self.note_examined(id);
+    pub(super) fn stat(&self, id: InodeId) -> VfsResult<FileStat> {
+        self.record_examined(id);
         let node = self.node(id)?;
-        let metadata = self.about(id)?;
+        let metadata = self.metadata_of(id)?;
         let (len, allocated) = match &node.body {
-            Body::File(pages) => (pages.len(), pages.size().max(node.metadata.allocation)),
-            Body::Directory(_) => (0, 0),
+            InodeBody::File(pages) => {
+                (pages.len(), pages.allocated_bytes().max(node.metadata.allocation))
+            }
+            InodeBody::Directory(_) => (0, 0),
         };
-        let links = if id == ROOT { 1 } else { self.node(self.file_of(id))?.places.len() };
+        let links = if id == ROOT { 1 } else { self.node(self.file_of(id))?.links.len() };
         Ok(FileStat {
             key: self.key(id),
-            file: self.key(self.file_of(id)),
+            file_key: self.key(self.file_of(id)),
             kind: node.kind(),
             len,
             allocated,
@@ -189,7 +192,7 @@ impl State {
                 write: metadata.write,
                 change: metadata.change,
             },
-            attributes: shown_attributes(node.kind(), metadata.attributes),
+            attributes: client_attributes(node.kind(), metadata.attributes),
             reparse_tag: metadata
                 .reparse_point
                 .as_ref()
@@ -199,44 +202,44 @@ impl State {
     }
 
     /// The entry for an existing name and its object.
-    pub(super) fn entry(&self, name: String, id: Id) -> VfsResult<Entry> {
-        let extended = self.about(id)?.extended.iter();
+    pub(super) fn entry(&self, name: String, id: InodeId) -> VfsResult<DirEntry> {
+        let extended = self.metadata_of(id)?.extended_attributes.iter();
         let ea_size = ea_size(extended.map(|(name, value)| (name.len(), value.len())));
-        Ok(Entry { name, stat: self.stat(id)?, ea_size })
+        Ok(DirEntry { name, stat: self.stat(id)?, ea_size })
     }
 
     /// The entry that a name denotes in a directory, as clients see it.
-    pub(super) fn find(&self, dir: Id, name: &str) -> VfsResult<Option<Entry>> {
-        self.note_examined(dir);
-        match self.trees.seen.folded(dir, name) {
-            Some((name, _)) if State::is_hidden(dir, &name) => Ok(None),
+    pub(super) fn find(&self, dir: InodeId, name: &str) -> VfsResult<Option<DirEntry>> {
+        self.record_examined(dir);
+        match self.trees.current.find_ignoring_case(dir, name) {
+            Some((name, _)) if StorageState::is_hidden(dir, &name) => Ok(None),
             Some((name, id)) => self.entry(name, id).map(Some),
             None => Ok(None),
         }
     }
 
     /// The entries of a directory that clients see, unordered.
-    pub(super) fn visible(&self, dir: Id) -> impl Iterator<Item = (&String, Id)> {
-        let shown = move |name: &str| is_sayable(name) && !State::is_hidden(dir, name);
-        self.trees.seen.entries(dir).filter(move |(name, _)| shown(name))
+    pub(super) fn visible_entries(&self, dir: InodeId) -> impl Iterator<Item = (&String, InodeId)> {
+        let is_visible = move |name: &str| is_listable(name) && !StorageState::is_hidden(dir, name);
+        self.trees.current.entries(dir).filter(move |(name, _)| is_visible(name))
     }
 
     /// Changes the data of a file, and updates the count of used bytes.
     pub(super) fn change_data<T>(
         &mut self,
-        id: Id,
-        growth: impl FnOnce(&super::pages::Pages) -> u64,
-        change: impl FnOnce(&mut super::pages::Pages, &mut super::tree::Metadata) -> T,
+        id: InodeId,
+        growth: impl FnOnce(&super::pages::FilePages) -> u64,
+        change: impl FnOnce(&mut super::pages::FilePages, &mut super::tree::InodeMetadata) -> T,
     ) -> VfsResult<T> {
-        let room = self.capacity.saturating_sub(self.used);
+        let free = self.capacity.saturating_sub(self.used);
         let node = self.node_mut(id)?;
-        let Body::File(pages) = &mut node.body else { return Err(VfsError::IsADirectory) };
-        if growth(pages) > room {
+        let InodeBody::File(pages) = &mut node.body else { return Err(VfsError::IsADirectory) };
+        if growth(pages) > free {
             return Err(VfsError::NoSpace);
         }
-        let before = pages.size();
+        let before = pages.allocated_bytes();
         let result = change(pages, &mut node.metadata);
-        let after = pages.size();
+        let after = pages.allocated_bytes();
         let write = node.metadata.write;
         let change = node.metadata.change;
         self.used = self.used + after - before;
@@ -248,7 +251,7 @@ impl State {
             file.metadata.write = write;
             file.metadata.change = change;
             if file.kind() == FileKind::File {
-                metadata::mark(&mut file.metadata, FileAttributes::ARCHIVE, true);
+                metadata::set_attribute_flag(&mut file.metadata, FileAttributes::ARCHIVE, true);
             }
         }
         Ok(result)
@@ -256,18 +259,19 @@ impl State {
 
     /// Removes a name. With the last name, the streams of the object are removed, and so is the
     /// object itself unless it is open.
-    pub(super) fn remove(&mut self, dir: Id, name: &str) {
-        let Some(id) = self.trees.seen.unlink(dir, name) else { return };
-        if self.trees.seen.places(id).is_empty() {
+    pub(super) fn remove(&mut self, dir: InodeId, name: &str) {
+        let Some(id) = self.trees.current.unlink(dir, name) else { return };
+        if self.trees.current.links(id).is_empty() {
             self.remove_streams(id, &[]);
-            self.collect(id);
+            self.remove_if_unreferenced(id);
         }
     }
 
-    /// Removes the streams of a file, except those in `in_use`.
-    pub(super) fn remove_streams(&mut self, file: Id, in_use: &[FileKey]) {
-        let streams = self.trees.seen.streams(file);
-        let streams: Vec<(String, Id)> = streams.map(|(name, id)| (name.clone(), id)).collect();
+    /// Removes the streams of a file, except those in `certificates_in_use`.
+    pub(super) fn remove_streams(&mut self, file: InodeId, in_use: &[FileKey]) {
+        let streams = self.trees.current.streams(file);
+        let streams: Vec<(String, InodeId)> =
+            streams.map(|(name, id)| (name.clone(), id)).collect();
         for (name, stream) in streams {
             if !in_use.contains(&self.key(stream)) {
                 self.remove(file, &name);
@@ -276,29 +280,29 @@ impl State {
     }
 
     /// Removes an object that has neither a name nor a descriptor.
-    pub(super) fn collect(&mut self, id: Id) {
+    pub(super) fn remove_if_unreferenced(&mut self, id: InodeId) {
         let is_open = self.opens.get(&id).is_some_and(|count| *count > 0);
-        let Some(node) = self.trees.seen.nodes.get(&id) else { return };
-        if is_open || !node.places.is_empty() || id == ROOT {
+        let Some(node) = self.trees.current.inodes.get(&id) else { return };
+        if is_open || !node.links.is_empty() || id == ROOT {
             return;
         }
-        if let Body::File(pages) = &node.body {
-            self.used -= pages.size();
+        if let InodeBody::File(pages) = &node.body {
+            self.used -= pages.allocated_bytes();
         }
         self.trees.forget(id);
     }
 
-    /// Simulates a power cut; see [`Trees::power_cut`].
+    /// Simulates a power cut; see [`VolumeTrees::power_cut`].
     pub(super) fn power_cut(&mut self, keep: &mut dyn FnMut() -> bool) {
         self.trees.power_cut(keep);
         self.opens.clear();
         self.caches = self.caches.take().map(|_| HostCaches::default());
         self.boot += 1;
         self.counters.power_cuts += 1;
-        let size = |node: &Node| match &node.body {
-            Body::File(pages) => pages.size(),
-            Body::Directory(_) => 0,
+        let size = |node: &Inode| match &node.body {
+            InodeBody::File(pages) => pages.allocated_bytes(),
+            InodeBody::Directory(_) => 0,
         };
-        self.used = self.trees.seen.nodes.values().map(size).sum();
+        self.used = self.trees.current.inodes.values().map(size).sum();
     }
 }

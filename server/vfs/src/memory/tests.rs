@@ -14,10 +14,13 @@ use holdfast_proto::types::{
 use parking_lot::Mutex;
 
 use super::{
-    Apply, Dropped, Immediate, Latency, MemoryVolume, Observer, Operation, Queued, Submitted, World,
+    ApplyFn, DropReason, ImmediateEnvironment, MemoryVolume, QueuedEnvironment, StorageEnvironment,
+    StorageLatency, StorageObserver, StorageOperation, SubmittedOperation,
 };
-use crate::conformance::{BY, Bench, conformance_suite, named};
-use crate::{FileKind, IntentMark, Issuer, NewNode, OpenAccess, RenameMode, Vfs, VfsError};
+use crate::conformance::{ISSUER, TestVolume, conformance_suite, entry_ref};
+use crate::{
+    CreateParams, FileKind, IntentMarker, IoIssuer, OpenAccess, RenameMode, Vfs, VfsError,
+};
 
 fn volume() -> (Arc<dyn Vfs>, ()) {
     (Arc::new(MemoryVolume::new(VolumeId(7))), ())
@@ -27,12 +30,12 @@ conformance_suite!(super::volume());
 
 /// A world that holds changes back until they are released.
 #[derive(Default)]
-struct Holding {
-    clock: Immediate,
-    held: Mutex<Option<Vec<Apply>>>,
+struct PausingEnvironment {
+    clock: ImmediateEnvironment,
+    held: Mutex<Option<Vec<ApplyFn>>>,
 }
 
-impl Holding {
+impl PausingEnvironment {
     fn hold(&self) {
         *self.held.lock() = Some(Vec::new());
     }
@@ -45,12 +48,12 @@ impl Holding {
     }
 }
 
-impl World for Holding {
+impl StorageEnvironment for PausingEnvironment {
     fn now(&self) -> FileTime {
         self.clock.now()
     }
 
-    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         let mut held = self.held.lock();
         match &mut *held {
             Some(held) if operation.operation.is_change() => {
@@ -66,56 +69,62 @@ impl World for Holding {
 }
 
 /// Starts an operation and drops it, like a node that fails.
-fn start_and_leave<T>(operation: impl Future<Output = T>) {
+fn start_and_drop<T>(operation: impl Future<Output = T>) {
     let mut operation = std::pin::pin!(operation);
     assert!(operation.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
 }
 
 #[derive(Default)]
-struct Recorder(Mutex<Vec<String>>);
+struct OperationRecorder(Mutex<Vec<String>>);
 
-impl Observer for Recorder {
-    fn applied(&self, operation: &Submitted, result: Result<(), &VfsError>, _at: FileTime) {
+impl StorageObserver for OperationRecorder {
+    fn applied(
+        &self,
+        operation: &SubmittedOperation,
+        result: Result<(), &VfsError>,
+        _at: FileTime,
+    ) {
         if operation.operation.is_change() {
-            let open = operation.by.open.map(|open| open.1);
-            self.0.lock().push(format!("{:?} {open:?} {result:?}", operation.by.incarnation));
+            let open = operation.issuer.open.map(|open| open.1);
+            self.0.lock().push(format!("{:?} {open:?} {result:?}", operation.issuer.incarnation));
         }
     }
 
-    fn dropped(&self, operation: &Submitted, why: Dropped, _at: FileTime) {
-        self.0.lock().push(format!("{:?} dropped {why:?}", operation.by.incarnation));
+    fn dropped(&self, operation: &SubmittedOperation, reason: DropReason, _at: FileTime) {
+        self.0.lock().push(format!("{:?} dropped {reason:?}", operation.issuer.incarnation));
     }
 }
 
 #[tokio::test]
 async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
-    let world = Arc::new(Holding::default());
-    let volume = MemoryVolume::in_world(VolumeId(1), 1 << 30, world.clone());
+    let world = Arc::new(PausingEnvironment::default());
+    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, world.clone());
     let control = volume.control();
-    let bench = Bench::new(Arc::new(volume.clone())).await;
-    let key = bench.file(&bench.root, "a", "....").await;
-    let place = bench.root.child("a", key);
-    let recorder = Arc::new(Recorder::default());
+    let fixture = TestVolume::new(Arc::new(volume.clone())).await;
+    let key = fixture.create_file(&fixture.root, "a", "....").await;
+    let location = fixture.root.child("a", key);
+    let recorder = Arc::new(OperationRecorder::default());
     control.observe(recorder.clone());
     let old = Incarnation(3);
     let new = Incarnation(4);
-    let issuer = |incarnation| Issuer::node(NodeId(2), incarnation).for_open(OpenId(9), 5);
+    let issuer = |incarnation| IoIssuer::node(NodeId(2), incarnation).for_open(OpenId(9), 5);
     for incarnation in [old, new] {
-        let file = volume.open(issuer(incarnation), &place, OpenAccess::READ_WRITE).await.unwrap();
+        let file =
+            volume.open(issuer(incarnation), &location, OpenAccess::READ_WRITE).await.unwrap();
         world.hold();
-        start_and_leave(file.write_at(0, Bytes::from_static(b"late"), true));
+        start_and_drop(file.write_at(0, Bytes::from_static(b"late"), true));
         drop(file);
         assert_eq!(control.in_flight(NodeId(2), incarnation), 1);
-        assert_eq!(bench.content(&place).await, "....");
+        assert_eq!(fixture.content(&location).await, "....");
         control.fence(NodeId(2), old);
         world.release();
         assert_eq!(control.in_flight(NodeId(2), incarnation), 0);
     }
-    assert_eq!(bench.content(&place).await, "late");
+    assert_eq!(fixture.content(&location).await, "late");
     assert_eq!(*recorder.0.lock(), ["i3 dropped Fenced", "i4 Some(5) Ok(())"]);
     let counters = control.counters();
     assert_eq!((counters.refused_zombies, counters.refused_zombie_changes), (1, 1));
-    let refused = volume.open(issuer(old), &place, OpenAccess::READ).await;
+    let refused = volume.open(issuer(old), &location, OpenAccess::READ).await;
     assert_eq!(refused.map(|file| file.key()), Err(VfsError::Fenced));
 }
 
@@ -123,27 +132,27 @@ async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
 async fn a_host_loses_the_writes_that_nobody_has_synced_or_recalled() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
-    let bench = Bench::new(Arc::new(volume.clone())).await;
-    let key = bench.file(&bench.root, "a", "old").await;
-    let place = bench.root.child("a", key);
+    let fixture = TestVolume::new(Arc::new(volume.clone())).await;
+    let key = fixture.create_file(&fixture.root, "a", "old").await;
+    let location = fixture.root.child("a", key);
     control.enable_host_caches();
-    let writer = Issuer::node(NodeId(2), Incarnation(1));
-    let reader = Issuer::node(NodeId(3), Incarnation(1));
-    let file = volume.open(writer, &place, OpenAccess::READ_WRITE).await.unwrap();
+    let writer = IoIssuer::node(NodeId(2), Incarnation(1));
+    let reader = IoIssuer::node(NodeId(3), Incarnation(1));
+    let file = volume.open(writer, &location, OpenAccess::READ_WRITE).await.unwrap();
     let write = |text: &'static str| file.write_at(0, Bytes::from(text), false);
     let content_after_power_cut = |host| {
         control.lose_cache(host, || false);
         String::from_utf8(control.content(key, false).unwrap()).unwrap()
     };
     write("lost").await.unwrap();
-    volume.stat(writer, &place).await.unwrap();
+    volume.stat(writer, &location).await.unwrap();
     assert_eq!(content_after_power_cut(reader.node), "lost");
     assert_eq!(content_after_power_cut(writer.node), "old");
     write("synced").await.unwrap();
     file.sync().await.unwrap();
     assert_eq!(content_after_power_cut(writer.node), "synced");
     write("recalled").await.unwrap();
-    assert_eq!(volume.stat(reader, &place).await.unwrap().len, 8);
+    assert_eq!(volume.stat(reader, &location).await.unwrap().len, 8);
     assert_eq!(content_after_power_cut(writer.node), "recalled");
 }
 
@@ -151,67 +160,68 @@ async fn a_host_loses_the_writes_that_nobody_has_synced_or_recalled() {
 async fn a_power_cut_undoes_unsynced_changes() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
-    let bench = Bench::new(Arc::new(volume)).await;
-    let root = &bench.root;
-    let key = bench.file(root, "kept", "first").await;
-    let place = root.child("kept", key);
-    let file = bench.open(&place).await;
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let root = &fixture.root;
+    let key = fixture.create_file(root, "kept", "first").await;
+    let location = root.child("kept", key);
+    let file = fixture.open(&location).await;
     file.sync().await.unwrap();
-    bench.vfs.sync_dir(BY, root).await.unwrap();
+    fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
     file.write_at(0, Bytes::from_static(b"SECOND"), false).await.unwrap();
-    bench.file(root, "lost", "x").await;
-    let from = named(root, "kept", key);
-    bench.vfs.rename(BY, from, root, "moved", RenameMode::NeverReplace).await.unwrap();
+    fixture.create_file(root, "lost", "x").await;
+    let from = entry_ref(root, "kept", key);
+    fixture.vfs.rename(ISSUER, from, root, "moved", RenameMode::NeverReplace).await.unwrap();
     assert_eq!(control.content(key, true).unwrap(), b"first");
     control.power_cut(|| false);
     assert_eq!(file.stat().await, Err(VfsError::Unavailable));
     drop(file);
-    assert_eq!(bench.names(root).await, ["kept"]);
-    assert_eq!(bench.content(&place).await, "first");
+    assert_eq!(fixture.names(root).await, ["kept"]);
+    assert_eq!(fixture.content(&location).await, "first");
     // A power cut may also lose nothing.
-    bench.open(&place).await.write_at(0, Bytes::from_static(b"SECOND"), false).await.unwrap();
-    bench.vfs.rename(BY, from, root, "moved", RenameMode::NeverReplace).await.unwrap();
+    fixture.open(&location).await.write_at(0, Bytes::from_static(b"SECOND"), false).await.unwrap();
+    fixture.vfs.rename(ISSUER, from, root, "moved", RenameMode::NeverReplace).await.unwrap();
     control.power_cut(|| true);
-    assert_eq!(bench.content(&root.child("moved", key)).await, "SECOND");
-    assert_eq!(bench.names(root).await, ["moved"]);
+    assert_eq!(fixture.content(&root.child("moved", key)).await, "SECOND");
+    assert_eq!(fixture.names(root).await, ["moved"]);
 }
 
 #[tokio::test]
 async fn a_staged_create_is_stable_after_one_sync_of_the_directory() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
-    let bench = Bench::new(Arc::new(volume)).await;
-    let new = NewNode { stable: true, ..NewNode::new(FileKind::File, FileAttributes::HIDDEN) };
-    for (mark, synced) in [(1, true), (2, false)] {
-        let name = format!("file{mark}");
-        let staged = bench.vfs.stage(BY, IntentMark(mark), &new).await.unwrap();
-        bench.vfs.put_in_place(BY, &staged, &bench.root, &name).await.unwrap();
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let new =
+        CreateParams { stable: true, ..CreateParams::new(FileKind::File, FileAttributes::HIDDEN) };
+    for (marker, synced) in [(1, true), (2, false)] {
+        let name = format!("file{marker}");
+        let staged = fixture.vfs.stage(ISSUER, IntentMarker(marker), &new).await.unwrap();
+        fixture.vfs.publish_staged(ISSUER, &staged, &fixture.root, &name).await.unwrap();
         if synced {
-            bench.vfs.sync_dir(BY, &bench.root).await.unwrap();
+            fixture.vfs.sync_dir(ISSUER, &fixture.root).await.unwrap();
         }
     }
     control.power_cut(|| false);
-    assert_eq!(bench.names(&bench.root).await, ["file1"]);
-    let found = bench.vfs.find_mark(BY, &bench.root, "file1").await.unwrap().unwrap();
-    assert_eq!(found.mark, IntentMark(1));
-    assert_eq!(bench.vfs.staged_marks(BY, 10).await, Ok(vec![]));
+    assert_eq!(fixture.names(&fixture.root).await, ["file1"]);
+    let found = fixture.vfs.find_marker(ISSUER, &fixture.root, "file1").await.unwrap().unwrap();
+    assert_eq!(found.marker, IntentMarker(1));
+    assert_eq!(fixture.vfs.staged_markers(ISSUER, 10).await, Ok(vec![]));
 }
 
 #[tokio::test]
 async fn directories_that_change_places_do_not_get_lost() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
-    let bench = Bench::new(Arc::new(volume)).await;
-    let root = &bench.root;
-    let a = bench.dir(root, "a").await;
-    let b = bench.dir(&a, "b").await;
-    bench.vfs.sync_dir(BY, root).await.unwrap();
-    bench.vfs.sync_dir(BY, &a).await.unwrap();
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let root = &fixture.root;
+    let a = fixture.create_dir(root, "a").await;
+    let b = fixture.create_dir(&a, "b").await;
+    fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
+    fixture.vfs.sync_dir(ISSUER, &a).await.unwrap();
     let mode = RenameMode::NeverReplace;
-    bench.vfs.rename(BY, named(&a, "b", b.key), root, "b", mode).await.unwrap();
+    fixture.vfs.rename(ISSUER, entry_ref(&a, "b", b.key), root, "b", mode).await.unwrap();
     let b = root.child_dir("b", b.key);
-    bench.vfs.rename(BY, named(root, "a", a.key), &b, "a", mode).await.unwrap();
-    bench.vfs.sync_dir(BY, &b).await.unwrap();
+    fixture.vfs.rename(ISSUER, entry_ref(root, "a", a.key), &b, "a", mode).await.unwrap();
+    fixture.vfs.sync_dir(ISSUER, &b).await.unwrap();
     control.power_cut(|| false);
     let paths: Vec<_> = control.tree().into_iter().map(|(path, _)| path.to_string()).collect();
     assert_eq!(paths, ["/.holdfast", "/b", "/b/a"]);
@@ -227,24 +237,24 @@ async fn random_power_cuts_leave_a_sound_tree() {
     for _ in 0..50 {
         let volume = MemoryVolume::new(VolumeId(1));
         let control = volume.control();
-        let bench = Bench::new(Arc::new(volume)).await;
-        let mut dirs = vec![bench.root.clone()];
+        let fixture = TestVolume::new(Arc::new(volume)).await;
+        let mut dirs = vec![fixture.root.clone()];
         for step in 0..40 {
             let dir = dirs[draw(dirs.len() as u64) as usize].clone();
             let to = dirs[draw(dirs.len() as u64) as usize].clone();
             match draw(5) {
-                0 => dirs.push(bench.dir(&dir, &format!("d{step}")).await),
-                1 => drop(bench.file(&dir, &format!("f{step}"), "data").await),
-                2 => bench.vfs.sync_dir(BY, &dir).await.unwrap(),
+                0 => dirs.push(fixture.create_dir(&dir, &format!("d{step}")).await),
+                1 => drop(fixture.create_file(&dir, &format!("f{step}"), "data").await),
+                2 => fixture.vfs.sync_dir(ISSUER, &dir).await.unwrap(),
                 _ => {
                     // Only files are moved, so that the known paths of directories stay right.
-                    let listing = bench.open_dir(&dir).await.list(None, 100).await.unwrap();
+                    let listing = fixture.open_dir(&dir).await.list(None, 100).await.unwrap();
                     let mut entries = listing.entries.into_iter();
                     let file = entries.find(|entry| entry.stat.kind == FileKind::File);
                     if let Some(file) = file {
-                        let from = named(&dir, &file.name, file.stat.key);
+                        let from = entry_ref(&dir, &file.name, file.stat.key);
                         let mode = RenameMode::NeverReplace;
-                        bench.vfs.rename(BY, from, &to, &file.name, mode).await.unwrap();
+                        fixture.vfs.rename(ISSUER, from, &to, &file.name, mode).await.unwrap();
                     }
                 }
             }
@@ -263,11 +273,11 @@ async fn random_power_cuts_leave_a_sound_tree() {
 
 #[tokio::test]
 async fn the_capacity_of_the_volume_is_limited() {
-    let world = Arc::new(Immediate::default());
-    let volume = MemoryVolume::in_world(VolumeId(1), 8192, world);
-    let bench = Bench::new(Arc::new(volume)).await;
-    let key = bench.file(&bench.root, "a", "x").await;
-    let file = bench.open(&bench.root.child("a", key)).await;
+    let world = Arc::new(ImmediateEnvironment::default());
+    let volume = MemoryVolume::with_environment(VolumeId(1), 8192, world);
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let key = fixture.create_file(&fixture.root, "a", "x").await;
+    let file = fixture.open(&fixture.root.child("a", key)).await;
     let data = Bytes::from(vec![1; 4096]);
     file.write_at(4096, data.clone(), false).await.unwrap();
     assert_eq!(file.write_at(8192, data.clone(), false).await, Err(VfsError::NoSpace));
@@ -278,28 +288,28 @@ async fn the_capacity_of_the_volume_is_limited() {
 #[tokio::test]
 async fn queued_operations_run_after_their_issuer_has_ended() {
     let clock = Arc::new(|| FileTime(134_000_000_000_000_000));
-    let faults = Arc::new(|submitted: &Submitted| {
-        let is_sync = matches!(submitted.operation, Operation::SyncDir { .. });
+    let faults = Arc::new(|submitted: &SubmittedOperation| {
+        let is_sync = matches!(submitted.operation, StorageOperation::SyncDir { .. });
         is_sync.then(|| VfsError::SyncFailed("disk".into()))
     });
-    let (world, service) = Queued::new(clock, faults);
-    let volume = MemoryVolume::in_world(VolumeId(1), 1 << 30, Arc::new(world));
-    let latency = Latency {
+    let (world, service) = QueuedEnvironment::new(clock, faults);
+    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, Arc::new(world));
+    let latency = StorageLatency {
         until_applied: Duration::from_millis(5),
-        until_answered: Duration::from_millis(5),
+        until_replied: Duration::from_millis(5),
     };
     let service = tokio::spawn(service.run(move |_| latency));
-    let bench = Bench::new(Arc::new(volume.clone())).await;
-    let key = bench.file(&bench.root, "a", "....").await;
-    let place = bench.root.child("a", key);
-    let file = bench.open(&place).await;
-    start_and_leave(file.write_at(0, Bytes::from_static(b"late"), false));
+    let fixture = TestVolume::new(Arc::new(volume.clone())).await;
+    let key = fixture.create_file(&fixture.root, "a", "....").await;
+    let location = fixture.root.child("a", key);
+    let file = fixture.open(&location).await;
+    start_and_drop(file.write_at(0, Bytes::from_static(b"late"), false));
     drop(file);
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(bench.content(&place).await, "late");
+    assert_eq!(fixture.content(&location).await, "late");
     let failed = VfsError::SyncFailed("disk".into());
-    assert_eq!(bench.vfs.sync_dir(BY, &bench.root).await, Err(failed));
+    assert_eq!(fixture.vfs.sync_dir(ISSUER, &fixture.root).await, Err(failed));
     service.abort();
     let _ = service.await;
-    assert_eq!(bench.vfs.statistics(BY).await, Err(VfsError::Unavailable));
+    assert_eq!(fixture.vfs.statistics(ISSUER).await, Err(VfsError::Unavailable));
 }

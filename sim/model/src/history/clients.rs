@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, LeaseState};
 
-use super::Command;
-use crate::event::{Event, Message, Reply, RequestId, Value};
-use crate::model::Model;
+use super::ClientCommand;
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
+use crate::model::ServerModel;
 use crate::operation::{
-    ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseId, OpenRequest, Operation,
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelFileKind, ModelLeaseId, OpenParameters,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,101 +24,118 @@ pub enum HandleState {
 }
 
 #[derive(Clone, Debug)]
-pub struct Handle {
-    pub client: ClientId,
-    pub request: OpenRequest,
+pub struct TrackedHandle {
+    pub client: HistoryClientId,
+    pub request: OpenParameters,
     pub state: HandleState,
-    pub durability: Durability,
+    pub durability: ModelDurability,
     pub has_lease: bool,
 }
 
 /// The knowledge of all clients.
 #[derive(Clone, Debug, Default)]
-pub struct Clients {
-    pub connected: BTreeSet<ClientId>,
-    pub handles: BTreeMap<HandleId, Handle>,
+pub struct ClientTracker {
+    pub connected: BTreeSet<HistoryClientId>,
+    pub handles: BTreeMap<HistoryHandleId, TrackedHandle>,
     /// The requests that have not been answered.
-    pub requests: BTreeMap<RequestId, (ClientId, Operation)>,
+    pub requests: BTreeMap<HistoryRequestId, (HistoryClientId, ClientOperation)>,
     /// The breaks that have not been acknowledged, with their new states.
-    breaks: BTreeMap<LeaseId, LeaseState>,
-    used_handles: BTreeSet<HandleId>,
+    breaks: BTreeMap<ModelLeaseId, LeaseState>,
+    used_handles: BTreeSet<HistoryHandleId>,
 }
 
-impl Clients {
-    pub fn observe(&mut self, event: &Event) {
+impl ClientTracker {
+    pub fn observe(&mut self, event: &HistoryEvent) {
         match event {
-            Event::Sent(client, id, operation) => self.sent(*client, *id, operation),
-            Event::Received(_, Message::Response(id, reply)) => self.answered(*id, reply),
-            Event::Received(_, Message::Break(notification)) => {
+            HistoryEvent::Sent(client, id, operation) => self.on_sent(*client, *id, operation),
+            HistoryEvent::Received(_, ServerMessage::Response(id, response)) => {
+                self.on_response(*id, response)
+            }
+            HistoryEvent::Received(_, ServerMessage::BreakNotification(notification)) => {
                 if notification.needs_acknowledgement {
                     self.breaks.insert(notification.lease, notification.to);
                 }
             }
-            Event::Disconnected(client) => self.disconnect(*client),
-            Event::Cancelled(..) | Event::Watching(..) | Event::Endangered(_) => {}
+            HistoryEvent::Disconnected(client) => self.disconnect(*client),
+            HistoryEvent::Cancelled(..)
+            | HistoryEvent::Watching(..)
+            | HistoryEvent::SessionAtRisk(_) => {}
         }
     }
 
     /// The request for a command. None if it makes no sense now, and for logons, drops and cancellations. `server`
     /// supplies the present names of files.
-    pub fn operation(
+    pub fn operation_for(
         &self,
-        client: ClientId,
-        command: &Command,
-        server: &Model,
-    ) -> Option<Operation> {
-        let own = |id: &HandleId| self.handles.get(id).filter(|handle| handle.client == client);
-        let is_new = |id: &HandleId| !self.used_handles.contains(id);
+        client: HistoryClientId,
+        command: &ClientCommand,
+        server: &ServerModel,
+    ) -> Option<ClientOperation> {
+        let own =
+            |id: &HistoryHandleId| self.handles.get(id).filter(|handle| handle.client == client);
+        let is_new = |id: &HistoryHandleId| !self.used_handles.contains(id);
         self.connected.get(&client)?;
         match command {
-            Command::LogOn { .. } | Command::Drop | Command::Cancel(_) => None,
-            Command::LogOff => Some(Operation::LogOff),
+            ClientCommand::LogOn { .. } | ClientCommand::Drop | ClientCommand::Cancel(_) => None,
+            ClientCommand::LogOff => Some(ClientOperation::LogOff),
             // [MS-SMB2] 3.3.5.8 does not say what becomes of a CREATE that is under way.
-            Command::DisconnectTree => {
-                let is_opening = |(sender, operation): &(ClientId, Operation)| {
+            ClientCommand::DisconnectTree => {
+                let is_opening = |(sender, operation): &(HistoryClientId, ClientOperation)| {
                     *sender == client
                         && operation.handle().is_some()
-                        && !matches!(operation, Operation::OnHandle(..))
+                        && !matches!(operation, ClientOperation::OnHandle(..))
                 };
-                (!self.requests.values().any(is_opening)).then_some(Operation::DisconnectTree)
+                (!self.requests.values().any(is_opening)).then_some(ClientOperation::DisconnectTree)
             }
-            Command::Echo => Some(Operation::Echo),
-            Command::Open(id, request) => is_new(id).then(|| Operation::Open(*id, request.clone())),
-            Command::Stat(id, path) => is_new(id).then(|| Operation::Stat(*id, path.clone())),
-            Command::Reclaim(id) => {
+            ClientCommand::Echo => Some(ClientOperation::Echo),
+            ClientCommand::Open(id, request) => {
+                is_new(id).then(|| ClientOperation::Open(*id, request.clone()))
+            }
+            ClientCommand::Stat(id, path) => {
+                is_new(id).then(|| ClientOperation::Stat(*id, path.clone()))
+            }
+            ClientCommand::Reclaim(id) => {
                 let handle = own(id).filter(|_| self.requests_for(*id).next().is_none())?;
                 let path = || server.path_of(*id).unwrap_or_else(|| handle.request.path.clone());
                 match handle.state {
-                    HandleState::Unanswered => Some(Operation::Replay(*id, handle.request.clone())),
-                    HandleState::Disconnected => Some(Operation::Reconnect(*id, path())),
+                    HandleState::Unanswered => {
+                        Some(ClientOperation::Replay(*id, handle.request.clone()))
+                    }
+                    HandleState::Disconnected => Some(ClientOperation::Reconnect(*id, path())),
                     HandleState::Opening | HandleState::Open => None,
                 }
             }
-            Command::Acknowledge { handle: id, give_up } => {
+            ClientCommand::Acknowledge { handle: id, give_up } => {
                 let handle = own(id).filter(|handle| handle.state == HandleState::Open)?;
                 let lease = handle.request.lease_id(client, *id)?;
                 let state = *self.breaks.get(&lease)?;
-                Some(Operation::Acknowledge(lease, if *give_up { LeaseState::NONE } else { state }))
+                Some(ClientOperation::Acknowledge(
+                    lease,
+                    if *give_up { LeaseState::NONE } else { state },
+                ))
             }
-            Command::OnHandle(id, operation) => {
+            ClientCommand::OnHandle(id, operation) => {
                 own(id).filter(|handle| {
                     handle.state == HandleState::Open && applies_to(operation, &handle.request)
                 })?;
                 let mut pending = self.requests_for(*id);
                 let is_free = pending.all(|(_, earlier)| may_overtake(operation, earlier));
-                is_free.then(|| Operation::OnHandle(*id, operation.clone()))
+                is_free.then(|| ClientOperation::OnHandle(*id, operation.clone()))
             }
         }
     }
 
     /// The unanswered requests that make or use an open.
-    pub fn requests_for(&self, handle: HandleId) -> impl Iterator<Item = (RequestId, &Operation)> {
+    pub fn requests_for(
+        &self,
+        handle: HistoryHandleId,
+    ) -> impl Iterator<Item = (HistoryRequestId, &ClientOperation)> {
         let requests = self.requests.iter().map(|(id, (_, operation))| (*id, operation));
         requests.filter(move |(_, operation)| operation.handle() == Some(handle))
     }
 
     /// True if the lease of the open has a break that was not acknowledged.
-    pub fn is_breaking(&self, id: HandleId) -> bool {
+    pub fn is_breaking(&self, id: HistoryHandleId) -> bool {
         let handle = &self.handles[&id];
         handle
             .request
@@ -125,21 +143,28 @@ impl Clients {
             .is_some_and(|lease| self.breaks.contains_key(&lease))
     }
 
-    fn sent(&mut self, client: ClientId, id: RequestId, operation: &Operation) {
+    fn on_sent(
+        &mut self,
+        client: HistoryClientId,
+        id: HistoryRequestId,
+        operation: &ClientOperation,
+    ) {
         match operation {
-            Operation::LogOn { .. } | Operation::LogOff | Operation::DisconnectTree => {
+            ClientOperation::LogOn { .. }
+            | ClientOperation::LogOff
+            | ClientOperation::DisconnectTree => {
                 self.disconnect(client);
             }
-            Operation::Open(handle, request) => {
+            ClientOperation::Open(handle, request) => {
                 let request = request.clone();
                 let durability = request.durability;
                 let state = HandleState::Opening;
                 self.handles.insert(
                     *handle,
-                    Handle { client, request, state, durability, has_lease: false },
+                    TrackedHandle { client, request, state, durability, has_lease: false },
                 );
             }
-            Operation::Acknowledge(lease, _) => {
+            ClientOperation::Acknowledge(lease, _) => {
                 self.breaks.remove(lease);
             }
             _ => {}
@@ -148,30 +173,36 @@ impl Clients {
         self.requests.insert(id, (client, operation.clone()));
     }
 
-    fn answered(&mut self, id: RequestId, reply: &Reply) {
+    fn on_response(&mut self, id: HistoryRequestId, response: &ModelResponse) {
         let Some((client, operation)) = self.requests.remove(&id) else { return };
-        match (operation, reply) {
-            (Operation::LogOn { .. }, _) => {
+        match (operation, response) {
+            (ClientOperation::LogOn { .. }, _) => {
                 self.connected.insert(client);
             }
             // The name was outdated, and the open still waits.
-            (Operation::Reconnect(..), Reply::Status(NtStatus::INVALID_PARAMETER)) => {}
-            (Operation::Open(id, _) | Operation::Replay(id, _), Reply::Opened(grant)) => {
+            (
+                ClientOperation::Reconnect(..),
+                ModelResponse::Status(NtStatus::INVALID_PARAMETER),
+            ) => {}
+            (
+                ClientOperation::Open(id, _) | ClientOperation::Replay(id, _),
+                ModelResponse::Opened(grant),
+            ) => {
                 let handle = self.handles.get_mut(&id).expect("its CREATE was sent");
                 handle.state = HandleState::Open;
-                handle.has_lease = grant.caching.epoch != Value::Any;
-                if let Value::Is(durability) = grant.durability {
+                handle.has_lease = grant.caching.epoch != ModelValue::Any;
+                if let ModelValue::Is(durability) = grant.durability {
                     handle.durability = durability;
                 }
             }
-            (Operation::Reconnect(id, _), Reply::Opened(_)) => {
+            (ClientOperation::Reconnect(id, _), ModelResponse::Opened(_)) => {
                 self.handles.get_mut(&id).expect("it was disconnected").state = HandleState::Open;
             }
             (
-                Operation::Open(id, _)
-                | Operation::Replay(id, _)
-                | Operation::Reconnect(id, _)
-                | Operation::OnHandle(id, HandleOperation::Close),
+                ClientOperation::Open(id, _)
+                | ClientOperation::Replay(id, _)
+                | ClientOperation::Reconnect(id, _)
+                | ClientOperation::OnHandle(id, HandleOperation::Close),
                 _,
             ) => {
                 self.handles.remove(&id);
@@ -180,7 +211,7 @@ impl Clients {
         }
     }
 
-    fn disconnect(&mut self, client: ClientId) {
+    fn disconnect(&mut self, client: HistoryClientId) {
         self.connected.remove(&client);
         self.requests.retain(|_, (sender, _)| *sender != client);
         for (id, handle) in self.handles.iter_mut().filter(|(_, handle)| handle.client == client) {
@@ -192,13 +223,14 @@ impl Clients {
                 self.breaks.remove(&lease);
             }
         }
-        self.handles.retain(|_, it| it.client != client || it.durability != Durability::Volatile);
+        self.handles
+            .retain(|_, it| it.client != client || it.durability != ModelDurability::Volatile);
     }
 }
 
 /// True if the model has a rule for the operation on such an open.
-fn applies_to(operation: &HandleOperation, open: &OpenRequest) -> bool {
-    let is_file = open.kind == FileKind::File;
+fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
+    let is_file = open.kind == ModelFileKind::File;
     let has_own_name = open.path.stream.is_none() && !open.path.names.is_empty();
     match operation {
         HandleOperation::Read(_)
@@ -222,12 +254,12 @@ fn applies_to(operation: &HandleOperation, open: &OpenRequest) -> bool {
 
 /// True if a client sends `later` while `earlier` is unanswered on the same open. It does so only beside requests that
 /// may wait for ever.
-fn may_overtake(later: &HandleOperation, earlier: &Operation) -> bool {
+fn may_overtake(later: &HandleOperation, earlier: &ClientOperation) -> bool {
     match earlier {
-        Operation::OnHandle(_, HandleOperation::Watch { .. }) => {
+        ClientOperation::OnHandle(_, HandleOperation::Watch { .. }) => {
             !matches!(later, HandleOperation::Watch { .. })
         }
-        Operation::OnHandle(_, HandleOperation::Lock(lock)) => {
+        ClientOperation::OnHandle(_, HandleOperation::Lock(lock)) => {
             lock.wait && *later == HandleOperation::Close
         }
         _ => false,

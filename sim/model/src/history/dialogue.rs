@@ -4,10 +4,13 @@ use std::fmt::{self, Display, Formatter};
 
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
-use super::{Command, History, Pace, Step};
-use crate::event::{Break, Entry, Grant, NameChange, Reply, Value};
+use super::{ClientCommand, History, HistoryStep, StepPacing};
+use crate::event::{
+    BreakNotification, CreateGrant, ListingEntry, ModelResponse, ModelValue, NameChange,
+};
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseId, OpenRequest, Range,
+    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelFileKind, ModelLeaseId, OpenParameters,
 };
 
 pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
@@ -20,15 +23,15 @@ pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
 ];
 
 /// The letters of a set of flags. The empty set is `-`.
-pub(super) type Letters = [(char, u32); 3];
-pub(super) const ACCESS: Letters =
+pub(super) type FlagLetters = [(char, u32); 3];
+pub(super) const ACCESS: FlagLetters =
     [('r', AccessMask::READ_DATA.0), ('w', AccessMask::WRITE_DATA.0), ('d', AccessMask::DELETE.0)];
-pub(super) const SHARE: Letters =
+pub(super) const SHARE: FlagLetters =
     [('r', ShareAccess::READ.0), ('w', ShareAccess::WRITE.0), ('d', ShareAccess::DELETE.0)];
-pub(super) const CACHING: Letters =
+pub(super) const CACHING: FlagLetters =
     [('R', LeaseState::READ.0), ('W', LeaseState::WRITE.0), ('H', LeaseState::HANDLE.0)];
 
-fn letters(letters: Letters, bits: u32) -> String {
+fn letters(letters: FlagLetters, bits: u32) -> String {
     let set: String =
         letters.iter().filter(|(_, bit)| bits & bit != 0).map(|(letter, _)| letter).collect();
     if set.is_empty() { "-".to_owned() } else { set }
@@ -45,60 +48,60 @@ impl Display for History {
     }
 }
 
-impl Display for Step {
+impl Display for HistoryStep {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Step::Pause(pause) => write!(f, "pause {}us", pause.as_micros()),
-            Step::Act(client, command, pace) => {
-                write!(f, "{client} {command}{}", flag(*pace == Pace::Overlap, "&"))
+            HistoryStep::Pause(pause) => write!(f, "pause {}us", pause.as_micros()),
+            HistoryStep::Act(client, command, pace) => {
+                write!(f, "{client} {command}{}", flag(*pace == StepPacing::Overlap, "&"))
             }
         }
     }
 }
 
-impl Display for ClientId {
+impl Display for HistoryClientId {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "c{}", self.0)
     }
 }
 
-impl Display for HandleId {
+impl Display for HistoryHandleId {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "h{}", self.0)
     }
 }
 
-impl Display for Range {
+impl Display for BlockRange {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}..{}", self.start(), self.end())
     }
 }
 
-impl Display for Command {
+impl Display for ClientCommand {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Command::LogOn { node, share } => write!(f, "logon node={node} share={share}"),
-            Command::LogOff => f.write_str("logoff"),
-            Command::DisconnectTree => f.write_str("disconnect-tree"),
-            Command::Drop => f.write_str("drop"),
-            Command::Echo => f.write_str("echo"),
-            Command::Open(handle, request) => write!(f, "{handle} {request}"),
-            Command::Reclaim(handle) => write!(f, "{handle} reclaim"),
-            Command::Stat(handle, path) => write!(f, "{handle} stat {path}"),
-            Command::Acknowledge { handle, give_up } => {
+            ClientCommand::LogOn { node, share } => write!(f, "logon node={node} share={share}"),
+            ClientCommand::LogOff => f.write_str("logoff"),
+            ClientCommand::DisconnectTree => f.write_str("disconnect-tree"),
+            ClientCommand::Drop => f.write_str("drop"),
+            ClientCommand::Echo => f.write_str("echo"),
+            ClientCommand::Open(handle, request) => write!(f, "{handle} {request}"),
+            ClientCommand::Reclaim(handle) => write!(f, "{handle} reclaim"),
+            ClientCommand::Stat(handle, path) => write!(f, "{handle} stat {path}"),
+            ClientCommand::Acknowledge { handle, give_up } => {
                 write!(f, "{handle} acknowledge{}", flag(*give_up, "none"))
             }
-            Command::Cancel(handle) => write!(f, "{handle} cancel"),
-            Command::OnHandle(handle, operation) => write!(f, "{handle} {operation}"),
+            ClientCommand::Cancel(handle) => write!(f, "{handle} cancel"),
+            ClientCommand::OnHandle(handle, operation) => write!(f, "{handle} {operation}"),
         }
     }
 }
 
-impl Display for OpenRequest {
+impl Display for OpenParameters {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let disposition = DISPOSITIONS.iter().find(|(_, value)| *value == self.disposition);
         write!(f, "{} {}", disposition.map_or("?", |(word, _)| word), self.path)?;
-        f.write_str(&flag(self.kind == FileKind::Directory, "directory"))?;
+        f.write_str(&flag(self.kind == ModelFileKind::Directory, "directory"))?;
         write!(
             f,
             " access={} share={}",
@@ -106,9 +109,9 @@ impl Display for OpenRequest {
             letters(SHARE, self.share.0)
         )?;
         match self.caching {
-            Caching::None => {}
-            Caching::Oplock(state) => write!(f, " oplock={}", letters(CACHING, state.0))?,
-            Caching::Lease { key, state, parent } => {
+            CachingRequest::None => {}
+            CachingRequest::Oplock(state) => write!(f, " oplock={}", letters(CACHING, state.0))?,
+            CachingRequest::Lease { key, state, parent } => {
                 write!(f, " lease={} key={}", letters(CACHING, state.0), key.0)?;
                 parent.map_or(Ok(()), |parent| write!(f, " parent={}", parent.0))?;
             }
@@ -122,11 +125,11 @@ impl Display for OpenRequest {
     }
 }
 
-fn durability(durability: Durability) -> &'static str {
+fn durability(durability: ModelDurability) -> &'static str {
     match durability {
-        Durability::Volatile => "",
-        Durability::Durable => " durable",
-        Durability::Persistent => " persistent",
+        ModelDurability::Volatile => "",
+        ModelDurability::Durable => " durable",
+        ModelDurability::Persistent => " persistent",
     }
 }
 
@@ -165,33 +168,33 @@ impl Display for HandleOperation {
 }
 
 /// ` name=value`, or nothing for a value that is left open.
-fn field<T: Display>(name: &str, value: &Value<T>) -> String {
+fn field<T: Display>(name: &str, value: &ModelValue<T>) -> String {
     match value {
-        Value::Any => String::new(),
-        Value::Is(value) => format!(" {name}={value}"),
+        ModelValue::Any => String::new(),
+        ModelValue::Is(value) => format!(" {name}={value}"),
     }
 }
 
-impl Display for Reply {
+impl Display for ModelResponse {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Reply::Status(status) => write!(f, "{status}"),
-            Reply::Opened(grant) => write!(f, "{grant}"),
-            Reply::Data(blocks) => write!(f, "{blocks:?}"),
-            Reply::Info(info) => {
+            ModelResponse::Status(status) => write!(f, "{status}"),
+            ModelResponse::Opened(grant) => write!(f, "{grant}"),
+            ModelResponse::Data(blocks) => write!(f, "{blocks:?}"),
+            ModelResponse::Info(info) => {
                 write!(f, "SUCCESS{}{}", field("size", &info.size), field("links", &info.links))?;
                 let delete_pending = field("delete-pending", &info.delete_pending);
                 write!(f, "{delete_pending}{}", field("touched", &info.creation_time))
             }
-            Reply::Entries(entries) => {
-                let entry = |entry: &Entry| match entry.kind {
-                    FileKind::Directory => format!("{}/", entry.name),
-                    FileKind::File => format!("{}{}", entry.name, field("size", &entry.size)),
+            ModelResponse::Entries(entries) => {
+                let entry = |entry: &ListingEntry| match entry.kind {
+                    ModelFileKind::Directory => format!("{}/", entry.name),
+                    ModelFileKind::File => format!("{}{}", entry.name, field("size", &entry.size)),
                 };
                 write!(f, "[{}]", entries.iter().map(entry).collect::<Vec<_>>().join(", "))
             }
-            Reply::Changes(Value::Any) => f.write_str("any changes"),
-            Reply::Changes(Value::Is(changes)) => {
+            ModelResponse::Changes(ModelValue::Any) => f.write_str("any changes"),
+            ModelResponse::Changes(ModelValue::Is(changes)) => {
                 let change = |change: &NameChange| match change {
                     NameChange::Added(path) => format!("added {path}"),
                     NameChange::Removed(path) => format!("removed {path}"),
@@ -202,11 +205,11 @@ impl Display for Reply {
     }
 }
 
-impl Display for Grant {
+impl Display for CreateGrant {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.action {
-            Value::Is(action) => write!(f, "{action:?}")?,
-            Value::Any => f.write_str("Reconnected")?,
+            ModelValue::Is(action) => write!(f, "{action:?}")?,
+            ModelValue::Any => f.write_str("Reconnected")?,
         }
         write!(
             f,
@@ -215,19 +218,19 @@ impl Display for Grant {
             letters(CACHING, self.caching.state.0)
         )?;
         f.write_str(&field("epoch", &self.caching.epoch))?;
-        f.write_str(&flag(self.caching.is_breaking == Value::Is(true), "breaking"))?;
+        f.write_str(&flag(self.caching.is_breaking == ModelValue::Is(true), "breaking"))?;
         match self.durability {
-            Value::Is(granted) => f.write_str(durability(granted)),
-            Value::Any => Ok(()),
+            ModelValue::Is(granted) => f.write_str(durability(granted)),
+            ModelValue::Any => Ok(()),
         }
     }
 }
 
-impl Display for Break {
+impl Display for BreakNotification {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.lease {
-            LeaseId::Key(_, key) => write!(f, "break key={} epoch={}", key.0, self.epoch)?,
-            LeaseId::Oplock(handle) => write!(f, "break {handle}")?,
+            ModelLeaseId::Key(_, key) => write!(f, "break key={} epoch={}", key.0, self.epoch)?,
+            ModelLeaseId::Oplock(handle) => write!(f, "break {handle}")?,
         }
         write!(f, " {} to {}", letters(CACHING, self.from.0), letters(CACHING, self.to.0))?;
         f.write_str(&flag(!self.needs_acknowledgement, "at once"))

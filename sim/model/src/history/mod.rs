@@ -10,29 +10,29 @@ mod parser;
 
 use std::time::Duration;
 
-use crate::operation::{ClientId, HandleId, HandleOperation, OpenRequest};
-use crate::path::Path;
-pub use clients::{Clients, HandleState};
-pub use generator::{Features, Mode, Topology, generate};
+use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters};
+use crate::path::ModelPath;
+pub use clients::{ClientTracker, HandleState};
+pub use generator::{GenerationMode, ServerFeatures, ServerTopology, generate};
 pub(crate) use parser::BLOCKS_MAX;
-pub use parser::SyntaxError;
+pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History {
     /// Bytes of a block.
     pub block_size: u32,
-    pub steps: Vec<Step>,
+    pub steps: Vec<HistoryStep>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum HistoryStep {
     Pause(Duration),
-    Act(ClientId, Command, Pace),
+    Act(HistoryClientId, ClientCommand, StepPacing),
 }
 
 /// When the step after a command begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pace {
+pub enum StepPacing {
     /// When the server has sent everything that it owes. Requests may still be waiting for other clients.
     Settle,
     /// At once.
@@ -40,7 +40,7 @@ pub enum Pace {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Command {
+pub enum ClientCommand {
     /// Nodes and shares are counted from 0, modulo their number. An existing connection is left without notice.
     LogOn {
         node: u8,
@@ -51,16 +51,16 @@ pub enum Command {
     /// Closes the connection.
     Drop,
     Echo,
-    Open(HandleId, OpenRequest),
+    Open(HistoryHandleId, OpenParameters),
     /// Reconnects a durable open, or replays its CREATE if that was not answered.
-    Reclaim(HandleId),
-    Stat(HandleId, Path),
+    Reclaim(HistoryHandleId),
+    Stat(HistoryHandleId, ModelPath),
     /// Acknowledges the break of the open's lease, with the state that the server has named or with none.
     Acknowledge {
-        handle: HandleId,
+        handle: HistoryHandleId,
         give_up: bool,
     },
     /// Cancels the requests for this open.
-    Cancel(HandleId),
-    OnHandle(HandleId, HandleOperation),
+    Cancel(HistoryHandleId),
+    OnHandle(HistoryHandleId, HandleOperation),
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
-use super::dialogue::{ACCESS, CACHING, DISPOSITIONS, Letters, SHARE};
-use super::{Command, History, Pace, Step};
+use super::dialogue::{ACCESS, CACHING, DISPOSITIONS, FlagLetters, SHARE};
+use super::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, LockRequest,
-    OpenRequest, Range,
+    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, LeaseNumber,
+    ModelDurability, ModelFileKind, OpenParameters, RangeLockRequest,
 };
 
 /// Bytes of a block at most. A request then needs one credit.
@@ -21,21 +21,21 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A line that is no step of a history.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is no step of a history; write it as a violation's dialogue does")]
-pub struct SyntaxError {
+pub struct HistorySyntaxError {
     pub line: usize,
 }
 
 impl FromStr for History {
-    type Err = SyntaxError;
+    type Err = HistorySyntaxError;
 
-    fn from_str(text: &str) -> Result<History, SyntaxError> {
+    fn from_str(text: &str) -> Result<History, HistorySyntaxError> {
         let mut history = History { block_size: 1, steps: Vec::new() };
         for (index, line) in text.lines().enumerate() {
             let code = line.split('#').next().unwrap_or_default();
-            let mut words = Words(code.split_whitespace().collect());
+            let mut words = LineWords(code.split_whitespace().collect());
             let is_valid = words.0.is_empty() || add_line(&mut history, &mut words).is_some();
             if !is_valid || !words.0.is_empty() {
-                return Err(SyntaxError { line: index + 1 });
+                return Err(HistorySyntaxError { line: index + 1 });
             }
         }
         Ok(history)
@@ -43,9 +43,9 @@ impl FromStr for History {
 }
 
 /// The words of a line that have not been read.
-struct Words<'a>(Vec<&'a str>);
+struct LineWords<'a>(Vec<&'a str>);
 
-impl<'a> Words<'a> {
+impl<'a> LineWords<'a> {
     fn next(&mut self) -> Option<&'a str> {
         (!self.0.is_empty()).then(|| self.0.remove(0))
     }
@@ -69,7 +69,7 @@ impl<'a> Words<'a> {
         self.setting(name, |value| value.parse().ok())
     }
 
-    fn letters(&mut self, name: &str, letters: Letters) -> Option<u32> {
+    fn letters(&mut self, name: &str, letters: FlagLetters) -> Option<u32> {
         self.setting(name, |value| bits(value, letters))
     }
 
@@ -79,16 +79,17 @@ impl<'a> Words<'a> {
         self.setting(name, |value| state(value).filter(|state| state.contains(LeaseState::READ)))
     }
 
-    fn range(&mut self) -> Option<Range> {
+    fn range(&mut self) -> Option<BlockRange> {
         let (start, end) = self.next()?.split_once("..")?;
         let offset: u16 = start.parse().ok()?;
         let end: u16 = end.parse().ok()?;
-        (offset < end && end <= BLOCKS_MAX).then(|| Range { offset, length: end - offset })
+        (offset < end && end <= BLOCKS_MAX).then(|| BlockRange { offset, length: end - offset })
     }
 }
 
-fn bits(value: &str, letters: Letters) -> Option<u32> {
-    let bit = |wanted| letters.iter().find(|(letter, _)| *letter == wanted).map(|(_, bit)| *bit);
+fn bits(value: &str, letters: FlagLetters) -> Option<u32> {
+    let bit =
+        |requested| letters.iter().find(|(letter, _)| *letter == requested).map(|(_, bit)| *bit);
     if value == "-" {
         Some(0)
     } else {
@@ -96,7 +97,7 @@ fn bits(value: &str, letters: Letters) -> Option<u32> {
     }
 }
 
-fn add_line(history: &mut History, words: &mut Words<'_>) -> Option<()> {
+fn add_line(history: &mut History, words: &mut LineWords<'_>) -> Option<()> {
     match words.next()? {
         "block-size" => {
             history.block_size =
@@ -104,63 +105,68 @@ fn add_line(history: &mut History, words: &mut Words<'_>) -> Option<()> {
         }
         "pause" => {
             let pause = Duration::from_micros(words.next()?.strip_suffix("us")?.parse().ok()?);
-            history.steps.push(Step::Pause(Some(pause).filter(|pause| *pause <= PAUSE_MAX)?));
+            history
+                .steps
+                .push(HistoryStep::Pause(Some(pause).filter(|pause| *pause <= PAUSE_MAX)?));
         }
         client => {
-            let client = ClientId(client.strip_prefix('c')?.parse().ok()?);
-            let pace = if words.flag("&") { Pace::Overlap } else { Pace::Settle };
-            history.steps.push(Step::Act(client, command(words)?, pace));
+            let client = HistoryClientId(client.strip_prefix('c')?.parse().ok()?);
+            let pace = if words.flag("&") { StepPacing::Overlap } else { StepPacing::Settle };
+            history.steps.push(HistoryStep::Act(client, command(words)?, pace));
         }
     }
     Some(())
 }
 
-fn command(words: &mut Words<'_>) -> Option<Command> {
+fn command(words: &mut LineWords<'_>) -> Option<ClientCommand> {
     let handle = match words.next()? {
         "logon" => {
-            return Some(Command::LogOn {
+            return Some(ClientCommand::LogOn {
                 node: words.number("node")?,
                 share: words.number("share")?,
             });
         }
-        "logoff" => return Some(Command::LogOff),
-        "disconnect-tree" => return Some(Command::DisconnectTree),
-        "drop" => return Some(Command::Drop),
-        "echo" => return Some(Command::Echo),
-        handle => HandleId(handle.strip_prefix('h')?.parse().ok()?),
+        "logoff" => return Some(ClientCommand::LogOff),
+        "disconnect-tree" => return Some(ClientCommand::DisconnectTree),
+        "drop" => return Some(ClientCommand::Drop),
+        "echo" => return Some(ClientCommand::Echo),
+        handle => HistoryHandleId(handle.strip_prefix('h')?.parse().ok()?),
     };
     let verb = words.next()?;
     if let Some((_, disposition)) = DISPOSITIONS.iter().find(|(word, _)| *word == verb) {
-        return Some(Command::Open(handle, open_request(*disposition, words)?));
+        return Some(ClientCommand::Open(handle, open_request(*disposition, words)?));
     }
     Some(match verb {
-        "reclaim" => Command::Reclaim(handle),
-        "stat" => Command::Stat(handle, words.parse()?),
-        "acknowledge" => Command::Acknowledge { handle, give_up: words.flag("none") },
-        "cancel" => Command::Cancel(handle),
-        _ => Command::OnHandle(handle, handle_operation(verb, words)?),
+        "reclaim" => ClientCommand::Reclaim(handle),
+        "stat" => ClientCommand::Stat(handle, words.parse()?),
+        "acknowledge" => ClientCommand::Acknowledge { handle, give_up: words.flag("none") },
+        "cancel" => ClientCommand::Cancel(handle),
+        _ => ClientCommand::OnHandle(handle, handle_operation(verb, words)?),
     })
 }
 
-fn open_request(disposition: CreateDisposition, words: &mut Words<'_>) -> Option<OpenRequest> {
+fn open_request(
+    disposition: CreateDisposition,
+    words: &mut LineWords<'_>,
+) -> Option<OpenParameters> {
     let path = words.parse()?;
     let caching = if let Some(state) = words.caching("lease") {
         let key = LeaseNumber(words.number("key")?);
-        Caching::Lease { key, state, parent: words.number("parent").map(LeaseNumber) }
+        CachingRequest::Lease { key, state, parent: words.number("parent").map(LeaseNumber) }
     } else {
         match words.caching("oplock") {
             Some(LeaseState::RH) => return None,
-            state => state.map_or(Caching::None, Caching::Oplock),
+            state => state.map_or(CachingRequest::None, CachingRequest::Oplock),
         }
     };
     let durability = match (words.flag("persistent"), words.flag("durable")) {
-        (true, _) => Durability::Persistent,
-        (false, true) => Durability::Durable,
-        (false, false) => Durability::Volatile,
+        (true, _) => ModelDurability::Persistent,
+        (false, true) => ModelDurability::Durable,
+        (false, false) => ModelDurability::Volatile,
     };
-    let request = OpenRequest {
+    let request = OpenParameters {
         path,
-        kind: if words.flag("directory") { FileKind::Directory } else { FileKind::File },
+        kind: if words.flag("directory") { ModelFileKind::Directory } else { ModelFileKind::File },
         disposition,
         access: AccessMask(words.letters("access", ACCESS)?),
         share: ShareAccess(words.letters("share", SHARE)?),
@@ -170,14 +176,14 @@ fn open_request(disposition: CreateDisposition, words: &mut Words<'_>) -> Option
     };
     // The model has no rules for invalid parameters, and its directory must stay.
     let may_delete = request.access.contains(AccessMask::DELETE);
-    let is_invalid = request.kind == FileKind::Directory
+    let is_invalid = request.kind == ModelFileKind::Directory
         && (disposition.overwrites() || request.path.stream.is_some())
         || request.delete_on_close && !may_delete
         || request.path.names.is_empty() && may_delete;
     (!is_invalid).then_some(request)
 }
 
-fn handle_operation(verb: &str, words: &mut Words<'_>) -> Option<HandleOperation> {
+fn handle_operation(verb: &str, words: &mut LineWords<'_>) -> Option<HandleOperation> {
     Some(match verb {
         "close" => HandleOperation::Close,
         "read" => HandleOperation::Read(words.range()?),
@@ -185,7 +191,7 @@ fn handle_operation(verb: &str, words: &mut Words<'_>) -> Option<HandleOperation
         "zero" => HandleOperation::Zero(words.range()?),
         "resize" => HandleOperation::Resize(words.parse().filter(|size| *size <= BLOCKS_MAX)?),
         "flush" => HandleOperation::Flush,
-        "lock" => HandleOperation::Lock(LockRequest {
+        "lock" => HandleOperation::Lock(RangeLockRequest {
             range: words.range()?,
             exclusive: !words.flag("shared"),
             wait: words.flag("wait"),

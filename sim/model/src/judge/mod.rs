@@ -1,17 +1,17 @@
 //! Decides whether the model can produce a sequence of events.
 //!
 //! The server takes steps only when a message demands them, because each step that was possible earlier is still
-//! possible then. While a history is played, a [`Judge`] follows a few likely states. One of them is proof enough that
-//! the events are right. If none is left, [`Judge::with_hindsight`] searches all, and only that can find a violation.
+//! possible then. While a history is played, a [`LinearizabilityJudge`] follows a few likely states. One of them is proof enough that
+//! the events are right. If none is left, [`LinearizabilityJudge::search_exhaustively`] searches all, and only that can find a violation.
 
-mod hindsight;
+mod exhaustive;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::deviation::Tolerances;
-use crate::event::{Event, Message};
-use crate::model::Model;
-use crate::operation::ClientId;
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryEvent, ServerMessage};
+use crate::model::ServerModel;
+use crate::operation::HistoryClientId;
 
 /// States that a search for likely ones visits at most.
 const VISITS_MAX: usize = 150;
@@ -20,7 +20,7 @@ const STATES_MAX: usize = 24;
 
 /// Why events were not accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rejection {
+pub enum JudgeRejection {
     /// No server may produce them.
     Impossible,
     /// The search was given up.
@@ -29,7 +29,7 @@ pub enum Rejection {
 
 /// Whether the server owes its clients a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Activity {
+pub enum ServerActivity {
     /// The server has sent everything.
     Idle,
     /// The server may send more, but need not.
@@ -39,68 +39,68 @@ pub enum Activity {
 }
 
 /// The steps of the server that a search follows.
-type Successors = fn(&Model, &Tolerances) -> Vec<Model>;
+type SuccessorFn = fn(&ServerModel, &ModelTolerances) -> Vec<ServerModel>;
 
 #[derive(Clone, Debug)]
-pub struct Judge {
-    tolerances: Tolerances,
+pub struct LinearizabilityJudge {
+    tolerances: ModelTolerances,
     /// Never empty. Those that need the fewest steps come first.
-    states: Vec<Model>,
+    states: Vec<ServerModel>,
 }
 
-impl Judge {
+impl LinearizabilityJudge {
     /// A judge for a server with an empty directory.
-    pub fn new(tolerances: Tolerances) -> Judge {
-        Judge { tolerances, states: vec![Model::default()] }
+    pub fn new(tolerances: ModelTolerances) -> LinearizabilityJudge {
+        LinearizabilityJudge { tolerances, states: vec![ServerModel::default()] }
     }
 
     /// Judges a whole sequence of events, after which the server has sent all that it owes.
     ///
     /// # Errors
     /// The model cannot produce the events, or the search would visit more than `states_max` states.
-    pub fn with_hindsight(
-        tolerances: Tolerances,
-        events: &[Event],
+    pub fn search_exhaustively(
+        tolerances: ModelTolerances,
+        events: &[HistoryEvent],
         states_max: usize,
-    ) -> Result<Judge, Rejection> {
-        let states = vec![hindsight::final_state(&tolerances, events, states_max)?];
-        Ok(Judge { tolerances, states })
+    ) -> Result<LinearizabilityJudge, JudgeRejection> {
+        let states = vec![exhaustive::final_state(&tolerances, events, states_max)?];
+        Ok(LinearizabilityJudge { tolerances, states })
     }
 
     /// Takes the next event. False, and nothing changes, if no likely state leads to it.
-    pub fn observe(&mut self, event: &Event) -> bool {
+    pub fn observe(&mut self, event: &HistoryEvent) -> bool {
         self.advance(|model| state_after(model, event), |model| can_follow(model, event))
     }
 
     /// Assumes that the server has sent everything. False if that is not likely.
-    pub fn rest(&mut self) -> bool {
+    pub fn assume_quiescent(&mut self) -> bool {
         let tolerances = self.tolerances.clone();
         self.advance(
-            |model| is_resting(model, &tolerances).then(|| model.clone()),
-            Model::is_silent,
+            |model| is_quiescent(model, &tolerances).then(|| model.clone()),
+            ServerModel::has_no_due_message,
         )
     }
 
     /// Whether a further message is due.
-    pub fn activity(&self) -> Activity {
+    pub fn activity(&self) -> ServerActivity {
         let mut can_send = false;
-        let mut can_rest = false;
-        self.search(Model::due_successors, |model| {
+        let mut can_be_quiescent = false;
+        self.search(ServerModel::due_successors, |model| {
             can_send |= !model.outbox().is_empty();
-            can_rest = can_rest || is_resting(model, &self.tolerances);
-            model.is_silent() && !(can_send && can_rest)
+            can_be_quiescent = can_be_quiescent || is_quiescent(model, &self.tolerances);
+            model.has_no_due_message() && !(can_send && can_be_quiescent)
         });
-        match (can_rest, can_send) {
-            (false, _) => Activity::Busy,
-            (true, true) => Activity::Uncertain,
-            (true, false) => Activity::Idle,
+        match (can_be_quiescent, can_send) {
+            (false, _) => ServerActivity::Busy,
+            (true, true) => ServerActivity::Uncertain,
+            (true, false) => ServerActivity::Idle,
         }
     }
 
     /// The messages that the server is likely to send next.
-    pub fn likely_messages(&self) -> BTreeSet<(ClientId, Message)> {
+    pub fn likely_messages(&self) -> BTreeSet<(HistoryClientId, ServerMessage)> {
         let mut messages = BTreeSet::new();
-        self.search(Model::due_successors, |model| {
+        self.search(ServerModel::due_successors, |model| {
             messages.extend(model.outbox().iter().cloned());
             true
         });
@@ -108,7 +108,7 @@ impl Judge {
     }
 
     /// One of the states in which the server can be.
-    pub fn any_state(&self) -> &Model {
+    pub fn any_state(&self) -> &ServerModel {
         &self.states[0]
     }
 
@@ -116,10 +116,10 @@ impl Judge {
     /// out are tried only if the others do not suffice. `may_follow` prunes the search.
     fn advance(
         &mut self,
-        goal: impl Fn(&Model) -> Option<Model>,
-        may_follow: impl Fn(&Model) -> bool,
+        goal: impl Fn(&ServerModel) -> Option<ServerModel>,
+        may_follow: impl Fn(&ServerModel) -> bool,
     ) -> bool {
-        for successors in [Model::due_successors, Model::successors] {
+        for successors in [ServerModel::due_successors, ServerModel::successors] {
             let mut reached = Vec::new();
             self.search(successors, |model| match goal(model) {
                 Some(next) => {
@@ -139,9 +139,9 @@ impl Judge {
     }
 
     /// Visits the states breadth first, and the successors of those for which `visit` returns true.
-    fn search(&self, successors: Successors, mut visit: impl FnMut(&Model) -> bool) {
+    fn search(&self, successors: SuccessorFn, mut visit: impl FnMut(&ServerModel) -> bool) {
         let expanded = self.states.iter().filter(|model| visit(model));
-        let mut queue: VecDeque<Model> =
+        let mut queue: VecDeque<ServerModel> =
             expanded.flat_map(|model| successors(model, &self.tolerances)).collect();
         let mut visited = BTreeSet::new();
         while visited.len() < VISITS_MAX
@@ -158,33 +158,35 @@ impl Judge {
 }
 
 /// The state after an event. None if the server must first take a step.
-fn state_after(model: &Model, event: &Event) -> Option<Model> {
-    let changed = |change: &dyn Fn(&mut Model)| {
+fn state_after(model: &ServerModel, event: &HistoryEvent) -> Option<ServerModel> {
+    let changed = |change: &dyn Fn(&mut ServerModel)| {
         let mut next = model.clone();
         change(&mut next);
         Some(next)
     };
     match event {
-        Event::Sent(client, id, operation) => {
+        HistoryEvent::Sent(client, id, operation) => {
             changed(&|next| next.submit(*client, *id, operation.clone()))
         }
-        Event::Cancelled(_, id) => changed(&|next| next.cancel(*id)),
-        Event::Endangered(client) => changed(&|next| next.endanger(*client)),
-        Event::Disconnected(client) => changed(&|next| next.disconnect(*client)),
-        Event::Received(client, message) => model.deliver(*client, message),
-        Event::Watching(_, handle) => model.is_watching(*handle).then(|| model.clone()),
+        HistoryEvent::Cancelled(_, id) => changed(&|next| next.cancel(*id)),
+        HistoryEvent::SessionAtRisk(client) => changed(&|next| next.put_session_at_risk(*client)),
+        HistoryEvent::Disconnected(client) => changed(&|next| next.disconnect(*client)),
+        HistoryEvent::Received(client, message) => model.deliver(*client, message),
+        HistoryEvent::Watching(_, handle) => model.is_watching(*handle).then(|| model.clone()),
     }
 }
 
 /// False if no further step can lead to the event.
-fn can_follow(model: &Model, event: &Event) -> bool {
+fn can_follow(model: &ServerModel, event: &HistoryEvent) -> bool {
     match event {
-        Event::Received(_, Message::Response(request, _)) => model.is_pending(*request),
+        HistoryEvent::Received(_, ServerMessage::Response(request, _)) => {
+            model.is_pending(*request)
+        }
         _ => true,
     }
 }
 
 /// True if the server owes nothing.
-fn is_resting(model: &Model, tolerances: &Tolerances) -> bool {
-    model.is_silent() && model.due_step(tolerances).is_none()
+fn is_quiescent(model: &ServerModel, tolerances: &ModelTolerances) -> bool {
+    model.has_no_due_message() && model.due_step(tolerances).is_none()
 }

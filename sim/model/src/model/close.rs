@@ -2,16 +2,16 @@
 
 use holdfast_proto::types::LeaseState;
 
-use super::step::{Attempt, Interruption, Step};
-use super::tree::{LastClose, Link, LinkId, StreamId};
+use super::step::{ModelStep, StepInterruption, StepResult};
+use super::tree::{FileLink, LastClose, LinkId, StreamId};
 
 use crate::deviation::Deviation;
-use crate::event::{Message, Reply};
-use crate::operation::{ClientId, HandleId};
+use crate::event::{ModelResponse, ServerMessage};
+use crate::operation::{HistoryClientId, HistoryHandleId};
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// Closes an open without a request of its client.
-    pub fn force_close(&mut self, handle: HandleId) {
+    pub fn force_close(&mut self, handle: HistoryHandleId) {
         let open = self.opens[&handle].clone();
         if open.delete_on_close
             && self.has_entries(open.stream)
@@ -30,7 +30,7 @@ impl Step<'_> {
         self.close(handle);
     }
 
-    pub fn close(&mut self, handle: HandleId) {
+    pub fn close(&mut self, handle: HistoryHandleId) {
         self.flush(handle);
         let open = self.opens.remove(&handle).expect("the caller has checked the handle");
         if let Some(lease) = open.lease
@@ -38,8 +38,8 @@ impl Step<'_> {
         {
             self.leases.remove(&lease);
             // [MS-SMB2] 3.3.4.7 sends no notification for a lease that has ended meanwhile.
-            let is_obsolete = |(_, message): &(ClientId, Message)| matches!(message, Message::Break(sent) if sent.lease == lease);
-            if self.outbox.iter().any(is_obsolete) && self.may() {
+            let is_obsolete = |(_, message): &(HistoryClientId, ServerMessage)| matches!(message, ServerMessage::BreakNotification(sent) if sent.lease == lease);
+            if self.outbox.iter().any(is_obsolete) && self.either_way() {
                 self.outbox.retain(|message| !is_obsolete(message));
             }
         }
@@ -68,7 +68,7 @@ impl Step<'_> {
     pub fn unlink(&mut self, id: LinkId) {
         let link = self.tree.links[&id];
         if self.has_entries(StreamId::main(link.file)) {
-            *self.tree.link_mut(id) = Link { delete_pending: false, last_close: None, ..link };
+            *self.tree.link_mut(id) = FileLink { delete_pending: false, last_close: None, ..link };
         } else {
             self.report_removed(id, link.last_close.and_then(|close| close.parent_lease));
             self.tree.remove_link(id);
@@ -76,12 +76,12 @@ impl Step<'_> {
     }
 
     /// The response to a CLOSE, once the name that it deletes is gone.
-    pub fn complete_close(&self, handle: HandleId) -> Attempt<Reply> {
+    pub fn complete_close(&self, handle: HistoryHandleId) -> StepResult<ModelResponse> {
         let is_unlinking = self
             .tree
             .links
             .values()
             .any(|link| link.last_close.is_some_and(|close| close.handle == handle));
-        if is_unlinking { Err(Interruption::Waits) } else { Ok(Reply::SUCCESS) }
+        if is_unlinking { Err(StepInterruption::Waits) } else { Ok(ModelResponse::SUCCESS) }
     }
 }

@@ -6,39 +6,42 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, CreateAction, CreateDisposition, LeaseState, ShareAccess};
 
 use super::Open;
-use super::leases::Wait;
+use super::leases::BreakWait;
 use super::share_modes::ShareMode;
-use super::step::{Attempt, Interruption, Step, refuse};
-use super::tree::{FileId, LinkId, Stream, StreamId};
+use super::step::{ModelStep, StepInterruption, StepResult, refuse};
+use super::tree::{DataStream, FileId, LinkId, StreamId};
 use crate::deviation::Deviation;
-use crate::event::{Grant, Reply, RequestId, Value};
+use crate::event::{CreateGrant, HistoryRequestId, ModelResponse, ModelValue};
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, LeaseId, OpenRequest, Operation,
+    CachingRequest, ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelFileKind, ModelLeaseId, OpenParameters,
 };
-use crate::path::{Path, fold};
+use crate::path::{ModelPath, fold};
 
 /// A CREATE that is being served.
-struct Creation<'r> {
-    id: RequestId,
-    request: &'r OpenRequest,
-    lease: Option<LeaseId>,
-    parent_lease: Option<LeaseId>,
+struct CreateContext<'r> {
+    id: HistoryRequestId,
+    request: &'r OpenParameters,
+    lease: Option<ModelLeaseId>,
+    parent_lease: Option<ModelLeaseId>,
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     pub fn create(
         &mut self,
-        id: RequestId,
-        client: ClientId,
-        handle: HandleId,
-        request: &OpenRequest,
-    ) -> Attempt<Reply> {
+        id: HistoryRequestId,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        request: &OpenParameters,
+    ) -> StepResult<ModelResponse> {
         let lease = self.usable_lease(request.lease_id(client, handle), &request.path)?;
         let parent_lease = match request.caching {
-            Caching::Lease { parent, .. } => parent.map(|key| LeaseId::Key(client, key)),
-            Caching::None | Caching::Oplock(_) => None,
+            CachingRequest::Lease { parent, .. } => {
+                parent.map(|key| ModelLeaseId::Key(client, key))
+            }
+            CachingRequest::None | CachingRequest::Oplock(_) => None,
         };
-        let creation = Creation { id, request, lease, parent_lease };
+        let creation = CreateContext { id, request, lease, parent_lease };
         let parent = self.parent_of(&request.path)?;
         let existing = self.tree.resolve(&request.path.names);
         let (link, action) = match existing {
@@ -50,11 +53,11 @@ impl Step<'_> {
         if self.tolerances.failures
             && action != CreateAction::Opened
             && self.may_be_lost(client)
-            && self.may()
+            && self.either_way()
         {
             self.end_checks()?;
             // [MS-FSA] 2.1.5.1.1 creates the file before its named stream.
-            if existing.is_none() && request.path.stream.is_some() && self.may() {
+            if existing.is_none() && request.path.stream.is_some() && self.either_way() {
                 self.tree.streams.remove(&StreamId { file, name: request.path.stream.map(fold) });
             }
             return refuse(NtStatus::CANCELLED);
@@ -69,7 +72,7 @@ impl Step<'_> {
             lease: None,
             awaited_lease: None,
             parent_lease,
-            durability: Durability::Volatile,
+            durability: ModelDurability::Volatile,
             is_connected: true,
             action,
             watch: None,
@@ -79,90 +82,113 @@ impl Step<'_> {
         self.opens.insert(handle, open);
         let is_overwritten = matches!(action, CreateAction::Overwritten | CreateAction::Superseded);
         if is_overwritten {
-            self.note_modification(handle);
+            self.record_modification(handle);
         }
         match lease {
             // [MS-SMB2] 3.3.5.9 acquires the lease after the open. Others may write to the emptied file in between.
-            Some(lease) if is_overwritten && self.may() => {
+            Some(lease) if is_overwritten && self.either_way() => {
                 self.open_mut(handle).awaited_lease = Some(lease)
             }
             Some(lease) => self.grant_caching(handle, lease, request),
             None => {}
         }
         self.grant_durability(handle, request);
-        Err(Interruption::Performed(handle))
+        Err(StepInterruption::Performed(handle))
     }
 
     /// A compound of CREATE, QUERY_INFO and CLOSE. Other requests may come between its parts.
     pub fn stat(
         &mut self,
-        id: RequestId,
-        client: ClientId,
-        handle: HandleId,
-        path: &Path,
-    ) -> Attempt<Reply> {
+        id: HistoryRequestId,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        path: &ModelPath,
+    ) -> StepResult<ModelResponse> {
         let kind =
-            self.tree.stream_at(path).map_or(FileKind::File, |stream| self.tree.kind(stream));
-        self.create(id, client, handle, &OpenRequest::plain(path.clone(), kind, AccessMask::NONE))
+            self.tree.stream_at(path).map_or(ModelFileKind::File, |stream| self.tree.kind(stream));
+        self.create(
+            id,
+            client,
+            handle,
+            &OpenParameters::plain(path.clone(), kind, AccessMask::NONE),
+        )
     }
 
     /// The QUERY_INFO and the CLOSE of a compound, which [MS-SMB2] 3.3.5.2.7.2 processes one after the other.
-    pub fn complete_stat(&mut self, id: RequestId, handle: HandleId) -> Attempt<Reply> {
+    pub fn complete_stat(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+    ) -> StepResult<ModelResponse> {
         let queried = self.requests[&id].queried.clone();
         if !self.opens.contains_key(&handle) {
             return refuse(NtStatus::FILE_CLOSED);
         }
         let info = queried.clone().unwrap_or_else(|| self.query(handle));
-        if queried.is_none() && self.requests.len() > 1 && self.may() {
+        if queried.is_none() && self.requests.len() > 1 && self.either_way() {
             self.request_mut(id).queried = Some(info);
-            return Err(Interruption::Waits);
+            return Err(StepInterruption::Waits);
         }
         self.close(handle);
         Ok(info)
     }
 
     /// The response to a CREATE that has made or reconnected an open. Other requests may have come in between.
-    pub fn complete_create(&mut self, handle: HandleId, operation: &Operation) -> Attempt<Reply> {
+    pub fn complete_create(
+        &mut self,
+        handle: HistoryHandleId,
+        operation: &ClientOperation,
+    ) -> StepResult<ModelResponse> {
         let Some(open) = self.opens.get(&handle).cloned() else {
             return refuse(NtStatus::FILE_CLOSED);
         };
-        if let (Some(lease), Operation::Open(_, request) | Operation::Replay(_, request)) =
-            (open.awaited_lease, operation)
+        if let (
+            Some(lease),
+            ClientOperation::Open(_, request) | ClientOperation::Replay(_, request),
+        ) = (open.awaited_lease, operation)
         {
             self.open_mut(handle).awaited_lease = None;
             if self.leases.get(&lease).is_none_or(|known| known.stream == open.stream) {
                 self.grant_caching(handle, lease, request);
                 self.grant_durability(handle, request);
             }
-            return Err(Interruption::Waits);
+            return Err(StepInterruption::Waits);
         }
-        let is_reconnect = matches!(operation, Operation::Reconnect(..));
-        Ok(Reply::Opened(Grant {
-            action: if is_reconnect { Value::Any } else { Value::Is(open.action) },
+        let is_reconnect = matches!(operation, ClientOperation::Reconnect(..));
+        Ok(ModelResponse::Opened(CreateGrant {
+            action: if is_reconnect { ModelValue::Any } else { ModelValue::Is(open.action) },
             size: self.size_of(open.stream),
             caching: self.describe_caching(open.lease),
-            durability: if is_reconnect { Value::Any } else { Value::Is(open.durability) },
+            durability: if is_reconnect {
+                ModelValue::Any
+            } else {
+                ModelValue::Is(open.durability)
+            },
         }))
     }
 
     /// A lease key belongs to one file, unless that is to be deleted ([MS-SMB2] 3.3.5.9.11).
-    fn usable_lease(&mut self, id: Option<LeaseId>, path: &Path) -> Attempt<Option<LeaseId>> {
+    fn usable_lease(
+        &mut self,
+        id: Option<ModelLeaseId>,
+        path: &ModelPath,
+    ) -> StepResult<Option<ModelLeaseId>> {
         let Some(lease) = id.and_then(|id| self.leases.get(&id)).cloned() else { return Ok(id) };
         let link = self.tree.resolve(&path.names);
         if self.tree.stream_at(path) == Some(lease.stream) {
             // The server compares names, and the file may have several.
             let other_names = self.opens_where(|open| open.lease == id && Some(open.link) != link);
-            let is_refused = !other_names.is_empty() && self.may();
+            let is_refused = !other_names.is_empty() && self.either_way();
             self.refuse_if(is_refused, NtStatus::INVALID_PARAMETER)?;
             return Ok(id);
         }
-        let is_refused = !lease.file_delete_on_close || self.may();
+        let is_refused = !lease.file_delete_on_close || self.either_way();
         self.refuse_if(is_refused, NtStatus::INVALID_PARAMETER)?;
         Ok(None)
     }
 
     /// [MS-FSA] 2.1.5.1.1.
-    fn create_file(&mut self, creation: &Creation<'_>, parent: FileId) -> Attempt<LinkId> {
+    fn create_file(&mut self, creation: &CreateContext<'_>, parent: FileId) -> StepResult<LinkId> {
         let request = creation.request;
         let Some(name) = request.path.names.last().filter(|_| request.disposition.creates()) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
@@ -178,13 +204,17 @@ impl Step<'_> {
         Ok(link)
     }
 
-    fn add_stream(&mut self, file: FileId, path: &Path) {
-        let stream = Stream { name: path.stream, ..Stream::default() };
+    fn add_stream(&mut self, file: FileId, path: &ModelPath) {
+        let stream = DataStream { name: path.stream, ..DataStream::default() };
         self.tree.streams.insert(StreamId { file, name: path.stream.map(fold) }, stream);
     }
 
     /// [MS-FSA] 2.1.5.1.2.
-    fn open_existing(&mut self, creation: &Creation<'_>, link: LinkId) -> Attempt<CreateAction> {
+    fn open_existing(
+        &mut self,
+        creation: &CreateContext<'_>,
+        link: LinkId,
+    ) -> StepResult<CreateAction> {
         let request = creation.request;
         let file = self.tree.links[&link].file;
         let stream = StreamId { file, name: request.path.stream.map(fold) };
@@ -197,7 +227,7 @@ impl Step<'_> {
                 return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
             }
             let access = mode.access | AccessMask::WRITE_DATA;
-            let mode = if mode.access.is_empty() && self.may() {
+            let mode = if mode.access.is_empty() && self.either_way() {
                 mode
             } else {
                 ShareMode { access, ..mode }
@@ -209,10 +239,10 @@ impl Step<'_> {
         self.refuse_if(delete_pending, NtStatus::DELETE_PENDING)?;
         let is_exclusive_create = request.disposition == CreateDisposition::CREATE;
         match (request.kind, self.tree.kind(stream)) {
-            (FileKind::File, FileKind::Directory) => {
+            (ModelFileKind::File, ModelFileKind::Directory) => {
                 self.refuse_if(true, NtStatus::FILE_IS_A_DIRECTORY)?;
             }
-            (FileKind::Directory, FileKind::File) => {
+            (ModelFileKind::Directory, ModelFileKind::File) => {
                 self.refuse_if(!is_exclusive_create, NtStatus::NOT_A_DIRECTORY)?;
             }
             _ => {}
@@ -222,17 +252,17 @@ impl Step<'_> {
             if !self.opens_instead_of_overwriting(mode) {
                 return self.overwrite(creation, mode);
             }
-            if let Operation::Open(_, retry) | Operation::Replay(_, retry) =
+            if let ClientOperation::Open(_, retry) | ClientOperation::Replay(_, retry) =
                 Arc::make_mut(&mut self.request_mut(creation.id).operation)
             {
                 retry.disposition = CreateDisposition::OPEN;
             }
-            return Err(Interruption::Waits);
+            return Err(StepInterruption::Waits);
         }
         if !request.access.is_empty() {
             self.break_batch_oplock(stream, LeaseState::READ)?;
             self.check_sharing(mode, creation.lease)?;
-            self.break_leases(stream, creation.lease, LeaseState::RH, Wait::ForWrite)?;
+            self.break_leases(stream, creation.lease, LeaseState::RH, BreakWait::ForWrite)?;
         }
         Ok(CreateAction::Opened)
     }
@@ -247,10 +277,14 @@ impl Step<'_> {
         };
         !mode.access.contains(AccessMask::WRITE_DATA)
             && self.opens.values().any(excludes_writers)
-            && self.may()
+            && self.either_way()
     }
 
-    fn overwrite(&mut self, creation: &Creation<'_>, mode: ShareMode) -> Attempt<CreateAction> {
+    fn overwrite(
+        &mut self,
+        creation: &CreateContext<'_>,
+        mode: ShareMode,
+    ) -> StepResult<CreateAction> {
         let stream = mode.stream;
         let (action, implied_access) = match creation.request.disposition {
             CreateDisposition::SUPERSEDE if !self.deviates(Deviation::SupersedeAsOverwrite) => {
@@ -264,19 +298,19 @@ impl Step<'_> {
             |id: StreamId| stream.name.is_none() && id.file == stream.file && id != stream;
         let in_use: Vec<StreamId> =
             self.opens.values().map(|open| open.stream).filter(|id| is_named_stream(*id)).collect();
-        let is_refused = !in_use.is_empty() && self.may();
+        let is_refused = !in_use.is_empty() && self.either_way();
         self.refuse_if(is_refused, NtStatus::SHARING_VIOLATION)?;
         self.break_batch_oplock(stream, LeaseState::NONE)?;
         self.check_sharing(
             ShareMode { access: mode.access | implied_access, ..mode },
             creation.lease,
         )?;
-        self.break_leases(stream, creation.lease, LeaseState::NONE, Wait::ForWrite)?;
+        self.break_leases(stream, creation.lease, LeaseState::NONE, BreakWait::ForWrite)?;
         self.tree.streams.retain(|id, _| !is_named_stream(*id) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();
         self.tree.stream_mut(stream).unflushed.clear();
         if action == CreateAction::Superseded {
-            self.tree.file_mut(stream.file).creation_time = Value::Any;
+            self.tree.file_mut(stream.file).creation_time = ModelValue::Any;
         }
         Ok(action)
     }

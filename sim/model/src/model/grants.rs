@@ -6,40 +6,55 @@ use holdfast_proto::types::LeaseState;
 
 use super::RequestStatus;
 use super::leases::Lease;
-use super::step::Step;
+use super::step::ModelStep;
 use crate::deviation::Deviation;
-use crate::event::{CacheGrant, Value};
-use crate::operation::{Caching, Durability, FileKind, HandleId, LeaseId, OpenRequest};
+use crate::event::{CacheGrant, ModelValue};
+use crate::operation::{
+    CachingRequest, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+};
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// Grants or upgrades the lease or oplock that a new open asks for.
-    pub fn grant_caching(&mut self, handle: HandleId, id: LeaseId, request: &OpenRequest) {
+    pub fn grant_caching(
+        &mut self,
+        handle: HistoryHandleId,
+        id: ModelLeaseId,
+        request: &OpenParameters,
+    ) {
         let open = self.opens[&handle].clone();
-        let wanted = match (request.caching, self.tree.kind(open.stream)) {
-            (Caching::Oplock(state) | Caching::Lease { state, .. }, FileKind::File) => state,
-            (Caching::Lease { state, .. }, FileKind::Directory) => state.without(LeaseState::WRITE),
-            (Caching::None, _) | (Caching::Oplock(_), FileKind::Directory) => return,
+        let requested = match (request.caching, self.tree.kind(open.stream)) {
+            (
+                CachingRequest::Oplock(state) | CachingRequest::Lease { state, .. },
+                ModelFileKind::File,
+            ) => state,
+            (CachingRequest::Lease { state, .. }, ModelFileKind::Directory) => {
+                state.without(LeaseState::WRITE)
+            }
+            (CachingRequest::None, _) | (CachingRequest::Oplock(_), ModelFileKind::Directory) => {
+                return;
+            }
         };
         self.open_mut(handle).lease = Some(id);
         if let Some(lease) = self.leases.get(&id) {
-            let is_upgrade = wanted.contains(lease.state) && wanted != lease.state;
-            if is_upgrade && lease.breaking.is_none() && self.can_cache(handle, id, wanted) {
+            let is_upgrade = requested.contains(lease.state) && requested != lease.state;
+            if is_upgrade && lease.breaking.is_none() && self.can_cache(handle, id, requested) {
                 let lease = self.lease_mut(id);
-                lease.state = wanted;
+                lease.state = requested;
                 lease.epoch += 1;
                 lease.notification = None;
             }
         } else {
             // [MS-SMB2] 3.3.5.9, "Oplock Acquisition": the server gives up WRITE first, then HANDLE.
-            let mut states = vec![wanted, wanted & LeaseState::RH, wanted & LeaseState::READ];
-            states.retain(|state| matches!(id, LeaseId::Key(..)) || *state != LeaseState::RH);
+            let mut states =
+                vec![requested, requested & LeaseState::RH, requested & LeaseState::READ];
+            states.retain(|state| matches!(id, ModelLeaseId::Key(..)) || *state != LeaseState::RH);
             states.dedup();
             let state = states.into_iter().find(|state| self.can_cache(handle, id, *state));
             let lease = Lease {
                 client: open.client,
                 stream: open.stream,
                 state: state.unwrap_or(LeaseState::NONE),
-                epoch: u16::from(matches!(id, LeaseId::Key(..))),
+                epoch: u16::from(matches!(id, ModelLeaseId::Key(..))),
                 breaking: None,
                 notification: None,
                 file_delete_on_close: false,
@@ -51,31 +66,32 @@ impl Step<'_> {
     }
 
     /// True if the lease of an open can have `state` beside the other opens of its stream.
-    fn can_cache(&mut self, handle: HandleId, id: LeaseId, state: LeaseState) -> bool {
+    fn can_cache(&mut self, handle: HistoryHandleId, id: ModelLeaseId, state: LeaseState) -> bool {
         // [MS-SMB2] 3.3.5.16: a CANCEL that comes too late for the open may still end the acquisition of its lease.
         let is_cancelled = self.requests.values().any(|request| {
             request.status == RequestStatus::Cancelled && request.operation.handle() == Some(handle)
         });
-        if is_cancelled && self.may() || self.deviates(Deviation::WeakerCaching) {
+        if is_cancelled && self.either_way() || self.deviates(Deviation::WeakerCaching) {
             return false;
         }
         let stream = self.opens[&handle].stream;
-        let is_oplock = |id: &LeaseId| matches!(id, LeaseId::Oplock(_));
+        let is_oplock = |id: &ModelLeaseId| matches!(id, ModelLeaseId::Oplock(_));
         let mut others = self.other_leases(stream, Some(id));
         others.retain(|other| !self.leases[other].state.is_empty());
         if state.contains(LeaseState::WRITE) {
             // [MS-FSA] 2.1.5.18.1. An open for attributes alone breaks no lease, so it need not prevent one.
-            let strangers =
+            let other_opens =
                 self.opens_where(|open| open.stream == stream && open.lease != Some(id));
-            let touch_no_data = strangers.iter().all(|other| self.opens[other].access.is_empty());
-            return others.is_empty() && (strangers.is_empty() || touch_no_data && self.may());
+            let touch_no_data = other_opens.iter().all(|other| self.opens[other].access.is_empty());
+            return others.is_empty()
+                && (other_opens.is_empty() || touch_no_data && self.either_way());
         }
         // [MS-FSA] 2.1.5.18.2: nothing is shared with a writer, and level II oplocks exclude cached handles.
-        let excludes = |other: &LeaseId| {
-            let held = self.leases[other].state;
-            held.contains(LeaseState::WRITE)
+        let excludes = |other: &ModelLeaseId| {
+            let other_state = self.leases[other].state;
+            other_state.contains(LeaseState::WRITE)
                 || is_oplock(other) && state.contains(LeaseState::HANDLE)
-                || is_oplock(&id) && held.contains(LeaseState::HANDLE)
+                || is_oplock(&id) && other_state.contains(LeaseState::HANDLE)
         };
         if others.iter().any(excludes) {
             return false;
@@ -87,39 +103,41 @@ impl Step<'_> {
         let is_data_locked = content.locks.iter().any(|lock| {
             lock.range.start() < content.blocks.len() && self.opens[&lock.owner].lease != Some(id)
         });
-        !is_data_locked && !((is_breaking || is_locked) && self.may())
+        !is_data_locked && !((is_breaking || is_locked) && self.either_way())
     }
 
     /// [MS-SMB2] 3.3.5.9.10. Only an open whose handle is cached, or that is persistent, is durable.
-    pub fn grant_durability(&mut self, handle: HandleId, request: &OpenRequest) {
+    pub fn grant_durability(&mut self, handle: HistoryHandleId, request: &OpenParameters) {
         let open = self.opens[&handle].clone();
-        let is_file = self.tree.kind(open.stream) == FileKind::File;
+        let is_file = self.tree.kind(open.stream) == ModelFileKind::File;
         // The specification does not say what a persistent open does with an oplock.
-        let is_persistent = request.durability == Durability::Persistent
+        let is_persistent = request.durability == ModelDurability::Persistent
             && self.sessions[&open.client].continuously_available
-            && (is_file && !matches!(request.caching, Caching::Oplock(_)) || self.may());
-        let is_durable =
-            request.durability != Durability::Volatile && is_file && self.caches_handle(open.lease);
+            && (is_file && !matches!(request.caching, CachingRequest::Oplock(_))
+                || self.either_way());
+        let is_durable = request.durability != ModelDurability::Volatile
+            && is_file
+            && self.caches_handle(open.lease);
         self.open_mut(handle).durability = match (is_persistent, is_durable) {
-            (true, _) => Durability::Persistent,
-            (false, true) => Durability::Durable,
-            (false, false) => Durability::Volatile,
+            (true, _) => ModelDurability::Persistent,
+            (false, true) => ModelDurability::Durable,
+            (false, false) => ModelDurability::Volatile,
         };
     }
 
     /// The lease or oplock as the response to a CREATE describes it.
-    pub fn describe_caching(&mut self, id: Option<LeaseId>) -> CacheGrant {
+    pub fn describe_caching(&mut self, id: Option<ModelLeaseId>) -> CacheGrant {
         let Some(id) = id else { return CacheGrant::NONE };
         let lease = self.leases[&id].clone();
-        if matches!(id, LeaseId::Oplock(_)) {
+        if matches!(id, ModelLeaseId::Oplock(_)) {
             return CacheGrant { state: lease.state, ..CacheGrant::NONE };
         }
         let is_breaking = lease.breaking.is_some();
         let is_early = is_breaking && self.deviates(Deviation::EpochBeforeBreak);
         CacheGrant {
             state: lease.state,
-            epoch: Value::Is(lease.epoch - u16::from(is_early)),
-            is_breaking: Value::Is(is_breaking),
+            epoch: ModelValue::Is(lease.epoch - u16::from(is_early)),
+            is_breaking: ModelValue::Is(is_breaking),
         }
     }
 }

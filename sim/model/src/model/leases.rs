@@ -5,26 +5,26 @@ use std::collections::BTreeSet;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::LeaseState;
 
-use super::step::{Attempt, Interruption, Step, refuse};
+use super::step::{ModelStep, StepInterruption, StepResult, refuse};
 use super::tree::{FileId, StreamId};
-use super::{Model, Open};
-use crate::deviation::{Deviation, Tolerances};
-use crate::event::{Break, Message, Reply};
-use crate::operation::{ClientId, FileKind, HandleId, LeaseId};
+use super::{Open, ServerModel};
+use crate::deviation::{Deviation, ModelTolerances};
+use crate::event::{BreakNotification, ModelResponse, ServerMessage};
+use crate::operation::{HistoryClientId, HistoryHandleId, ModelFileKind, ModelLeaseId};
 
 /// A lease or oplock. It exists while an open belongs to it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Lease {
-    pub client: ClientId,
+    pub client: HistoryClientId,
     pub stream: StreamId,
     pub state: LeaseState,
     pub epoch: u16,
     pub breaking: Option<PendingBreak>,
     /// The last notification, and whether it may have been lost with a connection.
-    pub notification: Option<(Break, Delivery)>,
+    pub notification: Option<(BreakNotification, BreakDelivery)>,
     pub file_delete_on_close: bool,
     /// For a directory: opens that have changed one of its files since the lease was granted.
-    pub outdated_by: BTreeSet<HandleId>,
+    pub outdated_by: BTreeSet<HistoryHandleId>,
 }
 
 /// A break that the client has not acknowledged.
@@ -37,7 +37,7 @@ pub(super) struct PendingBreak {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Delivery {
+pub(super) enum BreakDelivery {
     Sent,
     /// The client must get the notification when it reconnects an open of the lease.
     Uncertain,
@@ -47,7 +47,7 @@ pub(super) enum Delivery {
 
 /// Which breaks a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Wait {
+pub(super) enum BreakWait {
     /// Breaks of leases with WRITE, whose clients may have newer data.
     ForWrite,
     ForAll,
@@ -60,31 +60,35 @@ impl Lease {
 }
 
 /// What is left of `state` within `limit`. Nothing is cached without READ, and an oplock has no handle without WRITE.
-fn reduce(id: LeaseId, state: LeaseState, limit: LeaseState) -> LeaseState {
+fn reduce(id: ModelLeaseId, state: LeaseState, limit: LeaseState) -> LeaseState {
     match (id, state & limit) {
-        (_, left) if !left.contains(LeaseState::READ) => LeaseState::NONE,
-        (LeaseId::Oplock(_), left) if left != state => LeaseState::READ,
-        (_, left) => left,
+        (_, remaining) if !remaining.contains(LeaseState::READ) => LeaseState::NONE,
+        (ModelLeaseId::Oplock(_), remaining) if remaining != state => LeaseState::READ,
+        (_, remaining) => remaining,
     }
 }
 
-impl Model {
-    pub(super) fn lease_mut(&mut self, id: LeaseId) -> &mut Lease {
+impl ServerModel {
+    pub(super) fn lease_mut(&mut self, id: ModelLeaseId) -> &mut Lease {
         self.leases.get_mut(&id).expect("a lease exists while an open belongs to it")
     }
 
     /// The leases and oplocks of a stream, except `own`.
-    pub(super) fn other_leases(&self, stream: StreamId, own: Option<LeaseId>) -> Vec<LeaseId> {
+    pub(super) fn other_leases(
+        &self,
+        stream: StreamId,
+        own: Option<ModelLeaseId>,
+    ) -> Vec<ModelLeaseId> {
         let others =
             self.leases.iter().filter(|(id, lease)| lease.stream == stream && Some(**id) != own);
         others.map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn caches_handle(&self, lease: Option<LeaseId>) -> bool {
+    pub(super) fn caches_handle(&self, lease: Option<ModelLeaseId>) -> bool {
         lease.is_some_and(|id| self.leases[&id].state.contains(LeaseState::HANDLE))
     }
 
-    pub(super) fn is_breaking(&self, lease: Option<LeaseId>) -> bool {
+    pub(super) fn is_breaking(&self, lease: Option<ModelLeaseId>) -> bool {
         lease.is_some_and(|id| self.leases[&id].breaking.is_some())
     }
 
@@ -93,24 +97,24 @@ impl Model {
     }
 
     /// Takes everything beyond `limit` from a lease.
-    pub(super) fn limit_lease(&mut self, id: LeaseId, limit: LeaseState) {
+    pub(super) fn limit_lease(&mut self, id: ModelLeaseId, limit: LeaseState) {
         let lease = self.lease_mut(id);
         if let Some(breaking) = &mut lease.breaking {
             breaking.limit = breaking.limit & limit;
         } else if !limit.contains(lease.state) {
             let to = reduce(id, lease.state, limit);
             let epoch = lease.epoch + 1;
-            self.begin_break(id, PendingBreak { to, limit }, epoch);
+            self.start_break(id, PendingBreak { to, limit }, epoch);
         }
     }
 
-    fn begin_break(&mut self, id: LeaseId, breaking: PendingBreak, epoch: u16) {
+    fn start_break(&mut self, id: ModelLeaseId, breaking: PendingBreak, epoch: u16) {
         let lease = self.lease_mut(id);
-        if matches!(id, LeaseId::Key(..)) {
+        if matches!(id, ModelLeaseId::Key(..)) {
             lease.epoch = epoch;
         }
         let needs_acknowledgement = lease.state != LeaseState::READ;
-        let notification = Break {
+        let notification = BreakNotification {
             lease: id,
             from: lease.state,
             to: breaking.to,
@@ -126,39 +130,50 @@ impl Model {
     }
 
     /// Sends a notification if an open of its lease has a connection.
-    fn notify(&mut self, notification: Break) {
+    fn notify(&mut self, notification: BreakNotification) {
         let id = notification.lease;
         let client = self.leases[&id].client;
         let is_reachable = self.is_listening(client)
             && self.opens.values().any(|open| open.lease == Some(id) && open.is_connected);
-        let delivery = if is_reachable { Delivery::Sent } else { Delivery::Uncertain };
+        let delivery = if is_reachable { BreakDelivery::Sent } else { BreakDelivery::Uncertain };
         self.lease_mut(id).notification = Some((notification, delivery));
         if is_reachable {
-            self.send(client, Message::Break(notification));
+            self.send(client, ServerMessage::BreakNotification(notification));
         }
     }
 
     /// The state after a notification that is sent again. None if the client must have got it already.
-    pub(super) fn repeat_break(&self, client: ClientId, observed: &Break) -> Option<Model> {
+    pub(super) fn repeat_break(
+        &self,
+        client: HistoryClientId,
+        observed: &BreakNotification,
+    ) -> Option<ServerModel> {
         let lease = self.leases.get(&observed.lease).filter(|lease| lease.client == client)?;
         // [MS-SMB2] 3.3.4.7: any connection of the client will do, also a new one.
-        lease.notification.filter(|(sent, how)| sent == observed && *how != Delivery::Sent)?;
+        lease
+            .notification
+            .filter(|(sent, delivery)| sent == observed && *delivery != BreakDelivery::Sent)?;
         let mut next = self.clone();
-        next.lease_mut(observed.lease).notification = Some((*observed, Delivery::Repeated));
+        next.lease_mut(observed.lease).notification = Some((*observed, BreakDelivery::Repeated));
         Some(next)
     }
 
     /// The states to which the server may limit a lease without a request that needs that.
-    pub(super) fn optional_limits(&self, id: LeaseId, tolerances: &Tolerances) -> Vec<LeaseState> {
+    pub(super) fn optional_limits(
+        &self,
+        id: ModelLeaseId,
+        tolerances: &ModelTolerances,
+    ) -> Vec<LeaseState> {
         let lease = &self.leases[&id];
         let mut limits = Vec::new();
         // [MS-SMB2] 3.3.1.4: any change of metadata breaks the lease of a directory. The model does not know all of it.
-        if self.tree.kind(lease.stream) == FileKind::Directory {
+        if self.tree.kind(lease.stream) == ModelFileKind::Directory {
             limits.push(LeaseState::NONE);
         }
-        let is_doomed = |open: &Open| open.lease == Some(id) && self.is_delete_pending(open);
+        let is_delete_pending =
+            |open: &Open| open.lease == Some(id) && self.is_delete_pending(open);
         if tolerances.deviations.contains(&Deviation::BreakAtDeleteOnClose)
-            && self.opens.values().any(is_doomed)
+            && self.opens.values().any(is_delete_pending)
         {
             limits.push(LeaseState::RW);
         }
@@ -167,7 +182,11 @@ impl Model {
     }
 
     /// Breaks the leases of a directory whose names have changed. The request does not wait for them.
-    pub(super) fn break_directory_leases(&mut self, directory: FileId, exempt: Option<LeaseId>) {
+    pub(super) fn break_directory_leases(
+        &mut self,
+        directory: FileId,
+        exempt: Option<ModelLeaseId>,
+    ) {
         for id in self.other_leases(StreamId::main(directory), exempt) {
             self.limit_lease(id, LeaseState::NONE);
         }
@@ -175,7 +194,7 @@ impl Model {
 
     /// Notes that the size or times of a file have changed. The leases of its directory break when the open is closed,
     /// at the latest ([MS-FSA] 2.1.4.19).
-    pub(super) fn note_modification(&mut self, handle: HandleId) {
+    pub(super) fn record_modification(&mut self, handle: HistoryHandleId) {
         let open = &self.opens[&handle];
         let parent = self.tree.links[&open.link].parent;
         let Some(directory) = parent.filter(|_| open.stream.name.is_none()) else { return };
@@ -189,31 +208,36 @@ impl Model {
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// Takes everything beyond `limit` from the leases of a stream, except `own`.
     pub fn break_leases(
         &mut self,
         stream: StreamId,
-        own: Option<LeaseId>,
+        own: Option<ModelLeaseId>,
         limit: LeaseState,
-        wait: Wait,
-    ) -> Attempt {
+        wait: BreakWait,
+    ) -> StepResult {
         self.break_each(&self.other_leases(stream, own), limit, wait)
     }
 
-    fn break_each(&mut self, leases: &[LeaseId], limit: LeaseState, wait: Wait) -> Attempt {
+    fn break_each(
+        &mut self,
+        leases: &[ModelLeaseId],
+        limit: LeaseState,
+        wait: BreakWait,
+    ) -> StepResult {
         let needs_break = leases.iter().any(|id| !limit.contains(self.leases[id].state));
         if self.is_skipped(needs_break) {
             return Ok(());
         }
-        let begins_break = |id: &LeaseId| {
+        let starts_break = |id: &ModelLeaseId| {
             self.leases[id].breaking.is_none() && !limit.contains(self.leases[id].state)
         };
-        let begins_break = leases.iter().any(begins_break);
+        let starts_break = leases.iter().any(starts_break);
         let mut must_wait = false;
         for id in leases {
             let state = self.leases[id].state;
-            let is_awaited = wait == Wait::ForAll || state.contains(LeaseState::WRITE);
+            let is_awaited = wait == BreakWait::ForAll || state.contains(LeaseState::WRITE);
             must_wait |= is_awaited && !limit.contains(state);
             if !limit.contains(state) {
                 self.limit_lease(*id, limit);
@@ -221,11 +245,11 @@ impl Step<'_> {
         }
         // [MS-FSA] 2.1.4.12 lets a request wait for a break that it does not need, depending on how the break began.
         let is_breaking = leases.iter().any(|id| self.leases[id].breaking.is_some());
-        if must_wait || is_breaking && self.may() {
-            Err(Interruption::AwaitsAcknowledgement)
-        } else if begins_break && self.may() {
+        if must_wait || is_breaking && self.either_way() {
+            Err(StepInterruption::AwaitsAcknowledgement)
+        } else if starts_break && self.either_way() {
             // Other requests may come between a break and the change that it announces.
-            Err(Interruption::Waits)
+            Err(StepInterruption::Waits)
         } else {
             Ok(())
         }
@@ -233,37 +257,41 @@ impl Step<'_> {
 
     /// Breaks what others have cached of data that the open is about to change. A level II oplock breaks even for its
     /// own open.
-    pub fn break_read_caching(&mut self, handle: HandleId) -> Attempt {
+    pub fn break_read_caching(&mut self, handle: HistoryHandleId) -> StepResult {
         let open = &self.opens[&handle];
-        let is_level_two = |id: &LeaseId| {
-            matches!(id, LeaseId::Oplock(_)) && self.leases[id].state == LeaseState::READ
+        let is_level_two = |id: &ModelLeaseId| {
+            matches!(id, ModelLeaseId::Oplock(_)) && self.leases[id].state == LeaseState::READ
         };
         let own = open.lease.filter(|id| !is_level_two(id));
-        self.break_leases(open.stream, own, LeaseState::NONE, Wait::ForWrite)
+        self.break_leases(open.stream, own, LeaseState::NONE, BreakWait::ForWrite)
     }
 
     /// A batch oplock breaks before share modes are checked ([MS-FSA] 2.1.5.1.2).
-    pub fn break_batch_oplock(&mut self, stream: StreamId, limit: LeaseState) -> Attempt {
+    pub fn break_batch_oplock(&mut self, stream: StreamId, limit: LeaseState) -> StepResult {
         let mut oplocks = self.other_leases(stream, None);
-        oplocks.retain(|id| matches!(id, LeaseId::Oplock(_)) && self.caches_handle(Some(*id)));
+        oplocks.retain(|id| matches!(id, ModelLeaseId::Oplock(_)) && self.caches_handle(Some(*id)));
         if oplocks.is_empty() || self.deviates(Deviation::MinimalBreaks) {
             return Ok(());
         }
-        self.break_each(&oplocks, limit, Wait::ForAll)
+        self.break_each(&oplocks, limit, BreakWait::ForAll)
     }
 
     /// Asks the clients of these opens to close them if they only cache them, and waits for their answers.
-    pub fn break_handles(&mut self, opens: &[HandleId], own: Option<LeaseId>) -> Attempt {
+    pub fn break_handles(
+        &mut self,
+        opens: &[HistoryHandleId],
+        own: Option<ModelLeaseId>,
+    ) -> StepResult {
         let leases = opens.iter().filter_map(|handle| self.opens[handle].lease);
-        let leases: BTreeSet<LeaseId> = leases.filter(|id| Some(*id) != own).collect();
+        let leases: BTreeSet<ModelLeaseId> = leases.filter(|id| Some(*id) != own).collect();
         let (oplocks, leases): (Vec<_>, Vec<_>) =
-            leases.into_iter().partition(|id| matches!(id, LeaseId::Oplock(_)));
-        let mut result = self.break_each(&leases, LeaseState::RW, Wait::ForAll);
+            leases.into_iter().partition(|id| matches!(id, ModelLeaseId::Oplock(_)));
+        let mut result = self.break_each(&leases, LeaseState::RW, BreakWait::ForAll);
         for oplock in oplocks {
             // [MS-SMB2] 3.3.4.6: a batch oplock breaks to level II or to nothing.
-            let to_nothing = self.caches_handle(Some(oplock)) && self.may();
+            let to_nothing = self.caches_handle(Some(oplock)) && self.either_way();
             let limit = if to_nothing { LeaseState::NONE } else { LeaseState::RW };
-            result = result.and(self.break_each(&[oplock], limit, Wait::ForAll));
+            result = result.and(self.break_each(&[oplock], limit, BreakWait::ForAll));
         }
         result
     }
@@ -271,9 +299,9 @@ impl Step<'_> {
     /// Like [`Self::break_handles`], but breaks nothing if one of the opens would stay anyway.
     pub fn break_handles_if_all_are_cached(
         &mut self,
-        opens: &[HandleId],
-        own: Option<LeaseId>,
-    ) -> Attempt {
+        opens: &[HistoryHandleId],
+        own: Option<ModelLeaseId>,
+    ) -> StepResult {
         let leases = || opens.iter().map(|handle| self.opens[handle].lease);
         match leases().all(|lease| lease != own && self.caches_handle(lease)) {
             true => self.break_handles(opens, own),
@@ -282,18 +310,24 @@ impl Step<'_> {
     }
 
     /// [MS-SMB2] 3.3.5.22.
-    pub fn acknowledge(&mut self, id: LeaseId, state: LeaseState) -> Attempt<Reply> {
+    pub fn acknowledge(
+        &mut self,
+        id: ModelLeaseId,
+        state: LeaseState,
+    ) -> StepResult<ModelResponse> {
         let Some(breaking) = self.leases.get(&id).and_then(|lease| lease.breaking) else {
             return match id {
-                LeaseId::Oplock(handle) if !self.opens.contains_key(&handle) => {
+                ModelLeaseId::Oplock(handle) if !self.opens.contains_key(&handle) => {
                     refuse(NtStatus::FILE_CLOSED)
                 }
-                LeaseId::Oplock(_) => self.refuse_with_any(&[
+                ModelLeaseId::Oplock(_) => self.refuse_with_any(&[
                     NtStatus::INVALID_DEVICE_STATE,
                     NtStatus::INVALID_OPLOCK_PROTOCOL,
                 ]),
-                LeaseId::Key(..) if self.leases.contains_key(&id) => refuse(NtStatus::UNSUCCESSFUL),
-                LeaseId::Key(..) => refuse(NtStatus::OBJECT_NAME_NOT_FOUND),
+                ModelLeaseId::Key(..) if self.leases.contains_key(&id) => {
+                    refuse(NtStatus::UNSUCCESSFUL)
+                }
+                ModelLeaseId::Key(..) => refuse(NtStatus::OBJECT_NAME_NOT_FOUND),
             };
         };
         if !breaking.to.contains(state) {
@@ -302,22 +336,22 @@ impl Step<'_> {
         let lease = self.lease_mut(id);
         lease.state = state;
         lease.breaking = None;
-        lease.notification.take_if(|(_, delivery)| *delivery == Delivery::Sent);
+        lease.notification.take_if(|(_, delivery)| *delivery == BreakDelivery::Sent);
         if !breaking.limit.contains(state) {
             self.continue_break(id, breaking.limit);
         }
-        Ok(Reply::SUCCESS)
+        Ok(ModelResponse::SUCCESS)
     }
 
     /// Begins the break that follows an acknowledgement. It may leave READ for yet another one ([MS-FSA] 2.1.5.19),
     /// and it may keep the epoch of the first one ([MS-SMB2] 3.3.4.7).
-    fn continue_break(&mut self, id: LeaseId, limit: LeaseState) {
+    fn continue_break(&mut self, id: ModelLeaseId, limit: LeaseState) {
         let state = self.leases[&id].state;
         let mut to = reduce(id, state, limit);
-        if to.is_empty() && state != LeaseState::READ && self.may() {
+        if to.is_empty() && state != LeaseState::READ && self.either_way() {
             to = LeaseState::READ;
         }
-        let epoch = self.leases[&id].epoch + u16::from(self.may());
-        self.begin_break(id, PendingBreak { to, limit }, epoch);
+        let epoch = self.leases[&id].epoch + u16::from(self.either_way());
+        self.start_break(id, PendingBreak { to, limit }, epoch);
     }
 }

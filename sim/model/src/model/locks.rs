@@ -2,57 +2,63 @@
 
 use holdfast_proto::NtStatus;
 
-use super::step::{Attempt, Interruption, Step, refuse};
-use crate::operation::{HandleId, LockRequest, Range};
+use super::step::{ModelStep, StepInterruption, StepResult, refuse};
+use crate::operation::{BlockRange, HistoryHandleId, RangeLockRequest};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Lock {
-    pub range: Range,
-    pub owner: HandleId,
+pub(super) struct RangeLock {
+    pub range: BlockRange,
+    pub owner: HistoryHandleId,
     pub exclusive: bool,
 }
 
 /// What an open wants to do with a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Intent {
+pub(super) enum RangeAccess {
     /// Read it, or lock it shared.
     Read,
     Write,
     LockExclusively,
 }
 
-impl Step<'_> {
-    pub fn is_locked(&self, handle: HandleId, range: Range, intent: Intent) -> bool {
-        let conflicts = |lock: &Lock| match lock.exclusive {
-            true => lock.owner != handle || intent == Intent::LockExclusively,
-            false => intent != Intent::Read,
+impl ModelStep<'_> {
+    pub fn is_locked(
+        &self,
+        handle: HistoryHandleId,
+        range: BlockRange,
+        access: RangeAccess,
+    ) -> bool {
+        let conflicts = |lock: &RangeLock| match lock.exclusive {
+            true => lock.owner != handle || access == RangeAccess::LockExclusively,
+            false => access != RangeAccess::Read,
         };
         let locks = &self.tree.streams[&self.opens[&handle].stream].locks;
         locks.iter().any(|lock| lock.range.overlaps(range) && conflicts(lock))
     }
 
-    pub fn lock(&mut self, handle: HandleId, request: LockRequest) -> Attempt {
-        let LockRequest { range, exclusive, wait } = request;
-        let intent = if exclusive { Intent::LockExclusively } else { Intent::Read };
+    pub fn lock(&mut self, handle: HistoryHandleId, request: RangeLockRequest) -> StepResult {
+        let RangeLockRequest { range, exclusive, wait } = request;
+        let access = if exclusive { RangeAccess::LockExclusively } else { RangeAccess::Read };
         // Leases break for locks below the allocation size, which is unknown here.
-        if range.start() < self.tree.streams[&self.opens[&handle].stream].blocks.len() || self.may()
+        if range.start() < self.tree.streams[&self.opens[&handle].stream].blocks.len()
+            || self.either_way()
         {
             self.break_read_caching(handle)?;
         }
-        if self.is_locked(handle, range, intent) {
+        if self.is_locked(handle, range, access) {
             return if wait {
-                Err(Interruption::Waits)
+                Err(StepInterruption::Waits)
             } else {
                 refuse(NtStatus::LOCK_NOT_GRANTED)
             };
         }
         let locks = self.locks(handle);
-        locks.push(Lock { range, owner: handle, exclusive });
+        locks.push(RangeLock { range, owner: handle, exclusive });
         locks.sort();
         Ok(())
     }
 
-    pub fn unlock(&mut self, handle: HandleId, range: Range) -> Attempt {
+    pub fn unlock(&mut self, handle: HistoryHandleId, range: BlockRange) -> StepResult {
         let locks = self.locks(handle);
         // An exclusive lock goes before a shared one of the same range, and is sorted after it.
         match locks.iter().rposition(|lock| lock.range == range && lock.owner == handle) {
@@ -64,7 +70,7 @@ impl Step<'_> {
         }
     }
 
-    fn locks(&mut self, handle: HandleId) -> &mut Vec<Lock> {
+    fn locks(&mut self, handle: HistoryHandleId) -> &mut Vec<RangeLock> {
         let stream = self.opens[&handle].stream;
         &mut self.tree.stream_mut(stream).locks
     }

@@ -24,36 +24,38 @@ use std::sync::Arc;
 
 use holdfast_proto::types::{AccessMask, CreateAction, LeaseState, ShareAccess};
 
-use crate::deviation::Tolerances;
-use crate::event::{Message, Reply, RequestId};
-use crate::operation::{ClientId, Durability, HandleId, LeaseId, Operation};
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
+use crate::operation::{
+    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
+};
 use leases::Lease;
-use sessions::Session;
-use step::{Outcomes, Step};
-use tree::{LinkId, StreamId, Tree};
-use watches::Watch;
+use sessions::ModelSession;
+use step::{ModelStep, StepOutcomes};
+use tree::{FileTree, LinkId, StreamId};
+use watches::DirectoryWatch;
 
 /// The state of the server, with the messages that it has produced and clients have not yet received.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Model {
-    outbox: Vec<(ClientId, Message)>,
-    requests: BTreeMap<RequestId, Request>,
-    sessions: BTreeMap<ClientId, Session>,
-    leases: BTreeMap<LeaseId, Lease>,
-    opens: BTreeMap<HandleId, Open>,
-    tree: Tree,
+pub struct ServerModel {
+    outbox: Vec<(HistoryClientId, ServerMessage)>,
+    requests: BTreeMap<HistoryRequestId, PendingRequest>,
+    sessions: BTreeMap<HistoryClientId, ModelSession>,
+    leases: BTreeMap<ModelLeaseId, Lease>,
+    opens: BTreeMap<HistoryHandleId, Open>,
+    tree: FileTree,
 }
 
 /// A request that has not been answered.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Request {
-    client: ClientId,
-    operation: Arc<Operation>,
+struct PendingRequest {
+    client: HistoryClientId,
+    operation: Arc<ClientOperation>,
     status: RequestStatus,
     /// The open that the request has made, reconnected or closed. The response follows in a further step.
-    performed: Option<HandleId>,
+    performed: Option<HistoryHandleId>,
     /// What the QUERY_INFO of a compound has returned. Its CLOSE follows in a further step.
-    queried: Option<Reply>,
+    queried: Option<ModelResponse>,
     has_awaited_acknowledgement: bool,
     /// The directory that the request deletes was empty at some time since it was sent.
     has_seen_empty_directory: bool,
@@ -70,23 +72,23 @@ enum RequestStatus {
 /// [MS-FSA] 2.1.1.6, [MS-SMB2] 3.3.1.10.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Open {
-    client: ClientId,
+    client: HistoryClientId,
     link: LinkId,
     stream: StreamId,
     access: AccessMask,
     share: ShareAccess,
     delete_on_close: bool,
-    lease: Option<LeaseId>,
+    lease: Option<ModelLeaseId>,
     /// The lease that the open gets in a further step.
-    awaited_lease: Option<LeaseId>,
+    awaited_lease: Option<ModelLeaseId>,
     /// The lease on the file's directory that changes through this open do not break.
-    parent_lease: Option<LeaseId>,
-    durability: Durability,
+    parent_lease: Option<ModelLeaseId>,
+    durability: ModelDurability,
     /// False while the open waits for its client to reconnect.
     is_connected: bool,
     /// For the response to a replay.
     action: CreateAction,
-    watch: Option<Watch>,
+    watch: Option<DirectoryWatch>,
     /// Names beneath the directory have changed before its first CHANGE_NOTIFY.
     has_unwatched_changes: bool,
     /// The open was reclaimed and has no watch yet. The server may not know whether it had one before.
@@ -95,35 +97,40 @@ struct Open {
 
 /// Something that the server may do next.
 #[derive(Clone, Copy, Debug)]
-enum Action {
-    Serve(RequestId),
+enum ServerAction {
+    Serve(HistoryRequestId),
     /// Remove a name that is deleted and closed.
     Unlink(LinkId),
     /// Close or preserve an open of a session that ends.
-    Detach(HandleId),
+    Detach(HistoryHandleId),
     /// Close an open that waits for its client.
-    Expire(HandleId),
+    Expire(HistoryHandleId),
     /// Lose what an open has written and not flushed.
-    LoseWrites(HandleId),
+    LoseWrites(HistoryHandleId),
     /// Take from a lease what is beyond this state.
-    Break(LeaseId, LeaseState),
+    Break(ModelLeaseId, LeaseState),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Obligation {
+enum ActionObligation {
     Must,
     May,
 }
 
-impl Model {
+impl ServerModel {
     /// Takes a request, without serving it.
-    pub fn submit(&mut self, client: ClientId, id: RequestId, operation: Operation) {
+    pub fn submit(
+        &mut self,
+        client: HistoryClientId,
+        id: HistoryRequestId,
+        operation: ClientOperation,
+    ) {
         self.prepare_session(client, &operation);
         let is_abandoned = !operation.concerns_session() && !self.is_listening(client);
         let status = if is_abandoned { RequestStatus::Abandoned } else { RequestStatus::Active };
         self.requests.insert(
             id,
-            Request {
+            PendingRequest {
                 client,
                 operation: Arc::new(operation),
                 status,
@@ -136,28 +143,35 @@ impl Model {
     }
 
     /// Takes a CANCEL ([MS-SMB2] 3.3.5.16).
-    pub fn cancel(&mut self, id: RequestId) {
+    pub fn cancel(&mut self, id: HistoryRequestId) {
         if let Some(request) = self.requests.get_mut(&id) {
             request.status = RequestStatus::Cancelled;
         }
     }
 
     /// The state after `client` has received `observed`. None if the server has not sent it.
-    pub fn deliver(&self, client: ClientId, observed: &Message) -> Option<Model> {
-        let is_sent = |(to, sent): &(ClientId, Message)| *to == client && sent.admits(observed);
+    pub fn deliver(
+        &self,
+        client: HistoryClientId,
+        observed: &ServerMessage,
+    ) -> Option<ServerModel> {
+        let is_sent =
+            |(to, sent): &(HistoryClientId, ServerMessage)| *to == client && sent.admits(observed);
         match (self.outbox.iter().position(is_sent), observed) {
             (Some(position), _) => {
                 let mut next = self.clone();
                 next.outbox.remove(position);
                 Some(next)
             }
-            (None, Message::Break(notification)) => self.repeat_break(client, notification),
-            (None, Message::Response(..)) => None,
+            (None, ServerMessage::BreakNotification(notification)) => {
+                self.repeat_break(client, notification)
+            }
+            (None, ServerMessage::Response(..)) => None,
         }
     }
 
     /// The messages that the server has sent and clients have not received.
-    pub fn outbox(&self) -> &[(ClientId, Message)] {
+    pub fn outbox(&self) -> &[(HistoryClientId, ServerMessage)] {
         &self.outbox
     }
 
@@ -165,23 +179,23 @@ impl Model {
     ///
     /// A break that follows a running one is sent only after the acknowledgement. The request that has caused it may
     /// be answered only then, so that nobody learns of a change which another client still caches ([MS-SMB2] 3.3.1.4).
-    pub fn may_withhold(&self, message: &Message) -> bool {
-        matches!(message, Message::Response(..))
+    pub fn may_withhold(&self, message: &ServerMessage) -> bool {
+        matches!(message, ServerMessage::Response(..))
             && self.leases.values().any(Lease::needs_further_break)
     }
 
     /// True if the outbox has nothing that clients must get now.
-    pub fn is_silent(&self) -> bool {
+    pub fn has_no_due_message(&self) -> bool {
         self.outbox.iter().all(|(_, message)| self.may_withhold(message))
     }
 
     /// True if the server has not answered the request yet.
-    pub fn is_pending(&self, request: RequestId) -> bool {
+    pub fn is_pending(&self, request: HistoryRequestId) -> bool {
         self.requests.contains_key(&request)
     }
 
     /// How far the server has come with a request. Larger is further.
-    pub fn progress(&self, request: RequestId) -> usize {
+    pub fn progress(&self, request: HistoryRequestId) -> usize {
         match self.requests.get(&request) {
             Some(request) => usize::from(request.performed.is_some()),
             None => 2,
@@ -190,63 +204,67 @@ impl Model {
 
     /// True if the step from this state to `next` has changed nothing that another request could notice, and its request
     /// could not change anything later either.
-    pub fn has_only_observed(&self, next: &Model) -> bool {
-        let is_harmless = |(id, request): (&RequestId, &Request)| match next.requests.get(id) {
-            Some(later) => {
-                (later.performed, &later.queried, &later.operation)
-                    == (request.performed, &request.queried, &request.operation)
-            }
-            None => request.performed.is_some() || request.operation.is_query(),
-        };
+    pub fn has_only_observed(&self, next: &ServerModel) -> bool {
+        let is_harmless =
+            |(id, request): (&HistoryRequestId, &PendingRequest)| match next.requests.get(id) {
+                Some(later) => {
+                    (later.performed, &later.queried, &later.operation)
+                        == (request.performed, &request.queried, &request.operation)
+                }
+                None => request.performed.is_some() || request.operation.is_query(),
+            };
         (&self.sessions, &self.leases, &self.opens, &self.tree)
             == (&next.sessions, &next.leases, &next.opens, &next.tree)
             && self.requests.iter().all(is_harmless)
     }
 
     /// Every other state that the server can reach in one step.
-    pub fn successors(&self, tolerances: &Tolerances) -> Vec<Model> {
-        let changes = |(action, _)| Step::outcomes(self, tolerances, action).changes;
+    pub fn successors(&self, tolerances: &ModelTolerances) -> Vec<ServerModel> {
+        let changes = |(action, _)| ModelStep::outcomes(self, tolerances, action).changes;
         self.actions(tolerances).into_iter().flat_map(changes).collect()
     }
 
     /// Every other state that the server can reach in one step that it cannot leave out.
-    pub fn due_successors(&self, tolerances: &Tolerances) -> Vec<Model> {
+    pub fn due_successors(&self, tolerances: &ModelTolerances) -> Vec<ServerModel> {
         self.due_outcomes(tolerances).flat_map(|outcomes| outcomes.changes).collect()
     }
 
     /// The outcomes of the first step that the server must take. None if it may stay as it is.
-    pub fn due_step(&self, tolerances: &Tolerances) -> Option<Vec<Model>> {
+    pub fn due_step(&self, tolerances: &ModelTolerances) -> Option<Vec<ServerModel>> {
         self.due_outcomes(tolerances)
             .find(|outcomes| !outcomes.may_change_nothing)
             .map(|outcomes| outcomes.changes)
     }
 
-    fn due_outcomes(&self, tolerances: &Tolerances) -> impl Iterator<Item = Outcomes> {
+    fn due_outcomes(&self, tolerances: &ModelTolerances) -> impl Iterator<Item = StepOutcomes> {
         let actions = self.actions(tolerances).into_iter();
-        let due = actions.filter(|(_, obligation)| *obligation == Obligation::Must);
-        due.map(|(action, _)| Step::outcomes(self, tolerances, action))
+        let due = actions.filter(|(_, obligation)| *obligation == ActionObligation::Must);
+        due.map(|(action, _)| ModelStep::outcomes(self, tolerances, action))
     }
 
     /// Removes the messages from the outbox, as if clients had received them.
-    pub fn take_outbox(&mut self) -> Vec<(ClientId, Message)> {
+    pub fn take_outbox(&mut self) -> Vec<(HistoryClientId, ServerMessage)> {
         std::mem::take(&mut self.outbox)
     }
 
-    fn actions(&self, tolerances: &Tolerances) -> Vec<(Action, Obligation)> {
-        let serve = self.requests.keys().map(|id| (Action::Serve(*id), Obligation::Must));
-        let end = self.opens.keys().filter_map(|handle| self.ending_of(*handle, tolerances));
+    fn actions(&self, tolerances: &ModelTolerances) -> Vec<(ServerAction, ActionObligation)> {
+        let serve =
+            self.requests.keys().map(|id| (ServerAction::Serve(*id), ActionObligation::Must));
+        let end =
+            self.opens.keys().filter_map(|handle| self.implicit_close_action(*handle, tolerances));
         let optional_breaks = self.leases.keys().flat_map(|id| {
             let limits = self.optional_limits(*id, tolerances).into_iter();
-            limits.map(|limit| (Action::Break(*id, limit), Obligation::May))
+            limits.map(|limit| (ServerAction::Break(*id, limit), ActionObligation::May))
         });
         let closed = self.tree.links.iter().filter(|(_, link)| link.last_close.is_some());
-        let unlink = closed.map(|(id, _)| (Action::Unlink(*id), Obligation::Must));
-        let endangered = self.opens.keys().filter(|handle| self.may_lose_writes(**handle));
-        let losses = endangered.map(|handle| (Action::LoseWrites(*handle), Obligation::May));
+        let unlink = closed.map(|(id, _)| (ServerAction::Unlink(*id), ActionObligation::Must));
+        let at_risk = self.opens.keys().filter(|handle| self.may_lose_writes(**handle));
+        let losses =
+            at_risk.map(|handle| (ServerAction::LoseWrites(*handle), ActionObligation::May));
         serve.chain(unlink).chain(end).chain(optional_breaks).chain(losses).collect()
     }
 
-    fn send(&mut self, client: ClientId, message: Message) {
+    fn send(&mut self, client: HistoryClientId, message: ServerMessage) {
         self.outbox.push((client, message));
         // States that differ only in the order of sending are the same.
         self.outbox.sort();
@@ -257,16 +275,16 @@ impl Model {
         self.tree.streams[&open.stream].delete_pending || self.tree.links[&open.link].delete_pending
     }
 
-    fn request_mut(&mut self, id: RequestId) -> &mut Request {
+    fn request_mut(&mut self, id: HistoryRequestId) -> &mut PendingRequest {
         self.requests.get_mut(&id).expect("the request is being served")
     }
 
-    fn open_mut(&mut self, handle: HandleId) -> &mut Open {
+    fn open_mut(&mut self, handle: HistoryHandleId) -> &mut Open {
         self.opens.get_mut(&handle).expect("the caller has checked the handle")
     }
 
     /// The opens for which `predicate` is true.
-    fn opens_where(&self, predicate: impl Fn(&Open) -> bool) -> Vec<HandleId> {
+    fn opens_where(&self, predicate: impl Fn(&Open) -> bool) -> Vec<HistoryHandleId> {
         self.opens.iter().filter(|(_, open)| predicate(open)).map(|(handle, _)| *handle).collect()
     }
 }

@@ -4,34 +4,34 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
 
 use super::Open;
-use super::leases::Wait;
+use super::leases::BreakWait;
 use super::share_modes::ShareMode;
-use super::step::{Attempt, Interruption, Step, refuse};
+use super::step::{ModelStep, StepInterruption, StepResult, refuse};
 use super::tree::{FileId, LinkId, StreamId};
 use crate::deviation::Deviation;
-use crate::event::{RequestId, Value};
-use crate::operation::{FileKind, HandleId};
-use crate::path::{Name, Path};
+use crate::event::{HistoryRequestId, ModelValue};
+use crate::operation::{HistoryHandleId, ModelFileKind};
+use crate::path::{ModelPath, NameLetter};
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// [MS-FSA] 2.1.5.15.3.
     pub fn set_delete_pending(
         &mut self,
-        id: RequestId,
-        handle: HandleId,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
         pending: bool,
-    ) -> Attempt {
+    ) -> StepResult {
         self.require(handle, AccessMask::DELETE)?;
         let open = self.opens[&handle].clone();
         if pending {
             if !self.requests[&id].has_seen_empty_directory {
                 self.refuse_if(self.has_entries(open.stream), NtStatus::DIRECTORY_NOT_EMPTY)?;
-                if self.tree.kind(open.stream) == FileKind::Directory
+                if self.tree.kind(open.stream) == ModelFileKind::Directory
                     && !self.has_entries(open.stream)
                     && self.deviates(Deviation::DeletionRace)
                 {
                     self.request_mut(id).has_seen_empty_directory = true;
-                    return Err(Interruption::Waits);
+                    return Err(StepInterruption::Waits);
                 }
             }
             self.break_handles_of_name(&open)?;
@@ -57,7 +57,12 @@ impl Step<'_> {
     }
 
     /// [MS-FSA] 2.1.5.15.7, without ReplaceIfExists.
-    pub fn link(&mut self, id: RequestId, handle: HandleId, to: &Path) -> Attempt {
+    pub fn link(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        to: &ModelPath,
+    ) -> StepResult {
         let open = self.opens[&handle].clone();
         self.require_live_name(&open)?;
         let (directory, name) = self.open_destination(to)?;
@@ -69,14 +74,14 @@ impl Step<'_> {
     }
 
     /// [MS-FSA] 2.1.5.15.12.
-    pub fn rename(&mut self, handle: HandleId, to: &Path, replace: bool) -> Attempt {
+    pub fn rename(&mut self, handle: HistoryHandleId, to: &ModelPath, replace: bool) -> StepResult {
         self.require(handle, AccessMask::DELETE)?;
         let open = self.opens[&handle].clone();
         let source = self.tree.links[&open.link];
         let is_own_name = self.tree.resolve(&to.names) == Some(open.link)
             && to.names.last() == Some(&source.name);
         if is_own_name && self.deviates(Deviation::RenameToOwnName) {
-            self.tree.file_mut(source.file).creation_time = Value::Any;
+            self.tree.file_mut(source.file).creation_time = ModelValue::Any;
             return Ok(());
         }
         let (directory, mut name) = self.open_destination(to)?;
@@ -84,8 +89,11 @@ impl Step<'_> {
             .any(|length| self.tree.resolve(&to.names[..length]) == Some(open.link));
         if is_within_source {
             // The destination directory is open beneath the directory that is to move.
-            let status =
-                if self.may() { NtStatus::INVALID_PARAMETER } else { NtStatus::ACCESS_DENIED };
+            let status = if self.either_way() {
+                NtStatus::INVALID_PARAMETER
+            } else {
+                NtStatus::ACCESS_DENIED
+            };
             self.refuse_if(true, status)?;
         }
         self.break_handles_of_name(&open)?;
@@ -112,19 +120,19 @@ impl Step<'_> {
         link.parent = Some(directory);
         link.name = name;
         // The section reports a name that was replaced as modified, unless its case changes.
-        match target.is_some() && self.is_watched() && self.may() {
+        match target.is_some() && self.is_watched() && self.either_way() {
             true => self.break_directory_leases(directory, open.parent_lease),
             false => self.report_added(open.link, open.parent_lease),
         }
         // A file may get the creation time of an earlier one with its name ([MS-FSA] 2.1.1.2).
-        self.tree.file_mut(source.file).creation_time = Value::Any;
+        self.tree.file_mut(source.file).creation_time = ModelValue::Any;
         Ok(())
     }
 
     /// Renames a file to another of its own names, which stays.
-    fn merge_links(&mut self, open: &Open, target: LinkId, name: Name) -> Attempt {
+    fn merge_links(&mut self, open: &Open, target: LinkId, name: NameLetter) -> StepResult {
         self.report_removed(open.link, open.parent_lease);
-        if self.may() {
+        if self.either_way() {
             self.report_added(target, open.parent_lease);
         }
         for other in self.opens.values_mut().filter(|other| other.link == open.link) {
@@ -132,12 +140,12 @@ impl Step<'_> {
         }
         self.tree.remove_link(open.link);
         self.tree.link_mut(target).name = name;
-        self.tree.file_mut(open.stream.file).creation_time = Value::Any;
+        self.tree.file_mut(open.stream.file).creation_time = ModelValue::Any;
         Ok(())
     }
 
-    fn check_collision(&mut self, source: FileId, target: FileId, replace: bool) -> Attempt {
-        let is_directory = |file| self.tree.kind(StreamId::main(file)) == FileKind::Directory;
+    fn check_collision(&mut self, source: FileId, target: FileId, replace: bool) -> StepResult {
+        let is_directory = |file| self.tree.kind(StreamId::main(file)) == ModelFileKind::Directory;
         let collides = match replace {
             true => {
                 is_directory(source)
@@ -149,7 +157,7 @@ impl Step<'_> {
         self.refuse_if(collides, NtStatus::OBJECT_NAME_COLLISION)
     }
 
-    fn require_live_name(&mut self, open: &Open) -> Attempt {
+    fn require_live_name(&mut self, open: &Open) -> StepResult {
         if !self.tree.links[&open.link].delete_pending
             || self.deviates(Deviation::RenameOfDeletedName)
         {
@@ -163,7 +171,7 @@ impl Step<'_> {
     }
 
     /// Opens the directory of a new name for a moment. Returns it and the name.
-    fn open_destination(&mut self, path: &Path) -> Attempt<(FileId, Name)> {
+    fn open_destination(&mut self, path: &ModelPath) -> StepResult<(FileId, NameLetter)> {
         let Some(name) = path.names.last() else { return refuse(NtStatus::INVALID_PARAMETER) };
         let directory = self.parent_of(path)?;
         let stream = StreamId::main(directory);
@@ -174,7 +182,7 @@ impl Step<'_> {
         }
         // Windows does not share DELETE here, which the section itself does.
         let mut share = ShareAccess::READ | ShareAccess::WRITE;
-        if self.may() {
+        if self.either_way() {
             share |= ShareAccess::DELETE;
         }
         self.refuse_for_absent_client(|open| open.stream == stream)?;
@@ -183,7 +191,7 @@ impl Step<'_> {
     }
 
     /// Breaks the cached handles of a stream that is about to lose its name.
-    fn break_handles_of_name(&mut self, open: &Open) -> Attempt {
+    fn break_handles_of_name(&mut self, open: &Open) -> StepResult {
         let by_any_name = !self.deviates(Deviation::MinimalBreaks);
         let opens = self.opens_where(|other| {
             other.stream == open.stream && (by_any_name || other.link == open.link)
@@ -192,7 +200,7 @@ impl Step<'_> {
     }
 
     /// [MS-FSA] 2.1.4.2.
-    fn require_nothing_open_beneath(&mut self, file: FileId, replaces: bool) -> Attempt {
+    fn require_nothing_open_beneath(&mut self, file: FileId, replaces: bool) -> StepResult {
         let with_streams = self.opens.values().any(|open| open.stream.name.is_some())
             && self.always_deviates(Deviation::OpenStreamPinsFile);
         let opens = self.opens_where(|open| {
@@ -212,13 +220,13 @@ impl Step<'_> {
     }
 
     /// Fails with `status` if there are such opens, after clients have had the chance to close cached handles.
-    fn require_closed(&mut self, opens: &[HandleId], status: NtStatus) -> Attempt {
+    fn require_closed(&mut self, opens: &[HistoryHandleId], status: NtStatus) -> StepResult {
         if opens.is_empty() {
             return Ok(());
         }
-        let is_absent = |handle: &HandleId| !self.opens[handle].is_connected;
+        let is_absent = |handle: &HistoryHandleId| !self.opens[handle].is_connected;
         // The specification does not say whether a rename waits for a client that is away.
-        if !(opens.iter().any(is_absent) && self.may()) {
+        if !(opens.iter().any(is_absent) && self.either_way()) {
             match self.deviates(Deviation::MinimalBreaks) {
                 true => self.break_handles_if_all_are_cached(opens, None)?,
                 false => self.break_handles(opens, None)?,
@@ -228,9 +236,9 @@ impl Step<'_> {
     }
 
     /// Removes the name that a rename replaces.
-    fn replace(&mut self, target: LinkId) -> Attempt {
+    fn replace(&mut self, target: LinkId) -> StepResult {
         let link = self.tree.links[&target];
-        let is_directory = self.tree.files[&link.file].kind == FileKind::Directory;
+        let is_directory = self.tree.files[&link.file].kind == ModelFileKind::Directory;
         self.refuse_if(is_directory, NtStatus::ACCESS_DENIED)?;
         self.refuse_if(link.delete_pending, NtStatus::DELETE_PENDING)?;
         let opens = self.opens_where(|open| open.link == target);
@@ -239,15 +247,15 @@ impl Step<'_> {
             let denies =
                 |open: &Open| !open.access.is_empty() && !open.share.contains(ShareAccess::DELETE);
             let denying = self.opens_where(|open| open.link == target && denies(open));
-            if !denying.is_empty() && self.may() {
+            if !denying.is_empty() && self.either_way() {
                 self.break_handles(&opens, None)?;
             }
             self.require_closed(&denying, NtStatus::SHARING_VIOLATION)?;
             self.break_handles(&opens, None)?;
         } else {
             let stream = StreamId::main(link.file);
-            if self.may() {
-                self.break_leases(stream, None, LeaseState::NONE, Wait::ForAll)?;
+            if self.either_way() {
+                self.break_leases(stream, None, LeaseState::NONE, BreakWait::ForAll)?;
             }
             self.require_closed(
                 &self.opens_where(|open| open.stream.file == link.file),

@@ -3,32 +3,35 @@
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::LeaseState;
 
-use super::leases::Delivery;
-use super::step::{Attempt, Interruption, Step, refuse};
-use super::{Action, Model, Obligation, Open, RequestStatus};
+use super::leases::BreakDelivery;
+use super::step::{ModelStep, StepInterruption, StepResult, refuse};
+use super::{ActionObligation, Open, RequestStatus, ServerAction, ServerModel};
 use crate::deviation::Deviation;
-use crate::deviation::Tolerances;
-use crate::event::{Message, Reply, RequestId};
-use crate::operation::{ClientId, Durability, HandleId, LeaseId, OpenRequest, Operation};
-use crate::path::Path;
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
+use crate::operation::{
+    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
+    OpenParameters,
+};
+use crate::path::ModelPath;
 
 /// The latest session of a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Session {
-    phase: Phase,
+pub(super) struct ModelSession {
+    phase: SessionPhase,
     pub continuously_available: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Phase {
+enum SessionPhase {
     Active,
     /// The server may end the session, and the client does not know that yet.
-    Endangered,
-    Ending(Ending),
+    AtRisk,
+    SessionEnding(SessionEnding),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Ending {
+enum SessionEnding {
     /// Persistent opens are preserved, and durable ones whose handle is cached.
     ConnectionLost,
     /// All durable opens are preserved.
@@ -39,45 +42,53 @@ enum Ending {
     Unknown,
 }
 
-impl Model {
+impl ServerModel {
     /// True if the client receives what the server sends.
-    pub(super) fn is_listening(&self, client: ClientId) -> bool {
-        self.sessions.get(&client).is_some_and(|session| !matches!(session.phase, Phase::Ending(_)))
+    pub(super) fn is_listening(&self, client: HistoryClientId) -> bool {
+        self.sessions
+            .get(&client)
+            .is_some_and(|session| !matches!(session.phase, SessionPhase::SessionEnding(_)))
     }
 
     /// True if the session of the client has ended, or may have.
-    pub(super) fn may_be_lost(&self, client: ClientId) -> bool {
-        self.sessions[&client].phase != Phase::Active
+    pub(super) fn may_be_lost(&self, client: HistoryClientId) -> bool {
+        self.sessions[&client].phase != SessionPhase::Active
     }
 
     /// Lets the server end the session of a client at any time.
-    pub fn endanger(&mut self, client: ClientId) {
+    pub fn put_session_at_risk(&mut self, client: HistoryClientId) {
         if self.is_listening(client) {
-            self.set_phase(client, Phase::Endangered);
+            self.set_phase(client, SessionPhase::AtRisk);
         }
     }
 
     /// Takes the end of a client's connection.
-    pub fn disconnect(&mut self, client: ClientId) {
+    pub fn disconnect(&mut self, client: HistoryClientId) {
         let ending = match self.sessions.get(&client).map(|session| session.phase) {
-            Some(Phase::Ending(ending)) if ending != Ending::ConnectionLost => Ending::Unknown,
-            _ => Ending::ConnectionLost,
+            Some(SessionPhase::SessionEnding(ending))
+                if ending != SessionEnding::ConnectionLost =>
+            {
+                SessionEnding::Unknown
+            }
+            _ => SessionEnding::ConnectionLost,
         };
         self.end_session(client, ending);
     }
 
     /// Begins the end of the session for a request that ends or replaces it.
-    pub(super) fn prepare_session(&mut self, client: ClientId, operation: &Operation) {
+    pub(super) fn prepare_session(&mut self, client: HistoryClientId, operation: &ClientOperation) {
         match operation {
-            Operation::DisconnectTree => self.end_session(client, Ending::TreeDisconnected),
-            Operation::LogOff => self.end_session(client, Ending::LoggedOff),
-            Operation::LogOn { .. } => self.disconnect(client),
+            ClientOperation::DisconnectTree => {
+                self.end_session(client, SessionEnding::TreeDisconnected)
+            }
+            ClientOperation::LogOff => self.end_session(client, SessionEnding::LoggedOff),
+            ClientOperation::LogOn { .. } => self.disconnect(client),
             _ => {}
         }
     }
 
-    fn end_session(&mut self, client: ClientId, ending: Ending) {
-        self.set_phase(client, Phase::Ending(ending));
+    fn end_session(&mut self, client: HistoryClientId, ending: SessionEnding) {
+        self.set_phase(client, SessionPhase::SessionEnding(ending));
         self.outbox.retain(|(to, _)| *to != client);
         self.requests.retain(|_, it| it.client != client || !it.operation.concerns_session());
         for request in self.requests.values_mut().filter(|request| request.client == client) {
@@ -85,83 +96,90 @@ impl Model {
         }
         for lease in self.leases.values_mut().filter(|lease| lease.client == client) {
             if let Some((_, delivery)) = &mut lease.notification {
-                *delivery = Delivery::Uncertain;
+                *delivery = BreakDelivery::Uncertain;
             }
         }
     }
 
-    fn set_phase(&mut self, client: ClientId, phase: Phase) {
-        let session = Session { phase, continuously_available: false };
+    fn set_phase(&mut self, client: HistoryClientId, phase: SessionPhase) {
+        let session = ModelSession { phase, continuously_available: false };
         self.sessions.entry(client).or_insert(session).phase = phase;
     }
 
     /// How an open may or must end without a CLOSE.
-    pub(super) fn ending_of(
+    pub(super) fn implicit_close_action(
         &self,
-        handle: HandleId,
-        tolerances: &Tolerances,
-    ) -> Option<(Action, Obligation)> {
+        handle: HistoryHandleId,
+        tolerances: &ModelTolerances,
+    ) -> Option<(ServerAction, ActionObligation)> {
         let open = &self.opens[&handle];
         if open.is_connected {
             return match self.sessions[&open.client].phase {
-                Phase::Active => None,
-                Phase::Endangered => Some((Action::Detach(handle), Obligation::May)),
-                Phase::Ending(_) => Some((Action::Detach(handle), Obligation::Must)),
+                SessionPhase::Active => None,
+                SessionPhase::AtRisk => Some((ServerAction::Detach(handle), ActionObligation::May)),
+                SessionPhase::SessionEnding(_) => {
+                    Some((ServerAction::Detach(handle), ActionObligation::Must))
+                }
             };
         }
         // No failure takes a persistent open away.
-        if open.durability == Durability::Persistent {
+        if open.durability == ModelDurability::Persistent {
             return None;
         }
         let is_breaking = self.is_breaking(open.lease);
         let keeps_lease = |other: &Open| {
             other.lease == open.lease
-                && (other.is_connected || other.durability == Durability::Persistent)
+                && (other.is_connected || other.durability == ModelDurability::Persistent)
         };
         // [MS-SMB2] 3.3.4.7: a durable open gives way if its client cannot be told of a break.
         let is_notified = open
             .lease
             .and_then(|id| self.leases[&id].notification)
-            .is_some_and(|(_, delivery)| delivery == Delivery::Repeated);
+            .is_some_and(|(_, delivery)| delivery == BreakDelivery::Repeated);
         if is_breaking && !is_notified && !self.opens.values().any(keeps_lease) {
-            return Some((Action::Expire(handle), Obligation::Must));
+            return Some((ServerAction::Expire(handle), ActionObligation::Must));
         }
         let may_expire = is_breaking || !self.caches_handle(open.lease) || tolerances.failures;
-        may_expire.then_some((Action::Expire(handle), Obligation::May))
+        may_expire.then_some((ServerAction::Expire(handle), ActionObligation::May))
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// [MS-SMB2] 3.3.5.5.3: the previous session has ended when the new one begins.
-    pub fn log_on(&mut self, client: ClientId, continuously_available: bool) -> Attempt<Reply> {
+    pub fn log_on(
+        &mut self,
+        client: HistoryClientId,
+        continuously_available: bool,
+    ) -> StepResult<ModelResponse> {
         self.await_session_end(client)?;
-        self.sessions.insert(client, Session { phase: Phase::Active, continuously_available });
-        Ok(Reply::SUCCESS)
+        self.sessions
+            .insert(client, ModelSession { phase: SessionPhase::Active, continuously_available });
+        Ok(ModelResponse::SUCCESS)
     }
 
     /// Waits until nothing that the client has sent can take effect any more, and it has no open.
-    pub fn await_session_end(&mut self, client: ClientId) -> Attempt<Reply> {
+    pub fn await_session_end(&mut self, client: HistoryClientId) -> StepResult<ModelResponse> {
         let is_busy = self.opens.values().any(|open| open.client == client && open.is_connected)
             || self.requests.values().any(|request| {
                 request.client == client && request.status == RequestStatus::Abandoned
             });
         if is_busy {
-            return Err(Interruption::Waits);
+            return Err(StepInterruption::Waits);
         }
-        self.set_phase(client, Phase::Ending(Ending::ConnectionLost));
-        Ok(Reply::SUCCESS)
+        self.set_phase(client, SessionPhase::SessionEnding(SessionEnding::ConnectionLost));
+        Ok(ModelResponse::SUCCESS)
     }
 
     /// Closes an open of a session that ends, or preserves it for its client.
-    pub fn detach(&mut self, handle: HandleId) {
+    pub fn detach(&mut self, handle: HistoryHandleId) {
         let open = self.opens[&handle].clone();
-        let is_closed = open.durability == Durability::Volatile
+        let is_closed = open.durability == ModelDurability::Volatile
             || match self.sessions[&open.client].phase {
-                Phase::Ending(Ending::TreeDisconnected) => true,
-                Phase::Ending(Ending::Unknown) => self.may(),
-                Phase::Ending(Ending::LoggedOff) => false,
+                SessionPhase::SessionEnding(SessionEnding::TreeDisconnected) => true,
+                SessionPhase::SessionEnding(SessionEnding::Unknown) => self.either_way(),
+                SessionPhase::SessionEnding(SessionEnding::LoggedOff) => false,
                 _ => {
-                    open.durability == Durability::Durable
+                    open.durability == ModelDurability::Durable
                         && (self.is_breaking(open.lease) || !self.caches_handle(open.lease))
                 }
             };
@@ -173,12 +191,12 @@ impl Step<'_> {
 
     /// Closes a durable open whose client is away. If its lease is breaking, the server may end only that, and keep the
     /// open until its timeout ([MS-SMB2] 3.3.4.7).
-    pub fn expire(&mut self, handle: HandleId) {
+    pub fn expire(&mut self, handle: HistoryHandleId) {
         let lease = self.opens[&handle].lease;
         match lease {
-            Some(id) if self.is_breaking(lease) && self.may() => {
+            Some(id) if self.is_breaking(lease) && self.either_way() => {
                 // [MS-SMB2] 3.3.1.12 counts every change of state. The break may have counted this one already.
-                let is_counted = matches!(id, LeaseId::Key(..)) && self.may();
+                let is_counted = matches!(id, ModelLeaseId::Key(..)) && self.either_way();
                 let lease = self.lease_mut(id);
                 lease.state = LeaseState::NONE;
                 lease.epoch += u16::from(is_counted);
@@ -190,27 +208,32 @@ impl Step<'_> {
     }
 
     /// [MS-SMB2] 3.3.5.9: the server may keep others from a file whose persistent open waits for its client.
-    pub fn refuse_for_absent_client(&mut self, concerns: impl Fn(&Open) -> bool) -> Attempt {
+    pub fn refuse_for_absent_client(&mut self, concerns: impl Fn(&Open) -> bool) -> StepResult {
         let is_absent =
-            |open: &Open| !open.is_connected && open.durability == Durability::Persistent;
-        if self.opens.values().any(|open| is_absent(open) && concerns(open)) && self.may() {
+            |open: &Open| !open.is_connected && open.durability == ModelDurability::Persistent;
+        if self.opens.values().any(|open| is_absent(open) && concerns(open)) && self.either_way() {
             return refuse(NtStatus::FILE_NOT_AVAILABLE);
         }
         Ok(())
     }
 
     /// [MS-SMB2] 3.3.5.9.12.
-    pub fn reconnect(&mut self, handle: HandleId, path: &Path) -> Attempt<Reply> {
+    pub fn reconnect(
+        &mut self,
+        handle: HistoryHandleId,
+        path: &ModelPath,
+    ) -> StepResult<ModelResponse> {
         let is_reclaimable = |open: &&Open| {
             !open.is_connected
-                && (open.durability == Durability::Persistent || self.caches_handle(open.lease))
+                && (open.durability == ModelDurability::Persistent
+                    || self.caches_handle(open.lease))
         };
         let Some(open) = self.opens.get(&handle).filter(is_reclaimable) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
         };
         // The name must be that of the lease. The section does not say whether renames by others change that.
         let is_renamed = self.tree.resolve(&path.names) != Some(open.link);
-        if is_renamed && matches!(open.lease, Some(LeaseId::Key(..))) && self.may() {
+        if is_renamed && matches!(open.lease, Some(ModelLeaseId::Key(..))) && self.either_way() {
             return refuse(NtStatus::INVALID_PARAMETER);
         }
         self.reattach(handle)
@@ -219,18 +242,18 @@ impl Step<'_> {
     /// [MS-SMB2] 3.3.5.9.10: a CREATE that is sent again gets the open that it has made, if that still exists.
     pub fn replay(
         &mut self,
-        id: RequestId,
-        client: ClientId,
-        handle: HandleId,
-        request: &OpenRequest,
-    ) -> Attempt<Reply> {
+        id: HistoryRequestId,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        request: &OpenParameters,
+    ) -> StepResult<ModelResponse> {
         match self.opens.contains_key(&handle) {
             true => self.reattach(handle),
             false => self.create(id, client, handle, request),
         }
     }
 
-    fn reattach(&mut self, handle: HandleId) -> Attempt<Reply> {
+    fn reattach(&mut self, handle: HistoryHandleId) -> StepResult<ModelResponse> {
         let Open { stream, lease, .. } = self.opens[&handle];
         self.flush(handle);
         if let Some(id) = lease
@@ -252,13 +275,14 @@ impl Step<'_> {
         if let Some(lease) = self.opens[&handle].lease.map(|id| self.leases[&id].clone())
             && let Some((notification, delivery)) = lease.notification
             && lease.breaking.is_some()
-            && (delivery == Delivery::Uncertain
-                || delivery == Delivery::Sent && self.deviates(Deviation::BreakRepeatedAtReclaim))
+            && (delivery == BreakDelivery::Uncertain
+                || delivery == BreakDelivery::Sent
+                    && self.deviates(Deviation::BreakRepeatedAtReclaim))
         {
-            self.send(lease.client, Message::Break(notification));
+            self.send(lease.client, ServerMessage::BreakNotification(notification));
             self.lease_mut(notification.lease).notification =
-                Some((notification, Delivery::Repeated));
+                Some((notification, BreakDelivery::Repeated));
         }
-        Err(Interruption::Performed(handle))
+        Err(StepInterruption::Performed(handle))
     }
 }

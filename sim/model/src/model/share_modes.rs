@@ -4,10 +4,10 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, ShareAccess};
 
 use super::Open;
-use super::step::{Attempt, Step};
+use super::step::{ModelStep, StepResult};
 use super::tree::StreamId;
 use crate::deviation::Deviation;
-use crate::operation::LeaseId;
+use crate::operation::ModelLeaseId;
 
 /// What an open does with a stream, and what it lets others do.
 #[derive(Clone, Copy, Debug)]
@@ -46,15 +46,16 @@ impl ShareMode {
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// Fails if another open conflicts with `mode`, after clients have had the chance to close cached handles.
-    pub fn check_sharing(&mut self, mode: ShareMode, own: Option<LeaseId>) -> Attempt {
+    pub fn check_sharing(&mut self, mode: ShareMode, own: Option<ModelLeaseId>) -> StepResult {
         let mut conflicts = self.opens_where(|open| mode.conflicts_with(open.share_mode()));
         if conflicts.is_empty() {
             return Ok(());
         }
-        let is_doomed = conflicts.iter().any(|handle| self.is_delete_pending(&self.opens[handle]));
-        if is_doomed && self.deviates(Deviation::DeletePendingStatus) {
+        let is_delete_pending =
+            conflicts.iter().any(|handle| self.is_delete_pending(&self.opens[handle]));
+        if is_delete_pending && self.deviates(Deviation::DeletePendingStatus) {
             return self.refuse_if(true, NtStatus::DELETE_PENDING);
         }
         if self.deviates(Deviation::MinimalBreaks) {

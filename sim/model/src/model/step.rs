@@ -6,74 +6,78 @@ use std::ops::{Deref, DerefMut};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::AccessMask;
 
-use super::{Action, Model, Request, RequestStatus};
-use crate::deviation::{Deviation, Tolerances};
-use crate::event::{Message, Reply, RequestId};
-use crate::operation::{HandleId, HandleOperation, Operation};
+use super::{PendingRequest, RequestStatus, ServerAction, ServerModel};
+use crate::deviation::{Deviation, ModelTolerances};
+use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
+use crate::operation::{ClientOperation, HandleOperation, HistoryHandleId};
 
 /// Why a request does not succeed in this step.
-pub(super) enum Interruption {
+pub(super) enum StepInterruption {
     Refused(NtStatus),
     Waits,
     /// The request waits for a client to acknowledge a break.
     AwaitsAcknowledgement,
     /// The request has made or closed this open, and is answered in a further step.
-    Performed(HandleId),
+    Performed(HistoryHandleId),
     /// The choices of this step contradict each other.
     Impossible,
 }
 
-pub(super) type Attempt<T = ()> = Result<T, Interruption>;
+pub(super) type StepResult<T = ()> = Result<T, StepInterruption>;
 
-pub(super) fn refuse<T>(status: NtStatus) -> Attempt<T> {
-    Err(Interruption::Refused(status))
+pub(super) fn refuse<T>(status: NtStatus) -> StepResult<T> {
+    Err(StepInterruption::Refused(status))
 }
 
 /// A point at which the server had several alternatives.
-struct Choice {
+struct ChoicePoint {
     taken: usize,
     alternatives: usize,
 }
 
 /// What a step can lead to.
 #[derive(Default)]
-pub(super) struct Outcomes {
-    pub changes: Vec<Model>,
+pub(super) struct StepOutcomes {
+    pub changes: Vec<ServerModel>,
     pub may_change_nothing: bool,
 }
 
 /// The model as one step changes it.
-pub(super) struct Step<'a> {
-    model: Cow<'a, Model>,
-    pub tolerances: &'a Tolerances,
+pub(super) struct ModelStep<'a> {
+    model: Cow<'a, ServerModel>,
+    pub tolerances: &'a ModelTolerances,
     /// The choices to repeat, and then those that were made anew.
-    choices: Vec<Choice>,
+    choices: Vec<ChoicePoint>,
     choices_made: usize,
     /// A failed check was passed over, so the request must fail a later one.
     must_fail: bool,
 }
 
-impl Deref for Step<'_> {
-    type Target = Model;
+impl Deref for ModelStep<'_> {
+    type Target = ServerModel;
 
-    fn deref(&self) -> &Model {
+    fn deref(&self) -> &ServerModel {
         &self.model
     }
 }
 
-impl DerefMut for Step<'_> {
-    fn deref_mut(&mut self) -> &mut Model {
+impl DerefMut for ModelStep<'_> {
+    fn deref_mut(&mut self) -> &mut ServerModel {
         self.model.to_mut()
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// The states after `action`. The step is run once for each combination of its choices.
-    pub fn outcomes(model: &Model, tolerances: &Tolerances, action: Action) -> Outcomes {
-        let mut outcomes = Outcomes::default();
+    pub fn outcomes(
+        model: &ServerModel,
+        tolerances: &ModelTolerances,
+        action: ServerAction,
+    ) -> StepOutcomes {
+        let mut outcomes = StepOutcomes::default();
         let mut choices = Vec::new();
         loop {
-            let mut step = Step {
+            let mut step = ModelStep {
                 model: Cow::Borrowed(model),
                 tolerances,
                 choices,
@@ -81,12 +85,12 @@ impl Step<'_> {
                 must_fail: false,
             };
             match action {
-                Action::Serve(request) => step.serve(request),
-                Action::Unlink(link) => step.unlink(link),
-                Action::Detach(handle) => step.detach(handle),
-                Action::Expire(handle) => step.expire(handle),
-                Action::LoseWrites(handle) => step.lose_writes(handle),
-                Action::Break(lease, limit) => step.limit_lease(lease, limit),
+                ServerAction::Serve(request) => step.serve(request),
+                ServerAction::Unlink(link) => step.unlink(link),
+                ServerAction::Detach(handle) => step.detach(handle),
+                ServerAction::Expire(handle) => step.expire(handle),
+                ServerAction::LoseWrites(handle) => step.lose_writes(handle),
+                ServerAction::Break(lease, limit) => step.limit_lease(lease, limit),
             }
             choices = step.choices;
             match step.model {
@@ -109,35 +113,35 @@ impl Step<'_> {
     /// Any number below `alternatives`.
     pub fn choose(&mut self, alternatives: usize) -> usize {
         if self.choices_made == self.choices.len() {
-            self.choices.push(Choice { taken: 0, alternatives });
+            self.choices.push(ChoicePoint { taken: 0, alternatives });
         }
         self.choices_made += 1;
         self.choices[self.choices_made - 1].taken
     }
 
     /// Both true and false: the specification leaves it to the server.
-    pub fn may(&mut self) -> bool {
+    pub fn either_way(&mut self) -> bool {
         self.choose(2) == 1
     }
 
     /// Both true and false if the deviation is tolerated, otherwise false.
     pub fn deviates(&mut self, deviation: Deviation) -> bool {
-        self.tolerances.deviations.contains(&deviation) && self.may()
+        self.tolerances.deviations.contains(&deviation) && self.either_way()
     }
 
     /// Like [`Self::deviates`], for a deviation that a server either has in every case or not at all.
     pub fn always_deviates(&mut self, deviation: Deviation) -> bool {
         self.tolerances.deviations.contains(&deviation)
-            && (self.tolerances.deviations_are_certain || self.may())
+            && (self.tolerances.deviations_are_certain || self.either_way())
     }
 
     /// Fails the request with one of these statuses.
-    pub fn refuse_with_any<T>(&mut self, statuses: &[NtStatus]) -> Attempt<T> {
+    pub fn refuse_with_any<T>(&mut self, statuses: &[NtStatus]) -> StepResult<T> {
         refuse(statuses[self.choose(statuses.len())])
     }
 
     /// Fails the request if `condition` is true. Later checks must not rely on that, and must come before any change.
-    pub fn refuse_if(&mut self, condition: bool, status: NtStatus) -> Attempt {
+    pub fn refuse_if(&mut self, condition: bool, status: NtStatus) -> StepResult {
         if condition && !self.is_skipped(true) { refuse(status) } else { Ok(()) }
     }
 
@@ -149,90 +153,96 @@ impl Step<'_> {
     }
 
     /// Ends a step that has skipped a check, before it changes what that check protects.
-    pub fn end_checks(&self) -> Attempt {
-        if self.must_fail { Err(Interruption::Impossible) } else { Ok(()) }
+    pub fn end_checks(&self) -> StepResult {
+        if self.must_fail { Err(StepInterruption::Impossible) } else { Ok(()) }
     }
 
     /// Fails the request unless the open has `access`.
-    pub fn require(&mut self, handle: HandleId, access: AccessMask) -> Attempt {
+    pub fn require(&mut self, handle: HistoryHandleId, access: AccessMask) -> StepResult {
         self.refuse_if(!self.opens[&handle].access.contains(access), NtStatus::ACCESS_DENIED)
     }
 
-    fn serve(&mut self, id: RequestId) {
+    fn serve(&mut self, id: HistoryRequestId) {
         let request = self.requests[&id].clone();
-        let is_given_up = request.status != RequestStatus::Active;
+        let is_cancelled = request.status != RequestStatus::Active;
         // [MS-SMB2] 3.3.5.16, 3.3.7.1: the server tries to cancel the request.
         let attempt = match request.performed {
-            Some(handle) if matches!(*request.operation, Operation::OnHandle(..)) => {
+            Some(handle) if matches!(*request.operation, ClientOperation::OnHandle(..)) => {
                 self.complete_close(handle)
             }
-            Some(handle) if matches!(*request.operation, Operation::Stat(..)) => {
+            Some(handle) if matches!(*request.operation, ClientOperation::Stat(..)) => {
                 self.complete_stat(id, handle)
             }
             Some(handle) => self.complete_create(handle, &request.operation),
-            None if is_given_up && self.may() => refuse(NtStatus::CANCELLED),
+            None if is_cancelled && self.either_way() => refuse(NtStatus::CANCELLED),
             // [MS-FSA] 2.1.4.12: a request is woken by the acknowledgement, not by whatever else changes meanwhile.
             None if request.has_awaited_acknowledgement
                 && self.has_unacknowledged_break()
-                && self.may() =>
+                && self.either_way() =>
             {
-                Err(Interruption::Waits)
+                Err(StepInterruption::Waits)
             }
             None => self.attempt(id, &request),
         };
-        let reply = match attempt {
-            Ok(reply) => reply,
-            Err(Interruption::Refused(status)) => {
+        let response = match attempt {
+            Ok(response) => response,
+            Err(StepInterruption::Refused(status)) => {
                 self.must_fail = false;
-                Reply::Status(status)
+                ModelResponse::Status(status)
             }
-            Err(Interruption::Performed(handle)) => {
+            Err(StepInterruption::Performed(handle)) => {
                 self.request_mut(id).performed = Some(handle);
                 return;
             }
-            Err(Interruption::Impossible) => return,
-            Err(wait @ (Interruption::Waits | Interruption::AwaitsAcknowledgement)) => {
+            Err(StepInterruption::Impossible) => return,
+            Err(wait @ (StepInterruption::Waits | StepInterruption::AwaitsAcknowledgement)) => {
                 self.must_fail = false;
-                if !is_given_up || request.performed.is_some() {
-                    if matches!(wait, Interruption::AwaitsAcknowledgement)
+                if !is_cancelled || request.performed.is_some() {
+                    if matches!(wait, StepInterruption::AwaitsAcknowledgement)
                         && !request.has_awaited_acknowledgement
                     {
                         self.request_mut(id).has_awaited_acknowledgement = true;
                     }
                     return;
                 }
-                Reply::Status(NtStatus::CANCELLED)
+                ModelResponse::Status(NtStatus::CANCELLED)
             }
         };
         self.requests.remove(&id);
         if request.status != RequestStatus::Abandoned {
-            self.send(request.client, Message::Response(id, reply));
+            self.send(request.client, ServerMessage::Response(id, response));
         }
     }
 
-    fn attempt(&mut self, id: RequestId, request: &Request) -> Attempt<Reply> {
+    fn attempt(
+        &mut self,
+        id: HistoryRequestId,
+        request: &PendingRequest,
+    ) -> StepResult<ModelResponse> {
         let client = request.client;
         match &*request.operation {
-            Operation::LogOn { continuously_available } => {
+            ClientOperation::LogOn { continuously_available } => {
                 self.log_on(client, *continuously_available)
             }
-            Operation::LogOff | Operation::DisconnectTree => self.await_session_end(client),
-            Operation::Echo => Ok(Reply::SUCCESS),
-            Operation::Open(handle, open) => self.create(id, client, *handle, open),
-            Operation::Replay(handle, open) => self.replay(id, client, *handle, open),
-            Operation::Reconnect(handle, path) => self.reconnect(*handle, path),
-            Operation::Stat(handle, path) => self.stat(id, client, *handle, path),
-            Operation::Acknowledge(lease, state) => self.acknowledge(*lease, *state),
-            Operation::OnHandle(handle, operation) => self.on_handle(id, *handle, operation),
+            ClientOperation::LogOff | ClientOperation::DisconnectTree => {
+                self.await_session_end(client)
+            }
+            ClientOperation::Echo => Ok(ModelResponse::SUCCESS),
+            ClientOperation::Open(handle, open) => self.create(id, client, *handle, open),
+            ClientOperation::Replay(handle, open) => self.replay(id, client, *handle, open),
+            ClientOperation::Reconnect(handle, path) => self.reconnect(*handle, path),
+            ClientOperation::Stat(handle, path) => self.stat(id, client, *handle, path),
+            ClientOperation::Acknowledge(lease, state) => self.acknowledge(*lease, *state),
+            ClientOperation::OnHandle(handle, operation) => self.on_handle(id, *handle, operation),
         }
     }
 
     fn on_handle(
         &mut self,
-        id: RequestId,
-        handle: HandleId,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
         operation: &HandleOperation,
-    ) -> Attempt<Reply> {
+    ) -> StepResult<ModelResponse> {
         if !self.opens.get(&handle).is_some_and(|open| open.is_connected) {
             // A request that waited when its open was closed has a status of its own ([MS-FSA] 2.1.5.5).
             return self.refuse_with_any(match operation {
@@ -249,7 +259,7 @@ impl Step<'_> {
             HandleOperation::Watch { tree } => return self.watch(handle, *tree),
             HandleOperation::Close => {
                 self.close(handle);
-                return self.complete_close(handle).or(Err(Interruption::Performed(handle)));
+                return self.complete_close(handle).or(Err(StepInterruption::Performed(handle)));
             }
             HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
             HandleOperation::Zero(range) => self.zero(handle, *range)?,
@@ -267,6 +277,6 @@ impl Step<'_> {
             }
             HandleOperation::Touch(time) => self.touch(handle, *time),
         }
-        Ok(Reply::SUCCESS)
+        Ok(ModelResponse::SUCCESS)
     }
 }

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::NtStatus;
 
-use super::Model;
-use super::locks::Lock;
-use super::step::{Attempt, Step, refuse};
+use super::ServerModel;
+use super::locks::RangeLock;
+use super::step::{ModelStep, StepResult, refuse};
 use super::unflushed::UnflushedWrite;
-use crate::event::{RequestId, Value};
-use crate::operation::{FileKind, HandleId, LeaseId};
-use crate::path::{Name, Path, fold};
+use crate::event::{HistoryRequestId, ModelValue};
+use crate::operation::{HistoryHandleId, ModelFileKind, ModelLeaseId};
+use crate::path::{ModelPath, NameLetter, fold};
 
 /// A file is named after the request that created it. The order of concurrent requests then leaves no trace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct FileId(pub Option<RequestId>);
+pub(super) struct FileId(pub Option<HistoryRequestId>);
 
 /// A link is named after the request that created it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct LinkId(pub Option<RequestId>);
+pub(super) struct LinkId(pub Option<HistoryRequestId>);
 
 pub(super) const ROOT: FileId = FileId(None);
 const ROOT_LINK: LinkId = LinkId(None);
@@ -27,7 +27,7 @@ const ROOT_LINK: LinkId = LinkId(None);
 pub(super) struct StreamId {
     pub file: FileId,
     /// Folded. None for the content of a file, and for a directory itself.
-    pub name: Option<Name>,
+    pub name: Option<NameLetter>,
 }
 
 impl StreamId {
@@ -37,18 +37,18 @@ impl StreamId {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct File {
-    pub kind: FileKind,
-    pub creation_time: Value<u8>,
+pub(super) struct ModelFile {
+    pub kind: ModelFileKind,
+    pub creation_time: ModelValue<u8>,
 }
 
 /// One name of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Link {
+pub(super) struct FileLink {
     pub file: FileId,
     /// None for the root, and for a name that was replaced while it was open.
     pub parent: Option<FileId>,
-    pub name: Name,
+    pub name: NameLetter,
     pub delete_pending: bool,
     /// Set from the last close of a name that is to be deleted until its removal.
     pub last_close: Option<LastClose>,
@@ -56,46 +56,47 @@ pub(super) struct Link {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct LastClose {
-    pub handle: HandleId,
-    pub parent_lease: Option<LeaseId>,
+    pub handle: HistoryHandleId,
+    pub parent_lease: Option<ModelLeaseId>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) struct Stream {
+pub(super) struct DataStream {
     /// The name in its original case.
-    pub name: Option<Name>,
+    pub name: Option<NameLetter>,
     pub blocks: Vec<u8>,
     /// Writes that a failure may still undo, the oldest first.
     pub unflushed: Vec<UnflushedWrite>,
-    pub locks: Vec<Lock>,
+    pub locks: Vec<RangeLock>,
     pub delete_pending: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Tree {
-    pub files: BTreeMap<FileId, File>,
-    pub links: BTreeMap<LinkId, Link>,
-    pub streams: BTreeMap<StreamId, Stream>,
+pub(super) struct FileTree {
+    pub files: BTreeMap<FileId, ModelFile>,
+    pub links: BTreeMap<LinkId, FileLink>,
+    pub streams: BTreeMap<StreamId, DataStream>,
 }
 
-impl Default for Tree {
-    fn default() -> Tree {
+impl Default for FileTree {
+    fn default() -> FileTree {
         let mut tree =
-            Tree { files: BTreeMap::new(), links: BTreeMap::new(), streams: BTreeMap::new() };
-        tree.add_file(ROOT, FileKind::Directory);
+            FileTree { files: BTreeMap::new(), links: BTreeMap::new(), streams: BTreeMap::new() };
+        tree.add_file(ROOT, ModelFileKind::Directory);
         tree.add_link(ROOT_LINK, ROOT, None, '.');
         tree
     }
 }
 
-impl Tree {
-    pub fn add_file(&mut self, file: FileId, kind: FileKind) {
-        self.files.insert(file, File { kind, creation_time: Value::Any });
-        self.streams.insert(StreamId::main(file), Stream::default());
+impl FileTree {
+    pub fn add_file(&mut self, file: FileId, kind: ModelFileKind) {
+        self.files.insert(file, ModelFile { kind, creation_time: ModelValue::Any });
+        self.streams.insert(StreamId::main(file), DataStream::default());
     }
 
-    pub fn add_link(&mut self, id: LinkId, file: FileId, parent: Option<FileId>, name: Name) {
-        self.links.insert(id, Link { file, parent, name, delete_pending: false, last_close: None });
+    pub fn add_link(&mut self, id: LinkId, file: FileId, parent: Option<FileId>, name: NameLetter) {
+        self.links
+            .insert(id, FileLink { file, parent, name, delete_pending: false, last_close: None });
     }
 
     /// Removes a name, and with the last one its file.
@@ -108,69 +109,69 @@ impl Tree {
         }
     }
 
-    pub fn file_mut(&mut self, file: FileId) -> &mut File {
+    pub fn file_mut(&mut self, file: FileId) -> &mut ModelFile {
         self.files.get_mut(&file).expect("a file exists while it has a link")
     }
 
-    pub fn link_mut(&mut self, link: LinkId) -> &mut Link {
+    pub fn link_mut(&mut self, link: LinkId) -> &mut FileLink {
         self.links.get_mut(&link).expect("a link exists while it is open")
     }
 
-    pub fn stream_mut(&mut self, stream: StreamId) -> &mut Stream {
+    pub fn stream_mut(&mut self, stream: StreamId) -> &mut DataStream {
         self.streams.get_mut(&stream).expect("a stream exists while it is open")
     }
 
     /// A named stream is of the kind `File`, also if it belongs to a directory.
-    pub fn kind(&self, stream: StreamId) -> FileKind {
-        if stream.name.is_some() { FileKind::File } else { self.files[&stream.file].kind }
+    pub fn kind(&self, stream: StreamId) -> ModelFileKind {
+        if stream.name.is_some() { ModelFileKind::File } else { self.files[&stream.file].kind }
     }
 
-    pub fn entries(&self, directory: FileId) -> impl Iterator<Item = (LinkId, Link)> {
+    pub fn entries(&self, directory: FileId) -> impl Iterator<Item = (LinkId, FileLink)> {
         let links = self.links.iter().map(|(id, link)| (*id, *link));
         links.filter(move |(_, link)| link.parent == Some(directory))
     }
 
-    pub fn find(&self, directory: FileId, name: Name) -> Option<LinkId> {
+    pub fn find(&self, directory: FileId, name: NameLetter) -> Option<LinkId> {
         self.entries(directory).find(|(_, link)| fold(link.name) == fold(name)).map(|(id, _)| id)
     }
 
     /// The link that the names of a path lead to.
-    pub fn resolve(&self, names: &[Name]) -> Option<LinkId> {
+    pub fn resolve(&self, names: &[NameLetter]) -> Option<LinkId> {
         names.iter().try_fold(ROOT_LINK, |link, name| self.find(self.links[&link].file, *name))
     }
 
     /// The stream at `path`, if it exists.
-    pub fn stream_at(&self, path: &Path) -> Option<StreamId> {
+    pub fn stream_at(&self, path: &ModelPath) -> Option<StreamId> {
         let file = self.links[&self.resolve(&path.names)?].file;
         let stream = StreamId { file, name: path.stream.map(fold) };
         self.streams.contains_key(&stream).then_some(stream)
     }
 
     /// The path of a link from `ancestor`. None if the link is not beneath it.
-    pub fn path_from(&self, ancestor: FileId, link: &Link) -> Option<Path> {
+    pub fn path_from(&self, ancestor: FileId, link: &FileLink) -> Option<ModelPath> {
         let parent = link.parent?;
         if parent == ancestor {
-            return Some(Path::default().join(link.name));
+            return Some(ModelPath::default().join(link.name));
         }
         let parent_link = self.links.values().find(|link| link.file == parent)?;
         Some(self.path_from(ancestor, parent_link)?.join(link.name))
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// The directory that holds the last name of `path` ([MS-FSA] 2.1.5.1, phase 6).
-    pub fn parent_of(&mut self, path: &Path) -> Attempt<FileId> {
+    pub fn parent_of(&mut self, path: &ModelPath) -> StepResult<FileId> {
         let mut directory = ROOT;
         for name in &path.names[..path.names.len().saturating_sub(1)] {
             let link = self.tree.find(directory, *name).map(|id| self.tree.links[&id]);
             let is_directory =
-                |link: &Link| self.tree.files[&link.file].kind == FileKind::Directory;
+                |link: &FileLink| self.tree.files[&link.file].kind == ModelFileKind::Directory;
             let Some(link) = link.filter(is_directory) else {
                 return refuse(NtStatus::OBJECT_PATH_NOT_FOUND);
             };
             // Only after a deviation does such a directory have entries, which then stay usable.
-            let is_refused =
-                link.delete_pending && !(self.has_entries(StreamId::main(link.file)) && self.may());
+            let is_refused = link.delete_pending
+                && !(self.has_entries(StreamId::main(link.file)) && self.either_way());
             self.refuse_if(is_refused, NtStatus::DELETE_PENDING)?;
             directory = link.file;
         }
@@ -178,21 +179,22 @@ impl Step<'_> {
     }
 }
 
-impl Model {
+impl ServerModel {
     /// The present path of an open. None if it is closed, or its file has no name.
-    pub fn path_of(&self, handle: HandleId) -> Option<Path> {
+    pub fn path_of(&self, handle: HistoryHandleId) -> Option<ModelPath> {
         let open = self.opens.get(&handle)?;
         let path = self.tree.path_from(ROOT, &self.tree.links[&open.link])?;
-        Some(Path { stream: self.tree.streams[&open.stream].name, ..path })
+        Some(ModelPath { stream: self.tree.streams[&open.stream].name, ..path })
     }
 
     /// Every directory, file and named stream.
-    pub fn paths(&self) -> Vec<(Path, FileKind)> {
-        let mut paths = vec![(Path::default(), FileKind::Directory)];
+    pub fn paths(&self) -> Vec<(ModelPath, ModelFileKind)> {
+        let mut paths = vec![(ModelPath::default(), ModelFileKind::Directory)];
         for link in self.tree.links.values() {
             let Some(path) = self.tree.path_from(ROOT, link) else { continue };
             for (id, stream) in self.tree.streams.iter().filter(|(id, _)| id.file == link.file) {
-                paths.push((Path { stream: stream.name, ..path.clone() }, self.tree.kind(*id)));
+                paths
+                    .push((ModelPath { stream: stream.name, ..path.clone() }, self.tree.kind(*id)));
             }
         }
         paths

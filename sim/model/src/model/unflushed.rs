@@ -3,19 +3,19 @@
 //!
 //! A client must learn of a loss: an open that has lost writes cannot be reconnected.
 
-use super::Model;
-use super::step::Step;
-use crate::operation::{Durability, HandleId};
+use super::ServerModel;
+use super::step::ModelStep;
+use crate::operation::{HistoryHandleId, ModelDurability};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct UnflushedWrite {
-    writer: HandleId,
+    writer: HistoryHandleId,
     blocks_before: Vec<u8>,
 }
 
-impl Model {
+impl ServerModel {
     /// True if the open has unflushed writes, and its node may have failed.
-    pub(super) fn may_lose_writes(&self, handle: HandleId) -> bool {
+    pub(super) fn may_lose_writes(&self, handle: HistoryHandleId) -> bool {
         let open = &self.opens[&handle];
         self.tree.streams[&open.stream].unflushed.iter().any(|write| write.writer == handle)
             && open.is_connected
@@ -23,9 +23,9 @@ impl Model {
     }
 }
 
-impl Step<'_> {
+impl ModelStep<'_> {
     /// Remembers the content before a write.
-    pub fn note_write(&mut self, handle: HandleId) {
+    pub fn record_write(&mut self, handle: HistoryHandleId) {
         if !self.tolerances.volatile_writes {
             return;
         }
@@ -40,7 +40,7 @@ impl Step<'_> {
     }
 
     /// Makes the writes of an open stable, and all before them.
-    pub fn flush(&mut self, handle: HandleId) {
+    pub fn flush(&mut self, handle: HistoryHandleId) {
         let stream = self.opens[&handle].stream;
         let unflushed = &self.tree.streams[&stream].unflushed;
         if let Some(last) = unflushed.iter().rposition(|write| write.writer == handle) {
@@ -49,7 +49,7 @@ impl Step<'_> {
     }
 
     /// Undoes one write of an open, and all after it. Those were in the same cache, so their opens have failed too.
-    pub fn lose_writes(&mut self, handle: HandleId) {
+    pub fn lose_writes(&mut self, handle: HistoryHandleId) {
         let stream = self.opens[&handle].stream;
         let first = self.choose(self.tree.streams[&stream].unflushed.len());
         let lost = self.tree.streams[&stream].unflushed[first..].to_vec();
@@ -58,7 +58,7 @@ impl Step<'_> {
             return;
         }
         for write in &lost {
-            self.open_mut(write.writer).durability = Durability::Volatile;
+            self.open_mut(write.writer).durability = ModelDurability::Volatile;
         }
         let stream = self.tree.stream_mut(stream);
         stream.blocks.clone_from(&lost[0].blocks_before);

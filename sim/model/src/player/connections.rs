@@ -3,96 +3,96 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_client::connection::Watcher;
-use holdfast_client::{Answer, Exchange};
+use holdfast_client::connection::ConnectionMonitor;
+use holdfast_client::{RawResponse, SmbConnection};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::UNSOLICITED;
 use holdfast_proto::msg::Envelope;
 use holdfast_proto::types::SessionId;
 use tokio::sync::mpsc;
 
-use super::requests::{Codec, GuidKind};
+use super::requests::{GuidKind, WireCodec};
 use super::responses::BadMessage;
-use super::target::{ConnectError, Link, Login, Target};
-use crate::event::{Event, Message, RequestId};
-use crate::history::Clients;
-use crate::operation::{ClientId, HandleOperation, Operation};
+use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
+use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
+use crate::history::ClientTracker;
+use crate::operation::{ClientOperation, HandleOperation, HistoryClientId};
 
 /// What happens on a connection.
-pub(super) enum Incident {
-    Event(Event),
-    Closed(ClientId),
+pub(super) enum ConnectionEvent {
+    Event(HistoryEvent),
+    Closed(HistoryClientId),
     BadMessage(String),
 }
 
-enum Arrival {
-    Message(Answer),
+enum IncomingItem {
+    Message(RawResponse),
     BadMessage(String),
     Closed,
 }
 
 /// Puts what arrives on one connection into the queue of all.
 #[derive(Clone)]
-struct Inlet {
+struct ArrivalSender {
     connection: u32,
-    queue: mpsc::UnboundedSender<(u32, Arrival)>,
+    queue: mpsc::UnboundedSender<(u32, IncomingItem)>,
 }
 
-impl Inlet {
-    fn push(&self, arrival: Arrival) {
+impl ArrivalSender {
+    fn push(&self, arrival: IncomingItem) {
         // The queue is gone only when the history has ended.
         let _ = self.queue.send((self.connection, arrival));
     }
 }
 
-impl Watcher for Inlet {
-    fn bad_answer(&self, what: String) {
-        self.push(Arrival::BadMessage(what));
+impl ConnectionMonitor for ArrivalSender {
+    fn protocol_violation(&self, what: String) {
+        self.push(IncomingItem::BadMessage(what));
     }
 
-    fn heard_late(&self, _bytes: usize) {}
+    fn received_after_close(&self, _bytes: usize) {}
 }
 
 /// An operation that has been sent.
-struct Exchanged {
-    operation: Operation,
+struct SentOperation {
+    operation: ClientOperation,
     message_ids: Vec<u64>,
     async_id: Option<u64>,
-    answers: Vec<Answer>,
+    responses: Vec<RawResponse>,
 }
 
-struct Session {
-    client: ClientId,
-    link: Link,
-    pending: BTreeMap<RequestId, Exchanged>,
+struct ClientSession {
+    client: HistoryClientId,
+    link: LoggedOnConnection,
+    pending: BTreeMap<HistoryRequestId, SentOperation>,
     /// False once the client has asked to end the session. It then takes only the response to that.
     is_listening: bool,
 }
 
-pub(super) struct Connections<'a> {
-    target: &'a Target,
-    codec: Codec,
+pub(super) struct ClientConnections<'a> {
+    target: &'a TargetServer,
+    codec: WireCodec,
     /// The present session of each client, by the number of its connection.
-    sessions: BTreeMap<u32, Session>,
+    sessions: BTreeMap<u32, ClientSession>,
     /// Connections that clients have left without notice. They stay open until the history ends.
-    abandoned: Vec<Link>,
-    last_session_ids: BTreeMap<ClientId, SessionId>,
+    abandoned: Vec<LoggedOnConnection>,
+    last_session_ids: BTreeMap<HistoryClientId, SessionId>,
     next_connection: u32,
-    inlets: mpsc::UnboundedSender<(u32, Arrival)>,
-    arrivals: mpsc::UnboundedReceiver<(u32, Arrival)>,
+    arrivals_tx: mpsc::UnboundedSender<(u32, IncomingItem)>,
+    arrivals: mpsc::UnboundedReceiver<(u32, IncomingItem)>,
 }
 
-impl<'a> Connections<'a> {
-    pub fn new(target: &'a Target, codec: Codec) -> Connections<'a> {
-        let (inlets, arrivals) = mpsc::unbounded_channel();
-        Connections {
+impl<'a> ClientConnections<'a> {
+    pub fn new(target: &'a TargetServer, codec: WireCodec) -> ClientConnections<'a> {
+        let (arrivals_tx, arrivals) = mpsc::unbounded_channel();
+        ClientConnections {
             target,
             codec,
             sessions: BTreeMap::new(),
             abandoned: Vec::new(),
             last_session_ids: BTreeMap::new(),
             next_connection: 0,
-            inlets,
+            arrivals_tx,
             arrivals,
         }
     }
@@ -100,65 +100,66 @@ impl<'a> Connections<'a> {
     /// Gives a client a new session. The server gets no notice on the connection of the old one.
     pub async fn log_on(
         &mut self,
-        client: ClientId,
+        client: HistoryClientId,
         node: usize,
         share: usize,
     ) -> Result<(), ConnectError> {
         let old = self.sessions.extract_if(.., |_, session| session.client == client);
         self.abandoned.extend(old.map(|(_, session)| session.link));
         self.next_connection += 1;
-        let inlet = Inlet { connection: self.next_connection, queue: self.inlets.clone() };
+        let sender =
+            ArrivalSender { connection: self.next_connection, queue: self.arrivals_tx.clone() };
         let client_guid = self.codec.guid(GuidKind::Client, client, 0);
         let session = self.last_session_ids.entry(client).or_insert(SessionId(0));
-        let login = Login { node, share, client_guid, session };
-        let observer = inlet.clone();
-        let observe = move |answer| observer.push(Arrival::Message(answer));
-        let link = self.target.log_on(login, Arc::new(inlet.clone()), observe).await?;
+        let login = LogonParameters { node, share, client_guid, session };
+        let observer = sender.clone();
+        let observe = move |message| observer.push(IncomingItem::Message(message));
+        let link = self.target.log_on(login, Arc::new(sender.clone()), observe).await?;
         let connection = link.connection.clone();
-        let session = Session { client, link, pending: BTreeMap::new(), is_listening: true };
-        self.sessions.insert(inlet.connection, session);
+        let session = ClientSession { client, link, pending: BTreeMap::new(), is_listening: true };
+        self.sessions.insert(sender.connection, session);
         tokio::spawn(async move {
             connection.closed().await;
-            inlet.push(Arrival::Closed);
+            sender.push(IncomingItem::Closed);
         });
         Ok(())
     }
 
-    pub fn close(&mut self, client: ClientId) {
+    pub fn close(&mut self, client: HistoryClientId) {
         self.sessions.retain(|_, session| session.client != client);
     }
 
     /// Sends an operation. If that fails, the end of the connection follows as an incident.
     pub async fn send(
         &mut self,
-        client: ClientId,
-        id: RequestId,
-        operation: &Operation,
-        clients: &Clients,
+        client: HistoryClientId,
+        id: HistoryRequestId,
+        operation: &ClientOperation,
+        clients: &ClientTracker,
     ) {
         let requests = self.codec.requests(client, operation, clients);
-        let limit = self.target.limits.response;
+        let limit = self.target.timeouts.response;
         let Some(session) = self.session_of(client) else { return };
-        if matches!(operation, Operation::LogOff | Operation::DisconnectTree) {
+        if matches!(operation, ClientOperation::LogOff | ClientOperation::DisconnectTree) {
             session.pending.clear();
             session.is_listening = false;
         }
-        let replay = matches!(operation, Operation::Replay(..));
+        let replay = matches!(operation, ClientOperation::Replay(..));
         let envelope = Envelope { replay, ..session.link.envelope() };
         match session.link.connection.send_all(&requests, envelope, limit).await {
             Ok(sent) => {
-                let message_ids = sent.iter().map(|sent| sent.id).collect();
+                let message_ids = sent.iter().map(|sent| sent.message_id).collect();
                 let operation = operation.clone();
                 session.pending.insert(
                     id,
-                    Exchanged { operation, message_ids, async_id: None, answers: Vec::new() },
+                    SentOperation { operation, message_ids, async_id: None, responses: Vec::new() },
                 );
             }
             Err(_) => session.link.connection.close(),
         }
     }
 
-    pub fn cancel(&mut self, client: ClientId, id: RequestId) {
+    pub fn cancel(&mut self, client: HistoryClientId, id: HistoryRequestId) {
         if let Some(session) = self.session_of(client)
             && let Some(sent) = session.pending.get(&id)
         {
@@ -175,67 +176,77 @@ impl<'a> Connections<'a> {
         let mut pending = self.sessions.values().flat_map(|session| session.pending.values());
         pending.any(|sent| {
             sent.async_id.is_none()
-                && matches!(sent.operation, Operation::OnHandle(_, HandleOperation::Watch { .. }))
+                && matches!(
+                    sent.operation,
+                    ClientOperation::OnHandle(_, HandleOperation::Watch { .. })
+                )
         })
     }
 
     /// Waits for the next incident on a connection that a client still uses. Nothing is lost if the wait is cancelled.
-    pub async fn next_incident(&mut self) -> Incident {
+    pub async fn next_event(&mut self) -> ConnectionEvent {
         loop {
             let (connection, arrival) =
                 self.arrivals.recv().await.expect("`inlets` keeps the queue open");
             let Some(session) = self.sessions.get_mut(&connection) else { continue };
             let event = match arrival {
-                Arrival::Closed => return Incident::Closed(session.client),
+                IncomingItem::Closed => return ConnectionEvent::Closed(session.client),
                 // A server may lack the keys for late responses of a session that ends.
-                Arrival::BadMessage(_) if !session.is_listening => continue,
-                Arrival::BadMessage(what) => return Incident::BadMessage(what),
-                Arrival::Message(answer) => session.take(answer, &mut self.codec),
+                IncomingItem::BadMessage(_) if !session.is_listening => continue,
+                IncomingItem::BadMessage(what) => return ConnectionEvent::BadMessage(what),
+                IncomingItem::Message(message) => session.handle_message(message, &mut self.codec),
             };
             match event {
-                Ok(Some(event)) => return Incident::Event(event),
+                Ok(Some(event)) => return ConnectionEvent::Event(event),
                 Ok(None) => {}
                 Err(error) => {
-                    return Incident::BadMessage(format!("{} gets {error}", session.client));
+                    return ConnectionEvent::BadMessage(format!("{} gets {error}", session.client));
                 }
             }
         }
     }
 
-    fn session_of(&mut self, client: ClientId) -> Option<&mut Session> {
+    fn session_of(&mut self, client: HistoryClientId) -> Option<&mut ClientSession> {
         self.sessions.values_mut().find(|session| session.client == client)
     }
 }
 
-impl Session {
+impl ClientSession {
     /// The event that a message completes, if any.
-    fn take(&mut self, answer: Answer, codec: &mut Codec) -> Result<Option<Event>, BadMessage> {
+    fn handle_message(
+        &mut self,
+        message: RawResponse,
+        codec: &mut WireCodec,
+    ) -> Result<Option<HistoryEvent>, BadMessage> {
         let client = self.client;
-        let message_id = answer.header.message_id;
+        let message_id = message.header.message_id;
         if message_id == UNSOLICITED && self.is_listening {
-            let notification = codec.notification(client, &answer)?;
-            return Ok(Some(Event::Received(client, Message::Break(notification))));
+            let notification = codec.decode_notification(client, &message)?;
+            return Ok(Some(HistoryEvent::Received(
+                client,
+                ServerMessage::BreakNotification(notification),
+            )));
         }
         let mut pending = self.pending.iter_mut();
         let Some((&id, sent)) = pending.find(|(_, sent)| sent.message_ids.contains(&message_id))
         else {
             return Ok(None);
         };
-        if answer.header.status == NtStatus::PENDING {
-            sent.async_id = answer.header.async_id();
+        if message.header.status == NtStatus::PENDING {
+            sent.async_id = message.header.async_id();
             return Ok(match sent.operation {
-                Operation::OnHandle(handle, HandleOperation::Watch { .. }) => {
-                    Some(Event::Watching(client, handle))
+                ClientOperation::OnHandle(handle, HandleOperation::Watch { .. }) => {
+                    Some(HistoryEvent::Watching(client, handle))
                 }
                 _ => None,
             });
         }
-        sent.answers.push(answer);
-        if sent.answers.len() < sent.message_ids.len() {
+        sent.responses.push(message);
+        if sent.responses.len() < sent.message_ids.len() {
             return Ok(None);
         }
-        let reply = codec.reply(client, &sent.operation, &sent.answers);
+        let response = codec.decode_response(client, &sent.operation, &sent.responses);
         self.pending.remove(&id);
-        Ok(Some(Event::Received(client, Message::Response(id, reply?))))
+        Ok(Some(HistoryEvent::Received(client, ServerMessage::Response(id, response?))))
     }
 }

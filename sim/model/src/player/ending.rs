@@ -3,16 +3,18 @@
 use holdfast_proto::types::AccessMask;
 use tokio::time::timeout;
 
-use super::Player;
-use crate::history::{BLOCKS_MAX, Command, HandleState, Pace, Step};
-use crate::operation::{ClientId, FileKind, HandleId, HandleOperation, OpenRequest, Range};
+use super::HistoryPlayer;
+use crate::history::{BLOCKS_MAX, ClientCommand, HandleState, HistoryStep, StepPacing};
+use crate::operation::{
+    BlockRange, HandleOperation, HistoryClientId, HistoryHandleId, ModelFileKind, OpenParameters,
+};
 
 /// Rounds in which each open is brought one step nearer to its end, if no connection fails.
 const ROUNDS_MAX: usize = 8;
 /// The handles of the final reads. Histories count theirs from 1.
 const FIRST_READER: u16 = 60_000;
 
-impl Player<'_> {
+impl HistoryPlayer<'_> {
     pub(super) async fn finish(&mut self) {
         for _ in 0..ROUNDS_MAX {
             for (client, command) in self.closing_commands() {
@@ -23,15 +25,17 @@ impl Player<'_> {
         for ((path, kind), number) in
             self.transcript.judge.any_state().paths().into_iter().zip(FIRST_READER..)
         {
-            let handle = HandleId(number);
+            let handle = HistoryHandleId(number);
             let read = match kind {
-                FileKind::Directory => HandleOperation::List,
-                FileKind::File => HandleOperation::Read(Range { offset: 0, length: BLOCKS_MAX }),
+                ModelFileKind::Directory => HandleOperation::List,
+                ModelFileKind::File => {
+                    HandleOperation::Read(BlockRange { offset: 0, length: BLOCKS_MAX })
+                }
             };
-            let open = OpenRequest::plain(path, kind, AccessMask::READ_DATA);
-            self.final_step(reader, Command::Open(handle, open)).await;
+            let open = OpenParameters::plain(path, kind, AccessMask::READ_DATA);
+            self.final_step(reader, ClientCommand::Open(handle, open)).await;
             for operation in [read, HandleOperation::Close] {
-                self.final_step(reader, Command::OnHandle(handle, operation)).await;
+                self.final_step(reader, ClientCommand::OnHandle(handle, operation)).await;
             }
         }
     }
@@ -41,41 +45,46 @@ impl Player<'_> {
         self.expects_failures = false;
         for _ in 0..ROUNDS_MAX {
             for (client, command) in self.closing_commands() {
-                self.act(client, &command, Pace::Overlap).await;
+                self.execute(client, &command, StepPacing::Overlap).await;
             }
             while !self.clients.requests.is_empty()
-                && let Ok(incident) =
-                    timeout(self.target.limits.grace * 10, self.connections.next_incident()).await
+                && let Ok(event) =
+                    timeout(self.target.timeouts.grace * 10, self.connections.next_event()).await
             {
-                self.take(incident);
+                self.handle_event(event);
             }
         }
     }
 
-    async fn final_step(&mut self, client: ClientId, command: Command) {
+    async fn final_step(&mut self, client: HistoryClientId, command: ClientCommand) {
         if !self.is_decided() {
-            self.step(&Step::Act(client, command, Pace::Settle)).await;
+            self.step(&HistoryStep::Act(client, command, StepPacing::Settle)).await;
             self.recover().await;
         }
     }
 
     /// Logons for the clients that are away, and for each open the next command towards its end.
-    fn closing_commands(&self) -> Vec<(ClientId, Command)> {
+    fn closing_commands(&self) -> Vec<(HistoryClientId, ClientCommand)> {
         let mut commands = Vec::new();
-        for (client, home) in
-            self.homes.iter().filter(|(client, _)| !self.clients.connected.contains(client))
+        for (client, last_logon) in
+            self.last_logons.iter().filter(|(client, _)| !self.clients.connected.contains(client))
         {
-            commands.push((*client, Command::LogOn { node: home.node, share: home.share }));
+            commands.push((
+                *client,
+                ClientCommand::LogOn { node: last_logon.node, share: last_logon.share },
+            ));
         }
         for (id, handle) in &self.clients.handles {
             let is_busy = self.clients.requests_for(*id).next().is_some();
             commands.push((
                 handle.client,
                 match handle.state {
-                    _ if is_busy => Command::Cancel(*id),
-                    HandleState::Unanswered | HandleState::Disconnected => Command::Reclaim(*id),
+                    _ if is_busy => ClientCommand::Cancel(*id),
+                    HandleState::Unanswered | HandleState::Disconnected => {
+                        ClientCommand::Reclaim(*id)
+                    }
                     HandleState::Opening | HandleState::Open => {
-                        Command::OnHandle(*id, HandleOperation::Close)
+                        ClientCommand::OnHandle(*id, HandleOperation::Close)
                     }
                 },
             ));

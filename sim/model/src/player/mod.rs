@@ -14,36 +14,36 @@ use std::time::Duration;
 use holdfast_proto::NtStatus;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::deviation::Tolerances;
-use crate::event::{Event, Message, Reply, RequestId};
-use crate::history::{Clients, Command, History, Pace, Step};
-use crate::judge::{Activity, Rejection};
-use crate::operation::{ClientId, Operation};
-use connections::{Connections, Incident};
-use requests::Codec;
-pub use target::{ConnectError, Limits, Share, Target};
-pub use transcript::Violation;
-use transcript::{Anomaly, Transcript};
-pub use workspace::{Workspace, WorkspaceError};
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
+use crate::history::{ClientCommand, ClientTracker, History, HistoryStep, StepPacing};
+use crate::judge::{JudgeRejection, ServerActivity};
+use crate::operation::{ClientOperation, HistoryClientId};
+use connections::{ClientConnections, ConnectionEvent};
+use requests::WireCodec;
+pub use target::{ConnectError, PlayerTimeouts, TargetServer, TargetShare};
+pub use transcript::HistoryViolation;
+use transcript::{HistoryTranscript, SuspectedViolation};
+pub use workspace::{DirectorySession, WorkspaceError};
 
 /// States that the exhaustive search may visit: at first, and before a history is given up.
-const QUICK_REVIEW: usize = 5_000;
-const THOROUGH_REVIEW: usize = 25_000;
+const QUICK_REVIEW_STATES: usize = 5_000;
+const THOROUGH_REVIEW_STATES: usize = 25_000;
 /// The pause before a client tries the next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The judgement of one history.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum HistoryVerdict {
     Passed,
-    Violated(Violation),
+    Violated(HistoryViolation),
     /// The history proves nothing.
-    Undecided(Doubt),
+    Undecided(UndecidedReason),
 }
 
 /// Why a history was not decided.
 #[derive(Debug, thiserror::Error)]
-pub enum Doubt {
+pub enum UndecidedReason {
     #[error("the search for an order of the requests is too large")]
     TooManyStates,
     #[error("it took so long that the server's timeouts may have run out")]
@@ -53,8 +53,8 @@ pub enum Doubt {
 }
 
 #[derive(Debug)]
-pub struct Outcome {
-    pub verdict: Verdict,
+pub struct HistoryOutcome {
+    pub verdict: HistoryVerdict,
     /// Responses that the judge has accepted.
     pub operations: usize,
     /// Connections that have failed.
@@ -64,23 +64,23 @@ pub struct Outcome {
 /// Plays a history in `directory`, which must be empty. At the end the clients close all opens and read every file.
 pub async fn play(
     history: &History,
-    target: &Target,
+    target: &TargetServer,
     directory: &str,
-    tolerances: &Tolerances,
-) -> Outcome {
-    let codec = Codec::new(target, directory, history.block_size);
-    let mut player = Player {
+    tolerances: &ModelTolerances,
+) -> HistoryOutcome {
+    let codec = WireCodec::new(target, directory, history.block_size);
+    let mut player = HistoryPlayer {
         target,
         expects_failures: tolerances.failures,
-        connections: Connections::new(target, codec),
-        clients: Clients::default(),
-        transcript: Transcript::new(tolerances),
-        homes: BTreeMap::new(),
-        failed: BTreeSet::new(),
+        connections: ClientConnections::new(target, codec),
+        clients: ClientTracker::default(),
+        transcript: HistoryTranscript::new(tolerances),
+        last_logons: BTreeMap::new(),
+        failed_clients: BTreeSet::new(),
         failures: 0,
         next_request: 0,
-        deadline: Instant::now() + target.limits.history,
-        doubt: None,
+        deadline: Instant::now() + target.timeouts.history,
+        undecided_reason: None,
     };
     for step in &history.steps {
         if player.is_decided() {
@@ -91,7 +91,7 @@ pub async fn play(
     }
     player.finish().await;
     let verdict = player.verdict(history.block_size);
-    let outcome = Outcome {
+    let outcome = HistoryOutcome {
         verdict,
         operations: player.transcript.judged_operations(),
         failures: player.failures,
@@ -102,53 +102,54 @@ pub async fn play(
 
 /// Where a client has logged on last.
 #[derive(Clone, Copy)]
-struct Home {
+struct LogonTarget {
     node: u8,
     share: u8,
 }
 
-struct Player<'a> {
-    target: &'a Target,
+struct HistoryPlayer<'a> {
+    target: &'a TargetServer,
     expects_failures: bool,
-    connections: Connections<'a>,
-    clients: Clients,
-    transcript: Transcript,
-    homes: BTreeMap<ClientId, Home>,
+    connections: ClientConnections<'a>,
+    clients: ClientTracker,
+    transcript: HistoryTranscript,
+    last_logons: BTreeMap<HistoryClientId, LogonTarget>,
     /// Clients whose connection has failed, and that have not logged on again.
-    failed: BTreeSet<ClientId>,
+    failed_clients: BTreeSet<HistoryClientId>,
     failures: usize,
     next_request: u32,
     deadline: Instant,
-    doubt: Option<Doubt>,
+    undecided_reason: Option<UndecidedReason>,
 }
 
-impl Player<'_> {
+impl HistoryPlayer<'_> {
     /// True if no further step can change the verdict.
     fn is_decided(&self) -> bool {
-        self.transcript.anomaly().is_some() || self.doubt.is_some()
+        self.transcript.anomaly().is_some() || self.undecided_reason.is_some()
     }
 
-    fn verdict(&mut self, block_size: u32) -> Verdict {
-        match self.doubt.take() {
-            Some(doubt) => Verdict::Undecided(doubt),
-            None => {
-                self.transcript.violation(block_size).map_or(Verdict::Passed, Verdict::Violated)
-            }
+    fn verdict(&mut self, block_size: u32) -> HistoryVerdict {
+        match self.undecided_reason.take() {
+            Some(undecided_reason) => HistoryVerdict::Undecided(undecided_reason),
+            None => self
+                .transcript
+                .violation(block_size)
+                .map_or(HistoryVerdict::Passed, HistoryVerdict::Violated),
         }
     }
 
-    async fn step(&mut self, step: &Step) {
+    async fn step(&mut self, step: &HistoryStep) {
         match step {
-            Step::Pause(pause) => {
+            HistoryStep::Pause(pause) => {
                 self.transcript.add_step(step.clone());
                 let end = Instant::now() + *pause;
-                while let Some(incident) = self.next_incident_before(end).await {
-                    self.take(incident);
+                while let Some(connection_event) = self.next_event_before(end).await {
+                    self.handle_event(connection_event);
                 }
             }
-            Step::Act(client, command, pace) => {
-                self.act(*client, command, *pace).await;
-                if *pace == Pace::Settle {
+            HistoryStep::Act(client, command, pace) => {
+                self.execute(*client, command, *pace).await;
+                if *pace == StepPacing::Settle {
                     self.settle().await;
                 }
             }
@@ -157,25 +158,30 @@ impl Player<'_> {
             self.examine_anomaly().await;
         }
         if Instant::now() > self.deadline {
-            self.doubt.get_or_insert(Doubt::TooSlow);
+            self.undecided_reason.get_or_insert(UndecidedReason::TooSlow);
         }
     }
 
     /// Carries out a command, if it makes sense now.
-    async fn act(&mut self, client: ClientId, command: &Command, pace: Pace) {
-        let step = Step::Act(client, command.clone(), pace);
+    async fn execute(
+        &mut self,
+        client: HistoryClientId,
+        command: &ClientCommand,
+        pace: StepPacing,
+    ) {
+        let step = HistoryStep::Act(client, command.clone(), pace);
         match command {
-            Command::LogOn { node, share } => {
+            ClientCommand::LogOn { node, share } => {
                 self.transcript.add_step(step);
-                self.log_on(client, Home { node: *node, share: *share }).await;
+                self.log_on(client, LogonTarget { node: *node, share: *share }).await;
             }
-            Command::Drop if self.clients.connected.contains(&client) => {
+            ClientCommand::Drop if self.clients.connected.contains(&client) => {
                 self.transcript.add_step(step);
-                self.note_departure(client);
+                self.record_departure(client);
                 self.connections.close(client);
-                self.record(Event::Disconnected(client));
+                self.record(HistoryEvent::Disconnected(client));
             }
-            Command::Cancel(handle) => {
+            ClientCommand::Cancel(handle) => {
                 let requests = self.clients.requests_for(*handle).map(|(id, _)| id);
                 // A compound is not cancelled: its parts would need a rule each.
                 let requests: Vec<_> = requests
@@ -187,18 +193,18 @@ impl Player<'_> {
                     self.transcript.add_step(step);
                 }
                 for id in requests {
-                    self.record(Event::Cancelled(client, id));
+                    self.record(HistoryEvent::Cancelled(client, id));
                     self.connections.cancel(client, id);
                 }
             }
             _ => {
                 let server = self.transcript.judge.any_state();
-                let Some(operation) = self.clients.operation(client, command, server) else {
+                let Some(operation) = self.clients.operation_for(client, command, server) else {
                     return;
                 };
                 self.transcript.add_step(step);
-                if matches!(operation, Operation::LogOff | Operation::DisconnectTree) {
-                    self.note_departure(client);
+                if matches!(operation, ClientOperation::LogOff | ClientOperation::DisconnectTree) {
+                    self.record_departure(client);
                 }
                 let id = self.submit(client, operation.clone());
                 self.connections.send(client, id, &operation, &self.clients).await;
@@ -207,90 +213,98 @@ impl Player<'_> {
     }
 
     /// A client that leaves its connection never learns whether it had failed before.
-    fn note_departure(&mut self, client: ClientId) {
+    fn record_departure(&mut self, client: HistoryClientId) {
         if self.expects_failures && self.clients.connected.contains(&client) {
             self.transcript.suspect_failure(client);
         }
     }
 
-    fn submit(&mut self, client: ClientId, operation: Operation) -> RequestId {
+    fn submit(&mut self, client: HistoryClientId, operation: ClientOperation) -> HistoryRequestId {
         self.next_request += 1;
-        let id = RequestId(self.next_request);
-        self.record(Event::Sent(client, id, operation));
+        let id = HistoryRequestId(self.next_request);
+        self.record(HistoryEvent::Sent(client, id, operation));
         id
     }
 
-    fn record(&mut self, event: Event) {
+    fn record(&mut self, event: HistoryEvent) {
         self.clients.observe(&event);
         self.transcript.add_event(event);
     }
 
-    async fn log_on(&mut self, client: ClientId, mut home: Home) {
-        self.note_departure(client);
-        self.failed.remove(&client);
-        let continuously_available = self.target.share(home.share.into()).continuously_available;
-        let id = self.submit(client, Operation::LogOn { continuously_available });
+    async fn log_on(&mut self, client: HistoryClientId, mut logon: LogonTarget) {
+        self.record_departure(client);
+        self.failed_clients.remove(&client);
+        let continuously_available = self.target.share(logon.share.into()).continuously_available;
+        let id = self.submit(client, ClientOperation::LogOn { continuously_available });
         while let Err(error) =
-            self.connections.log_on(client, home.node.into(), home.share.into()).await
+            self.connections.log_on(client, logon.node.into(), logon.share.into()).await
         {
             if !self.expects_failures || Instant::now() > self.deadline {
-                self.doubt.get_or_insert(Doubt::NoSession(error));
+                self.undecided_reason.get_or_insert(UndecidedReason::NoSession(error));
                 return;
             }
-            home.node = home.node.wrapping_add(1);
+            logon.node = logon.node.wrapping_add(1);
             sleep(RETRY_PAUSE).await;
         }
-        self.homes.insert(client, home);
-        self.record(Event::Received(client, Message::Response(id, Reply::SUCCESS)));
+        self.last_logons.insert(client, logon);
+        self.record(HistoryEvent::Received(
+            client,
+            ServerMessage::Response(id, ModelResponse::SUCCESS),
+        ));
     }
 
     /// Takes messages until the server owes none.
     async fn settle(&mut self) {
-        let limits = self.target.limits;
+        let limits = self.target.timeouts;
         while !self.is_decided() {
-            let is_arming = self.connections.awaits_interim_response();
-            let activity =
-                if is_arming { Activity::Busy } else { self.transcript.judge.activity() };
-            let incident = match activity {
-                Activity::Idle => None,
-                Activity::Uncertain => {
-                    self.next_incident_before(Instant::now() + limits.grace).await
-                }
-                Activity::Busy if is_arming => {
-                    self.next_incident_before(Instant::now() + limits.response).await
-                }
-                Activity::Busy => self.await_owed_message().await,
+            let awaits_interim = self.connections.awaits_interim_response();
+            let activity = if awaits_interim {
+                ServerActivity::Busy
+            } else {
+                self.transcript.judge.activity()
             };
-            match incident {
-                Some(incident) => self.take(incident),
-                None if !is_arming && self.transcript.judge.rest() => return,
-                None if is_arming && !self.expects_failures => self.transcript.add_anomaly(
-                    Anomaly::Protocol("a CHANGE_NOTIFY gets no interim response".to_owned()),
-                ),
-                None => self.transcript.add_anomaly(Anomaly::Silence),
+            let connection_event = match activity {
+                ServerActivity::Idle => None,
+                ServerActivity::Uncertain => {
+                    self.next_event_before(Instant::now() + limits.grace).await
+                }
+                ServerActivity::Busy if awaits_interim => {
+                    self.next_event_before(Instant::now() + limits.response).await
+                }
+                ServerActivity::Busy => self.await_owed_message().await,
+            };
+            match connection_event {
+                Some(connection_event) => self.handle_event(connection_event),
+                None if !awaits_interim && self.transcript.judge.assume_quiescent() => return,
+                None if awaits_interim && !self.expects_failures => {
+                    self.transcript.add_anomaly(SuspectedViolation::Protocol(
+                        "a CHANGE_NOTIFY gets no interim response".to_owned(),
+                    ))
+                }
+                None => self.transcript.add_anomaly(SuspectedViolation::Silence),
             }
         }
     }
 
     /// Waits for a message that the likely states demand. Other states may demand none, and end the wait early.
-    async fn await_owed_message(&mut self) -> Option<Incident> {
-        let limits = self.target.limits;
-        let begun = Instant::now();
-        let soon = self.next_incident_before(begun + limits.grace * 10).await;
-        if soon.is_some() || self.transcript.judge.rest() {
+    async fn await_owed_message(&mut self) -> Option<ConnectionEvent> {
+        let limits = self.target.timeouts;
+        let started_at = Instant::now();
+        let soon = self.next_event_before(started_at + limits.grace * 10).await;
+        if soon.is_some() || self.transcript.judge.assume_quiescent() {
             return soon;
         }
-        let later = self.next_incident_before(begun + limits.response / 10).await;
-        if later.is_some() || self.transcript.review(QUICK_REVIEW).is_ok() {
+        let later = self.next_event_before(started_at + limits.response / 10).await;
+        if later.is_some() || self.transcript.review(QUICK_REVIEW_STATES).is_ok() {
             return later;
         }
-        self.next_incident_before(begun + limits.response).await
+        self.next_event_before(started_at + limits.response).await
     }
 
     /// Decides whether an anomaly is a violation. It may be none: the judge has followed only likely states, messages
     /// may be under way, and connections may have failed.
     async fn examine_anomaly(&mut self) {
-        let limits = self.target.limits;
+        let limits = self.target.timeouts;
         let mut review = self.review_when_quiet(limits.grace * 4).await;
         if review.is_err() && self.expects_failures {
             self.find_failed_connections().await;
@@ -298,48 +312,51 @@ impl Player<'_> {
         }
         if review.is_err() && self.expects_failures {
             // A node may answer an ECHO although it cannot serve. Only a notification can be missing after this.
-            let waiting: BTreeSet<ClientId> =
+            let waiting: BTreeSet<HistoryClientId> =
                 self.clients.requests.values().map(|(client, _)| *client).collect();
-            waiting.into_iter().for_each(|client| self.fail(client));
+            waiting.into_iter().for_each(|client| self.fail_connection(client));
             review = self.review_when_quiet(limits.grace).await;
         }
-        let patience = if self.expects_failures { limits.history / 3 } else { limits.response };
+        let quiet_time = if self.expects_failures { limits.history / 3 } else { limits.response };
 
-        if review == Err(Rejection::Impossible) {
-            review = self.review_when_quiet(patience).await;
+        if review == Err(JudgeRejection::Impossible) {
+            review = self.review_when_quiet(quiet_time).await;
         }
-        if review == Err(Rejection::TooManyStates) {
-            review = self.transcript.review(THOROUGH_REVIEW);
+        if review == Err(JudgeRejection::TooManyStates) {
+            review = self.transcript.review(THOROUGH_REVIEW_STATES);
         }
-        if review == Err(Rejection::TooManyStates) {
-            self.doubt = Some(Doubt::TooManyStates);
+        if review == Err(JudgeRejection::TooManyStates) {
+            self.undecided_reason = Some(UndecidedReason::TooManyStates);
         }
     }
 
-    async fn review_when_quiet(&mut self, quiet_time: Duration) -> Result<(), Rejection> {
-        while let Some(incident) = self.next_incident_before(Instant::now() + quiet_time).await {
-            self.take(incident);
+    async fn review_when_quiet(&mut self, quiet_time: Duration) -> Result<(), JudgeRejection> {
+        while let Some(connection_event) = self.next_event_before(Instant::now() + quiet_time).await
+        {
+            self.handle_event(connection_event);
         }
-        self.transcript.review(QUICK_REVIEW)
+        self.transcript.review(QUICK_REVIEW_STATES)
     }
 
-    async fn next_incident_before(&mut self, end: Instant) -> Option<Incident> {
-        timeout(end.saturating_duration_since(Instant::now()), self.connections.next_incident())
+    async fn next_event_before(&mut self, end: Instant) -> Option<ConnectionEvent> {
+        timeout(end.saturating_duration_since(Instant::now()), self.connections.next_event())
             .await
             .ok()
     }
 
-    fn take(&mut self, incident: Incident) {
-        match incident {
-            Incident::Event(Event::Received(
+    fn handle_event(&mut self, connection_event: ConnectionEvent) {
+        match connection_event {
+            ConnectionEvent::Event(HistoryEvent::Received(
                 client,
-                Message::Response(_, Reply::Status(status)),
+                ServerMessage::Response(_, ModelResponse::Status(status)),
             )) if self.expects_failures && is_failure(status) => {
-                self.fail(client);
+                self.fail_connection(client);
             }
-            Incident::Event(event) => {
+            ConnectionEvent::Event(event) => {
                 let client_that_left = match &event {
-                    Event::Received(client, _) if !self.clients.connected.contains(client) => {
+                    HistoryEvent::Received(client, _)
+                        if !self.clients.connected.contains(client) =>
+                    {
                         Some(*client)
                     }
                     _ => None,
@@ -349,47 +366,51 @@ impl Player<'_> {
                     self.connections.close(client);
                 }
             }
-            Incident::Closed(client) if self.expects_failures => self.fail(client),
+            ConnectionEvent::Closed(client) if self.expects_failures => {
+                self.fail_connection(client)
+            }
             // The connection of a session that ends is closed at the first response without a valid signature.
-            Incident::Closed(client) if !self.clients.connected.contains(&client) => {
+            ConnectionEvent::Closed(client) if !self.clients.connected.contains(&client) => {
                 self.connections.close(client);
-                self.record(Event::Disconnected(client));
+                self.record(HistoryEvent::Disconnected(client));
             }
-            Incident::Closed(client) => {
+            ConnectionEvent::Closed(client) => {
                 self.connections.close(client);
-                self.clients.observe(&Event::Disconnected(client));
+                self.clients.observe(&HistoryEvent::Disconnected(client));
                 let what = format!("the server has closed the connection of {client}");
-                self.transcript.add_anomaly(Anomaly::Protocol(what));
+                self.transcript.add_anomaly(SuspectedViolation::Protocol(what));
             }
-            Incident::BadMessage(what) => {
-                self.transcript.add_anomaly(Anomaly::Protocol(what));
+            ConnectionEvent::BadMessage(what) => {
+                self.transcript.add_anomaly(SuspectedViolation::Protocol(what));
             }
         }
     }
 
     /// Gives up a client's connection, because it has failed or may have.
-    fn fail(&mut self, client: ClientId) {
+    fn fail_connection(&mut self, client: HistoryClientId) {
         self.connections.close(client);
         self.transcript.suspect_failure(client);
-        self.record(Event::Disconnected(client));
-        self.failed.insert(client);
+        self.record(HistoryEvent::Disconnected(client));
+        self.failed_clients.insert(client);
         self.failures += 1;
     }
 
     /// Sends an ECHO on each connection, and gives up those on which it is not answered.
     async fn find_failed_connections(&mut self) {
         for client in self.clients.connected.clone() {
-            self.act(client, &Command::Echo, Pace::Overlap).await;
+            self.execute(client, &ClientCommand::Echo, StepPacing::Overlap).await;
         }
-        let end = Instant::now() + self.target.limits.response;
-        let silent = |clients: &Clients| {
+        let end = Instant::now() + self.target.timeouts.response;
+        let find_unresponsive = |clients: &ClientTracker| {
             let mut requests = clients.requests.values();
-            requests.find(|(_, operation)| *operation == Operation::Echo).map(|(client, _)| *client)
+            requests
+                .find(|(_, operation)| *operation == ClientOperation::Echo)
+                .map(|(client, _)| *client)
         };
-        while let Some(client) = silent(&self.clients) {
-            match self.next_incident_before(end).await {
-                Some(incident) => self.take(incident),
-                None => self.fail(client),
+        while let Some(client) = find_unresponsive(&self.clients) {
+            match self.next_event_before(end).await {
+                Some(connection_event) => self.handle_event(connection_event),
+                None => self.fail_connection(client),
             }
         }
     }
@@ -397,16 +418,21 @@ impl Player<'_> {
     /// Brings the clients whose connections have failed to the next node, and reclaims their opens.
     async fn recover(&mut self) {
         while !self.is_decided()
-            && let Some(client) = self.failed.pop_first()
+            && let Some(client) = self.failed_clients.pop_first()
         {
-            let Home { node, share } = self.homes[&client];
-            let log_on = Command::LogOn {
+            let LogonTarget { node, share } = self.last_logons[&client];
+            let log_on = ClientCommand::LogOn {
                 node: node.wrapping_add(1) % self.target.nodes.len() as u8,
                 share,
             };
-            self.step(&Step::Act(client, log_on, Pace::Settle)).await;
+            self.step(&HistoryStep::Act(client, log_on, StepPacing::Settle)).await;
             for handle in self.clients.handles.keys().copied().collect::<Vec<_>>() {
-                self.step(&Step::Act(client, Command::Reclaim(handle), Pace::Settle)).await;
+                self.step(&HistoryStep::Act(
+                    client,
+                    ClientCommand::Reclaim(handle),
+                    StepPacing::Settle,
+                ))
+                .await;
             }
         }
     }

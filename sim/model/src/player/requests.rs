@@ -29,13 +29,13 @@ use holdfast_proto::types::{
     AccessMask, CompletionFilter, CreateOptions, FileId, FileTime, Guid, LeaseState, OplockLevel,
 };
 
-use super::target::Target;
-use crate::history::Clients;
+use super::target::TargetServer;
+use crate::history::ClientTracker;
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseId, LeaseNumber,
-    OpenRequest, Operation, Range,
+    BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
+    LeaseNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
 };
-use crate::path::Path;
+use crate::path::ModelPath;
 
 /// Bytes that a response may have. They hold any listing of a history.
 pub(super) const OUTPUT_MAX: u32 = 16 << 10;
@@ -61,35 +61,35 @@ pub(super) enum GuidKind {
 /// An open as the server knows it.
 #[derive(Clone, Copy)]
 pub(super) struct WireHandle {
-    pub client: ClientId,
+    pub client: HistoryClientId,
     pub file_id: FileId,
     /// The level of the oplock, which its break notification does not name.
     pub oplock: LeaseState,
 }
 
 /// Translates between one history and the wire.
-pub(super) struct Codec {
+pub(super) struct WireCodec {
     /// The path of the history's directory in the share.
     directory: String,
     /// The GUIDs of a history differ from this one in their last four bytes.
     base_guid: Guid,
     handle_timeout: Duration,
     pub block_size: u64,
-    pub handles: BTreeMap<HandleId, WireHandle>,
+    pub handles: BTreeMap<HistoryHandleId, WireHandle>,
 }
 
-impl Codec {
-    pub fn new(target: &Target, directory: &str, block_size: u32) -> Codec {
-        Codec {
+impl WireCodec {
+    pub fn new(target: &TargetServer, directory: &str, block_size: u32) -> WireCodec {
+        WireCodec {
             directory: directory.to_owned(),
             base_guid: target.new_guid(),
-            handle_timeout: target.limits.handle_timeout(),
+            handle_timeout: target.timeouts.handle_timeout(),
             block_size: block_size.into(),
             handles: BTreeMap::new(),
         }
     }
 
-    pub fn guid(&self, kind: GuidKind, client: ClientId, number: u16) -> Guid {
+    pub fn guid(&self, kind: GuidKind, client: HistoryClientId, number: u16) -> Guid {
         let mut guid = self.base_guid;
         let [low, high] = number.to_le_bytes();
         guid.0[12..].copy_from_slice(&[kind as u8, client.0, low, high]);
@@ -97,7 +97,7 @@ impl Codec {
     }
 
     /// The number of a client's lease key. None for any other GUID.
-    pub fn lease_number(&self, client: ClientId, key: Guid) -> Option<LeaseNumber> {
+    pub fn lease_number(&self, client: HistoryClientId, key: Guid) -> Option<LeaseNumber> {
         let number = u16::from_le_bytes([key.0[14], key.0[15]]);
         (key == self.guid(GuidKind::Lease, client, number)).then_some(LeaseNumber(number))
     }
@@ -105,21 +105,24 @@ impl Codec {
     /// The requests of an operation, which go into one compound. A logon has none.
     pub fn requests(
         &self,
-        client: ClientId,
-        operation: &Operation,
-        clients: &Clients,
+        client: HistoryClientId,
+        operation: &ClientOperation,
+        clients: &ClientTracker,
     ) -> Vec<Request> {
         let request = match operation {
-            Operation::LogOn { .. } => return Vec::new(),
-            Operation::LogOff => LogoffRequest.into(),
-            Operation::DisconnectTree => TreeDisconnectRequest.into(),
-            Operation::Echo => EchoRequest.into(),
-            Operation::Open(handle, open) | Operation::Replay(handle, open) => {
+            ClientOperation::LogOn { .. } => return Vec::new(),
+            ClientOperation::LogOff => LogoffRequest.into(),
+            ClientOperation::DisconnectTree => TreeDisconnectRequest.into(),
+            ClientOperation::Echo => EchoRequest.into(),
+            ClientOperation::Open(handle, open) | ClientOperation::Replay(handle, open) => {
                 self.create(client, *handle, open).into()
             }
-            Operation::Reconnect(handle, path) => self.reconnect(*handle, path, clients).into(),
-            Operation::Stat(handle, path) => {
-                let open = OpenRequest::plain(path.clone(), FileKind::File, AccessMask::NONE);
+            ClientOperation::Reconnect(handle, path) => {
+                self.reconnect(*handle, path, clients).into()
+            }
+            ClientOperation::Stat(handle, path) => {
+                let open =
+                    OpenParameters::plain(path.clone(), ModelFileKind::File, AccessMask::NONE);
                 let create_options = CreateOptions::NONE;
                 return vec![
                     CreateRequest { create_options, ..self.create(client, *handle, &open) }.into(),
@@ -127,31 +130,36 @@ impl Codec {
                     self.on_handle(FileId::ANY, &HandleOperation::Close),
                 ];
             }
-            Operation::Acknowledge(LeaseId::Key(_, key), lease_state) => {
+            ClientOperation::Acknowledge(ModelLeaseId::Key(_, key), lease_state) => {
                 let lease_key = self.guid(GuidKind::Lease, client, key.0);
                 let lease_state = *lease_state;
                 OplockBreakAcknowledgment::Lease(LeaseBreak { flags: 0, lease_key, lease_state })
                     .into()
             }
-            Operation::Acknowledge(LeaseId::Oplock(handle), state) => {
+            ClientOperation::Acknowledge(ModelLeaseId::Oplock(handle), state) => {
                 let file_id = self.handles[handle].file_id;
                 let oplock_level = oplock_level(*state);
                 OplockBreakAcknowledgment::Oplock(OplockBreak { oplock_level, file_id }).into()
             }
-            Operation::OnHandle(handle, operation) => {
+            ClientOperation::OnHandle(handle, operation) => {
                 self.on_handle(self.handles[handle].file_id, operation)
             }
         };
         vec![request]
     }
 
-    fn name(&self, path: &Path) -> String {
+    fn name(&self, path: &ModelPath) -> String {
         let names = path.names.iter().map(|name| format!("\\{name}"));
         let stream = path.stream.map(|stream| format!(":{stream}"));
         self.directory.clone() + &names.chain(stream).collect::<String>()
     }
 
-    pub fn create(&self, client: ClientId, handle: HandleId, open: &OpenRequest) -> CreateRequest {
+    pub fn create(
+        &self,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        open: &OpenParameters,
+    ) -> CreateRequest {
         let mut request = CreateRequest {
             name: self.name(&open.path),
             desired_access: open.access
@@ -160,8 +168,8 @@ impl Codec {
             share_access: open.share,
             create_disposition: open.disposition,
             create_options: match open.kind {
-                FileKind::File => CreateOptions::NON_DIRECTORY_FILE,
-                FileKind::Directory => CreateOptions::DIRECTORY_FILE,
+                ModelFileKind::File => CreateOptions::NON_DIRECTORY_FILE,
+                ModelFileKind::Directory => CreateOptions::DIRECTORY_FILE,
             },
             ..CreateRequest::default()
         };
@@ -169,9 +177,9 @@ impl Codec {
             request.create_options |= CreateOptions::DELETE_ON_CLOSE;
         }
         match open.caching {
-            Caching::None => {}
-            Caching::Oplock(state) => request.requested_oplock_level = oplock_level(state),
-            Caching::Lease { key, state, parent } => {
+            CachingRequest::None => {}
+            CachingRequest::Oplock(state) => request.requested_oplock_level = oplock_level(state),
+            CachingRequest::Lease { key, state, parent } => {
                 let guid = |key: LeaseNumber| self.guid(GuidKind::Lease, client, key.0);
                 request.requested_oplock_level = OplockLevel::LEASE;
                 request.contexts.lease = Some(LeaseContext {
@@ -185,7 +193,7 @@ impl Codec {
                 });
             }
         }
-        if open.durability != Durability::Volatile {
+        if open.durability != ModelDurability::Volatile {
             request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
                 timeout: self.handle_timeout.as_millis() as u32,
                 flags: durable_flags(open.durability),
@@ -195,11 +203,16 @@ impl Codec {
         request
     }
 
-    fn reconnect(&self, id: HandleId, path: &Path, clients: &Clients) -> CreateRequest {
+    fn reconnect(
+        &self,
+        id: HistoryHandleId,
+        path: &ModelPath,
+        clients: &ClientTracker,
+    ) -> CreateRequest {
         let handle = &clients.handles[&id];
-        let open = OpenRequest {
+        let open = OpenParameters {
             path: path.clone(),
-            durability: Durability::Volatile,
+            durability: ModelDurability::Volatile,
             ..handle.request.clone()
         };
         let mut request = self.create(handle.client, id, &open);
@@ -216,7 +229,7 @@ impl Codec {
     }
 
     /// Offset and length in bytes.
-    fn bytes(&self, range: Range) -> (u64, u64) {
+    fn bytes(&self, range: BlockRange) -> (u64, u64) {
         (u64::from(range.offset) * self.block_size, u64::from(range.length) * self.block_size)
     }
 
@@ -273,17 +286,17 @@ impl Codec {
         }
     }
 
-    fn new_name(&self, path: &Path, replace_if_exists: bool) -> FileRenameInformation {
+    fn new_name(&self, path: &ModelPath, replace_if_exists: bool) -> FileRenameInformation {
         FileRenameInformation { replace_if_exists, root_directory: 0, name: self.name(path) }
     }
 
-    fn lock(&self, file_id: FileId, range: Range, flags: LockFlags) -> Request {
+    fn lock(&self, file_id: FileId, range: BlockRange, flags: LockFlags) -> Request {
         let (offset, length) = self.bytes(range);
         let locks = vec![LockElement { offset, length, flags }];
         LockRequest { file_id, locks, ..LockRequest::default() }.into()
     }
 
-    fn zero(&self, file_id: FileId, range: Range) -> Request {
+    fn zero(&self, file_id: FileId, range: BlockRange) -> Request {
         let (offset, length) = self.bytes(range);
         let input = SetZeroData { offset, beyond_final_zero: offset + length }.to_bytes();
         let ctl_code = CtlCode::SET_ZERO_DATA;
@@ -303,10 +316,10 @@ fn oplock_level(state: LeaseState) -> OplockLevel {
     level.map_or(OplockLevel::NONE, |(level, _)| *level)
 }
 
-fn durable_flags(durability: Durability) -> DurableHandleFlags {
+fn durable_flags(durability: ModelDurability) -> DurableHandleFlags {
     match durability {
-        Durability::Persistent => DurableHandleFlags::PERSISTENT,
-        Durability::Volatile | Durability::Durable => DurableHandleFlags::NONE,
+        ModelDurability::Persistent => DurableHandleFlags::PERSISTENT,
+        ModelDurability::Volatile | ModelDurability::Durable => DurableHandleFlags::NONE,
     }
 }
 

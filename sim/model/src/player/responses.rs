@@ -1,6 +1,6 @@
 //! SMB responses and break notifications as the model's messages.
 
-use holdfast_client::Answer;
+use holdfast_client::RawResponse;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, decode_listing};
@@ -12,12 +12,16 @@ use holdfast_proto::msg::{CreateResponse, OplockBreakResponse, Response};
 use holdfast_proto::types::{FileAttributes, LeaseState, OplockLevel};
 use holdfast_proto::wire::{DecodeError, Reader};
 
-use super::requests::{Codec, FIRST_TOUCH, OPLOCK_LEVELS, TICKS_PER_TOUCH, WireHandle};
-use crate::event::{Break, CacheGrant, Entry, FileInfo, Grant, NameChange, Reply, Value};
-use crate::operation::{
-    ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseId, Operation,
+use super::requests::{FIRST_TOUCH, OPLOCK_LEVELS, TICKS_PER_TOUCH, WireCodec, WireHandle};
+use crate::event::{
+    BreakNotification, CacheGrant, CreateGrant, ListingEntry, ModelFileInfo, ModelResponse,
+    ModelValue, NameChange,
 };
-use crate::path::{Name, Path, parse_name};
+use crate::operation::{
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelFileKind, ModelLeaseId,
+};
+use crate::path::{ModelPath, NameLetter, parse_name};
 
 /// A message that is wrong in whatever state the server is.
 #[derive(Debug, thiserror::Error)]
@@ -38,57 +42,65 @@ pub(super) enum BadMessage {
     CompoundLeftOpen(NtStatus),
 }
 
-pub(super) fn decode(answer: &Answer) -> Result<Response, BadMessage> {
-    Ok(Response::decode(&answer.header, &answer.message)?)
+pub(super) fn decode(message: &RawResponse) -> Result<Response, BadMessage> {
+    Ok(Response::decode(&message.header, &message.message)?)
 }
 
-impl Codec {
+impl WireCodec {
     /// The reply to an operation, from the final responses to its requests.
-    pub fn reply(
+    pub fn decode_response(
         &mut self,
-        client: ClientId,
-        operation: &Operation,
-        answers: &[Answer],
-    ) -> Result<Reply, BadMessage> {
-        if let [create, query, close] = answers
+        client: HistoryClientId,
+        operation: &ClientOperation,
+        responses: &[RawResponse],
+    ) -> Result<ModelResponse, BadMessage> {
+        if let [create, query, close] = responses
             && create.header.status == NtStatus::SUCCESS
         {
             return match close.header.status {
-                NtStatus::SUCCESS => self.reply(client, operation, std::slice::from_ref(query)),
+                NtStatus::SUCCESS => {
+                    self.decode_response(client, operation, std::slice::from_ref(query))
+                }
                 status => Err(BadMessage::CompoundLeftOpen(status)),
             };
         }
-        let status = answers[0].header.status;
+        let status = responses[0].header.status;
         if status != NtStatus::SUCCESS {
-            return Ok(Reply::Status(status));
+            return Ok(ModelResponse::Status(status));
         }
-        Ok(match (decode(&answers[0])?, operation) {
+        Ok(match (decode(&responses[0])?, operation) {
             (Response::Create(create), _) => {
                 let handle = operation.handle().expect("a CREATE has a handle");
-                Reply::Opened(self.grant(client, handle, &create)?)
+                ModelResponse::Opened(self.grant(client, handle, &create)?)
             }
-            (Response::Read(read), _) => Reply::Data(self.blocks(&read.data)?),
-            (Response::Write(write), Operation::OnHandle(_, HandleOperation::Write(range, _)))
-                if u64::from(write.count) != u64::from(range.length) * self.block_size =>
-            {
+            (Response::Read(read), _) => ModelResponse::Data(self.blocks(&read.data)?),
+            (
+                Response::Write(write),
+                ClientOperation::OnHandle(_, HandleOperation::Write(range, _)),
+            ) if u64::from(write.count) != u64::from(range.length) * self.block_size => {
                 return Err(BadMessage::ShortWrite(write.count));
             }
-            (Response::QueryInfo(info), Operation::OnHandle(_, HandleOperation::ListStreams)) => {
-                self.streams(&info.output)?
-            }
+            (
+                Response::QueryInfo(info),
+                ClientOperation::OnHandle(_, HandleOperation::ListStreams),
+            ) => self.streams(&info.output)?,
             (Response::QueryInfo(info), _) => self.file_info(&info.output)?,
             (Response::QueryDirectory(listing), _) => self.listing(&listing.output)?,
             (Response::ChangeNotify(notify), _) => changes(&notify.output)?,
-            _ => Reply::SUCCESS,
+            _ => ModelResponse::SUCCESS,
         })
     }
 
-    pub fn notification(&mut self, client: ClientId, answer: &Answer) -> Result<Break, BadMessage> {
-        match decode(answer)? {
+    pub fn decode_notification(
+        &mut self,
+        client: HistoryClientId,
+        message: &RawResponse,
+    ) -> Result<BreakNotification, BadMessage> {
+        match decode(message)? {
             Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification)) => {
                 let key = self.lease_number(client, notification.lease_key);
-                Ok(Break {
-                    lease: LeaseId::Key(client, key.ok_or(BadMessage::UnknownLease)?),
+                Ok(BreakNotification {
+                    lease: ModelLeaseId::Key(client, key.ok_or(BadMessage::UnknownLease)?),
                     from: notification.current_lease_state,
                     to: notification.new_lease_state,
                     epoch: notification.new_epoch,
@@ -108,7 +120,13 @@ impl Codec {
                     .ok_or(BadMessage::UnknownLease)?;
                 let from = std::mem::replace(&mut handle.oplock, to);
                 let needs_acknowledgement = from.contains(LeaseState::WRITE);
-                Ok(Break { lease: LeaseId::Oplock(*id), from, to, epoch: 0, needs_acknowledgement })
+                Ok(BreakNotification {
+                    lease: ModelLeaseId::Oplock(*id),
+                    from,
+                    to,
+                    epoch: 0,
+                    needs_acknowledgement,
+                })
             }
             _ => Err(BadMessage::UnknownLease),
         }
@@ -116,45 +134,45 @@ impl Codec {
 
     fn grant(
         &mut self,
-        client: ClientId,
-        handle: HandleId,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
         create: &CreateResponse,
-    ) -> Result<Grant, BadMessage> {
+    ) -> Result<CreateGrant, BadMessage> {
         let caching = match create.contexts.lease {
             Some(lease) => CacheGrant {
                 state: lease.lease_state,
-                epoch: Value::Is(lease.v2.map_or(0, |v2| v2.epoch)),
-                is_breaking: Value::Is(lease.flags.contains(LeaseFlags::BREAK_IN_PROGRESS)),
+                epoch: ModelValue::Is(lease.v2.map_or(0, |v2| v2.epoch)),
+                is_breaking: ModelValue::Is(lease.flags.contains(LeaseFlags::BREAK_IN_PROGRESS)),
             },
             None => CacheGrant { state: oplock_state(create.oplock_level)?, ..CacheGrant::NONE },
         };
         let durability = match create.contexts.durable_v2 {
             Some(durable) if durable.flags.contains(DurableHandleFlags::PERSISTENT) => {
-                Durability::Persistent
+                ModelDurability::Persistent
             }
-            Some(_) => Durability::Durable,
-            None => Durability::Volatile,
+            Some(_) => ModelDurability::Durable,
+            None => ModelDurability::Volatile,
         };
         self.handles
             .insert(handle, WireHandle { client, file_id: create.file_id, oplock: caching.state });
-        Ok(Grant {
-            action: Value::Is(create.create_action),
+        Ok(CreateGrant {
+            action: ModelValue::Is(create.create_action),
             size: self.size(create.end_of_file),
             caching,
-            durability: Value::Is(durability),
+            durability: ModelValue::Is(durability),
         })
     }
 
-    /// A size in blocks. A size in between becomes [`Value::Any`], which matches no size that the model demands.
-    fn size(&self, bytes: u64) -> Value<usize> {
+    /// A size in blocks. A size in between becomes [`ModelValue::Any`], which matches no size that the model demands.
+    fn size(&self, bytes: u64) -> ModelValue<usize> {
         match bytes.is_multiple_of(self.block_size) {
-            true => Value::Is((bytes / self.block_size) as usize),
-            false => Value::Any,
+            true => ModelValue::Is((bytes / self.block_size) as usize),
+            false => ModelValue::Any,
         }
     }
 
     fn blocks(&self, data: &[u8]) -> Result<Vec<u8>, BadMessage> {
-        if self.size(data.len() as u64) == Value::Any {
+        if self.size(data.len() as u64) == ModelValue::Any {
             return Err(BadMessage::PartialBlock(data.len() as u64));
         }
         let value = |block: &[u8]| match block.iter().all(|byte| *byte == block[0]) {
@@ -164,44 +182,48 @@ impl Codec {
         data.chunks(self.block_size as usize).map(value).collect()
     }
 
-    fn file_info(&self, output: &[u8]) -> Result<Reply, BadMessage> {
+    fn file_info(&self, output: &[u8]) -> Result<ModelResponse, BadMessage> {
         let all = FileAllInformation::decode(&mut Reader::new(output))?;
         let touch = all.basic.creation_time.0.checked_sub(FIRST_TOUCH);
         let touch = touch.and_then(|ticks| u8::try_from(ticks / TICKS_PER_TOUCH).ok());
-        Ok(Reply::Info(FileInfo {
+        Ok(ModelResponse::Info(ModelFileInfo {
             size: self.size(all.standard.end_of_file),
-            links: Value::Is(all.standard.number_of_links),
-            delete_pending: Value::Is(all.standard.delete_pending),
-            creation_time: touch.map_or(Value::Any, Value::Is),
+            links: ModelValue::Is(all.standard.number_of_links),
+            delete_pending: ModelValue::Is(all.standard.delete_pending),
+            creation_time: touch.map_or(ModelValue::Any, ModelValue::Is),
         }))
     }
 
-    fn streams(&self, output: &[u8]) -> Result<Reply, BadMessage> {
+    fn streams(&self, output: &[u8]) -> Result<ModelResponse, BadMessage> {
         let mut entries = Vec::new();
         for stream in FileStreamInformation::decode(&mut Reader::new(output))?.0 {
             let name =
                 stream.name.trim_start_matches(':').trim_end_matches("$DATA").trim_end_matches(':');
             if !name.is_empty() {
-                let kind = FileKind::File;
-                entries.push(Entry { name: known_name(name)?, kind, size: self.size(stream.size) });
+                let kind = ModelFileKind::File;
+                entries.push(ListingEntry {
+                    name: known_name(name)?,
+                    kind,
+                    size: self.size(stream.size),
+                });
             }
         }
         entries.sort();
-        Ok(Reply::Entries(entries))
+        Ok(ModelResponse::Entries(entries))
     }
 
-    fn listing(&self, output: &[u8]) -> Result<Reply, BadMessage> {
+    fn listing(&self, output: &[u8]) -> Result<ModelResponse, BadMessage> {
         let mut entries = Vec::new();
         for entry in directory_entries(output)? {
             let kind = kind(entry.attributes);
-            entries.push(Entry {
+            entries.push(ListingEntry {
                 name: known_name(&entry.name)?,
                 kind,
                 size: self.size(entry.end_of_file),
             });
         }
         entries.sort();
-        Ok(Reply::Entries(entries))
+        Ok(ModelResponse::Entries(entries))
     }
 }
 
@@ -212,15 +234,15 @@ pub(super) fn directory_entries(output: &[u8]) -> Result<Vec<DirectoryEntry>, De
     Ok(entries)
 }
 
-pub(super) fn kind(attributes: FileAttributes) -> FileKind {
+pub(super) fn kind(attributes: FileAttributes) -> ModelFileKind {
     if attributes.contains(FileAttributes::DIRECTORY) {
-        FileKind::Directory
+        ModelFileKind::Directory
     } else {
-        FileKind::File
+        ModelFileKind::File
     }
 }
 
-fn known_name(name: &str) -> Result<Name, BadMessage> {
+fn known_name(name: &str) -> Result<NameLetter, BadMessage> {
     parse_name(name).map_err(|_| BadMessage::UnknownName(name.to_owned()))
 }
 
@@ -229,19 +251,19 @@ fn oplock_state(level: OplockLevel) -> Result<LeaseState, BadMessage> {
     state.map(|(_, state)| *state).ok_or(BadMessage::UnknownLease)
 }
 
-fn changes(output: &[u8]) -> Result<Reply, BadMessage> {
+fn changes(output: &[u8]) -> Result<ModelResponse, BadMessage> {
     // [MS-SMB2] 3.2.5.16: clients treat an empty list like NOTIFY_ENUM_DIR.
     if output.is_empty() {
-        return Ok(Reply::Status(NtStatus::NOTIFY_ENUM_DIR));
+        return Ok(ModelResponse::Status(NtStatus::NOTIFY_ENUM_DIR));
     }
     let mut changes = Vec::new();
     for change in decode_changes(output)? {
         let names = change.name.split('\\').map(known_name).collect::<Result<_, _>>()?;
-        let path = Path { names, stream: None }.folded();
+        let path = ModelPath { names, stream: None }.folded();
         changes.push(match change.action {
             FileAction::REMOVED | FileAction::RENAMED_OLD_NAME => NameChange::Removed(path),
             _ => NameChange::Added(path),
         });
     }
-    Ok(Reply::Changes(Value::Is(changes)))
+    Ok(ModelResponse::Changes(ModelValue::Is(changes)))
 }

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_client::connection::{Connection, Watcher};
-use holdfast_client::{Answer, Exchange, LoggedOn, Logon, LogonError, Offer, Random};
+use holdfast_client::connection::{ClientConnection, ConnectionMonitor};
+use holdfast_client::{
+    ClientOffer, LogonAttempt, LogonError, RandomSource, RawResponse, ShareSession, SmbConnection,
+};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::Cipher;
 use holdfast_proto::msg::Envelope;
@@ -15,26 +17,26 @@ use tokio::time::timeout;
 
 /// A server, and how long its clients wait.
 #[derive(Clone)]
-pub struct Target {
+pub struct TargetServer {
     pub nodes: Vec<SocketAddr>,
     /// Shares of the same directory.
-    pub shares: Vec<Share>,
+    pub shares: Vec<TargetShare>,
     pub user: String,
     pub domain: String,
     pub password: String,
     /// The source of keys and GUIDs.
     pub fill_random: fn(&mut [u8]),
-    pub limits: Limits,
+    pub timeouts: PlayerTimeouts,
 }
 
 #[derive(Clone, Debug)]
-pub struct Share {
+pub struct TargetShare {
     pub name: String,
     pub continuously_available: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct PlayerTimeouts {
     /// The wait for a message that the server may send, but need not.
     pub grace: Duration,
     /// The wait for a message that the server must send. If nodes may fail, the client then tries another one.
@@ -43,7 +45,7 @@ pub struct Limits {
     pub history: Duration,
 }
 
-impl Limits {
+impl PlayerTimeouts {
     /// The time for which a server is asked to keep a disconnected open.
     pub fn handle_timeout(&self) -> Duration {
         self.history + self.response
@@ -56,7 +58,7 @@ pub enum ConnectError {
     #[error("cannot connect to {0}: {1}")]
     Socket(SocketAddr, std::io::Error),
     #[error("{0} does not answer the logon, or does not speak SMB 3")]
-    NoAnswer(SocketAddr),
+    NoResponse(SocketAddr),
     #[error("{0} refuses the logon: {1}")]
     Refused(SocketAddr, NtStatus),
     #[error("{0} does not know the user, and offers only a guest session")]
@@ -64,12 +66,12 @@ pub enum ConnectError {
 }
 
 /// A connection with a session and a tree connect. It is closed when it is dropped.
-pub(super) struct Link {
-    pub connection: Connection,
-    pub logged_on: LoggedOn,
+pub(super) struct LoggedOnConnection {
+    pub connection: ClientConnection,
+    pub logged_on: ShareSession,
 }
 
-impl Link {
+impl LoggedOnConnection {
     pub fn envelope(&self) -> Envelope {
         Envelope {
             session: self.logged_on.session,
@@ -79,14 +81,14 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for LoggedOnConnection {
     fn drop(&mut self) {
         self.connection.close();
     }
 }
 
 /// The client, node and share of one logon.
-pub(super) struct Login<'a> {
+pub(super) struct LogonParameters<'a> {
     pub node: usize,
     pub share: usize,
     pub client_guid: ClientGuid,
@@ -94,9 +96,9 @@ pub(super) struct Login<'a> {
     pub session: &'a mut SessionId,
 }
 
-struct Keys(fn(&mut [u8]));
+struct KeyRandom(fn(&mut [u8]));
 
-impl Random for Keys {
+impl RandomSource for KeyRandom {
     fn fill(&mut self, bytes: &mut [u8]) {
         self.0(bytes);
     }
@@ -108,60 +110,62 @@ impl Random for Keys {
     }
 }
 
-impl Target {
+impl TargetServer {
     pub(super) fn new_guid(&self) -> Guid {
         let mut guid = Guid::ZERO;
         (self.fill_random)(&mut guid.0);
         guid
     }
 
-    pub(super) fn share(&self, index: usize) -> &Share {
+    pub(super) fn share(&self, index: usize) -> &TargetShare {
         &self.shares[index % self.shares.len()]
     }
 
     pub(super) async fn log_on(
         &self,
-        login: Login<'_>,
-        watcher: Arc<dyn Watcher>,
-        observer: impl Fn(Answer) + Send + Sync + 'static,
-    ) -> Result<Link, ConnectError> {
+        login: LogonParameters<'_>,
+        watcher: Arc<dyn ConnectionMonitor>,
+        observer: impl Fn(RawResponse) + Send + Sync + 'static,
+    ) -> Result<LoggedOnConnection, ConnectError> {
         let address = self.nodes[login.node % self.nodes.len()];
-        let limit = self.limits.response;
+        let response_timeout = self.timeouts.response;
         let connect = async {
-            let stream = timeout(limit, TcpStream::connect(address)).await??;
+            let stream = timeout(response_timeout, TcpStream::connect(address)).await??;
             stream.set_nodelay(true)?;
             Ok(stream)
         };
         let stream = connect.await.map_err(|error| ConnectError::Socket(address, error))?;
-        let connection = Connection::observed(stream, watcher, observer);
-        let logon = Logon {
+        let connection = ClientConnection::with_observer(stream, watcher, observer);
+        let logon = LogonAttempt {
             user: &self.user,
             password: &self.password,
             share: &self.share(login.share).name,
-            offer: Offer {
+            offer: ClientOffer {
                 server: &address.ip().to_string(),
                 domain: &self.domain,
                 ciphers: &[Cipher::Aes128Gcm, Cipher::Aes128Ccm],
-                is_to_cluster: false,
-                ..Offer::TO_CLUSTER
+                expects_cluster: false,
+                ..ClientOffer::FOR_CLUSTER
             },
             workstation: "MODEL",
             client_guid: login.client_guid,
-            previous: *login.session,
-            binds: SessionId(0),
-            gmac: false,
+            previous_session: *login.session,
+            bind_to_session: SessionId(0),
+            prefers_gmac: false,
             time: FileTime(0),
-            connect: limit,
-            limit,
+            negotiate_timeout: response_timeout,
+            response_timeout,
         };
-        match logon.run(&connection, &mut Keys(self.fill_random), login.session).await {
-            Ok(logged_on) => Ok(Link { connection, logged_on }),
+        match logon.run(&connection, &mut KeyRandom(self.fill_random), login.session).await {
+            Ok(logged_on) => Ok(LoggedOnConnection { connection, logged_on }),
             Err(error) => {
                 connection.close();
                 Err(match error {
                     LogonError::Refused(_, status) => ConnectError::Refused(address, status),
                     LogonError::Guest => ConnectError::Guest(address),
-                    LogonError::NoAnswer | LogonError::NoCipher => ConnectError::NoAnswer(address),
+                    LogonError::NoResponse | LogonError::NoCipher => {
+                        ConnectError::NoResponse(address)
+                    }
                 })
             }
         }

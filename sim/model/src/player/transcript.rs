@@ -3,41 +3,46 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::deviation::{Deviation, Tolerances};
-use crate::event::{Event, Message, RequestId};
-use crate::history::{History, Step};
-use crate::judge::{Judge, Rejection};
-use crate::operation::{ClientId, Operation};
+use crate::deviation::{Deviation, ModelTolerances};
+use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
+use crate::history::{History, HistoryStep};
+use crate::judge::{JudgeRejection, LinearizabilityJudge};
+use crate::operation::{ClientOperation, HistoryClientId};
 
 /// Messages of the model that a dialogue shows at most.
 const ALTERNATIVES_MAX: usize = 8;
 
 /// Something that no server may do.
 #[derive(Clone, Debug)]
-pub struct Violation {
+pub struct HistoryViolation {
     /// The steps that were played until then.
     pub history: History,
     /// The steps with the server's messages as comments, and the model's messages beside the wrong one.
     pub dialogue: String,
     /// What the judge has rejected. None if no state could explain it.
-    events: Option<Vec<Event>>,
+    events: Option<Vec<HistoryEvent>>,
 }
 
-impl Violation {
+impl HistoryViolation {
     /// A known deviation that explains the violation if it is added to `tolerances`.
-    pub fn known_deviation(&self, tolerances: &Tolerances) -> Option<Deviation> {
+    pub fn known_deviation(&self, tolerances: &ModelTolerances) -> Option<Deviation> {
         let events = self.events.as_ref()?;
         Deviation::ALL.iter().copied().find(|deviation| {
             let mut tolerances = tolerances.clone();
             tolerances.deviations.insert(*deviation)
-                && Judge::with_hindsight(tolerances, events, super::THOROUGH_REVIEW).is_ok()
+                && LinearizabilityJudge::search_exhaustively(
+                    tolerances,
+                    events,
+                    super::THOROUGH_REVIEW_STATES,
+                )
+                .is_ok()
         })
     }
 }
 
 /// What seems wrong.
 #[derive(Clone, Debug)]
-pub(super) enum Anomaly {
+pub(super) enum SuspectedViolation {
     /// The model is not likely to send the last message.
     UnexpectedMessage,
     /// The server seems to owe a message.
@@ -46,182 +51,211 @@ pub(super) enum Anomaly {
     Protocol(String),
 }
 
-enum Line {
-    Step(Step),
-    Event(Event),
+enum TranscriptLine {
+    Step(HistoryStep),
+    Event(HistoryEvent),
     /// The place of the anomaly.
-    Anomaly,
+    SuspectedViolation,
 }
 
-pub(super) struct Transcript {
-    tolerances: Tolerances,
-    lines: Vec<Line>,
+pub(super) struct HistoryTranscript {
+    tolerances: ModelTolerances,
+    lines: Vec<TranscriptLine>,
     /// The judge after all events, or after the last one before `anomaly`.
-    pub judge: Judge,
-    anomaly: Option<Anomaly>,
+    pub judge: LinearizabilityJudge,
+    anomaly: Option<SuspectedViolation>,
 }
 
-impl Transcript {
-    pub fn new(tolerances: &Tolerances) -> Transcript {
-        let judge = Judge::new(tolerances.clone());
-        Transcript { tolerances: tolerances.clone(), lines: Vec::new(), judge, anomaly: None }
+impl HistoryTranscript {
+    pub fn new(tolerances: &ModelTolerances) -> HistoryTranscript {
+        let judge = LinearizabilityJudge::new(tolerances.clone());
+        HistoryTranscript {
+            tolerances: tolerances.clone(),
+            lines: Vec::new(),
+            judge,
+            anomaly: None,
+        }
     }
 
-    pub fn anomaly(&self) -> Option<&Anomaly> {
+    pub fn anomaly(&self) -> Option<&SuspectedViolation> {
         self.anomaly.as_ref()
     }
 
-    pub fn add_step(&mut self, step: Step) {
-        self.lines.push(Line::Step(step));
+    pub fn add_step(&mut self, step: HistoryStep) {
+        self.lines.push(TranscriptLine::Step(step));
     }
 
-    pub fn add_event(&mut self, event: Event) {
+    pub fn add_event(&mut self, event: HistoryEvent) {
         let is_unexpected = self.anomaly.is_none() && !self.judge.observe(&event);
-        self.lines.push(Line::Event(event));
+        self.lines.push(TranscriptLine::Event(event));
         if is_unexpected {
-            self.add_anomaly(Anomaly::UnexpectedMessage);
+            self.add_anomaly(SuspectedViolation::UnexpectedMessage);
         }
     }
 
     /// Keeps the first anomaly, unless a later one is certainly a violation.
-    pub fn add_anomaly(&mut self, anomaly: Anomaly) {
+    pub fn add_anomaly(&mut self, anomaly: SuspectedViolation) {
         if let (None, _)
-        | (Some(Anomaly::UnexpectedMessage | Anomaly::Silence), Anomaly::Protocol(_)) =
-            (&self.anomaly, &anomaly)
+        | (
+            Some(SuspectedViolation::UnexpectedMessage | SuspectedViolation::Silence),
+            SuspectedViolation::Protocol(_),
+        ) = (&self.anomaly, &anomaly)
         {
-            self.lines.retain(|line| !matches!(line, Line::Anomaly));
-            self.lines.push(Line::Anomaly);
+            self.lines.retain(|line| !matches!(line, TranscriptLine::SuspectedViolation));
+            self.lines.push(TranscriptLine::SuspectedViolation);
             self.anomaly = Some(anomaly);
         }
     }
 
     /// Records that a client's connection may have failed. The server may have ended the session at any time after the
     /// last request that it has served on it.
-    pub fn suspect_failure(&mut self, client: ClientId) {
+    pub fn suspect_failure(&mut self, client: HistoryClientId) {
         let mut sent_at = BTreeMap::new();
         let mut alive_at = None;
         for (index, line) in self.lines.iter().enumerate() {
             match line {
                 // A logon has no entry: its session exists only when it is answered.
-                Line::Event(Event::Sent(_, _, Operation::LogOn { .. })) => {}
-                Line::Event(Event::Sent(_, id, _)) => {
+                TranscriptLine::Event(HistoryEvent::Sent(_, _, ClientOperation::LogOn { .. })) => {}
+                TranscriptLine::Event(HistoryEvent::Sent(_, id, _)) => {
                     sent_at.insert(*id, index);
                 }
-                Line::Event(Event::Received(to, Message::Response(id, _))) if *to == client => {
+                TranscriptLine::Event(HistoryEvent::Received(
+                    to,
+                    ServerMessage::Response(id, _),
+                )) if *to == client => {
                     alive_at = alive_at.max(Some(*sent_at.get(id).unwrap_or(&index)));
                 }
                 _ => {}
             }
         }
         if let Some(alive_at) = alive_at {
-            self.lines.insert(alive_at + 1, Line::Event(Event::Endangered(client)));
+            self.lines
+                .insert(alive_at + 1, TranscriptLine::Event(HistoryEvent::SessionAtRisk(client)));
         }
     }
 
     /// Judges all events again, assuming that the server has sent everything. If they are right, the anomaly is gone.
-    pub fn review(&mut self, states_max: usize) -> Result<(), Rejection> {
-        if matches!(self.anomaly, Some(Anomaly::Protocol(_))) {
-            return Err(Rejection::Impossible);
+    pub fn review(&mut self, states_max: usize) -> Result<(), JudgeRejection> {
+        if matches!(self.anomaly, Some(SuspectedViolation::Protocol(_))) {
+            return Err(JudgeRejection::Impossible);
         }
-        self.judge = Judge::with_hindsight(self.tolerances.clone(), &self.events(), states_max)?;
+        self.judge = LinearizabilityJudge::search_exhaustively(
+            self.tolerances.clone(),
+            &self.events(),
+            states_max,
+        )?;
         self.anomaly = None;
-        self.lines.retain(|line| !matches!(line, Line::Anomaly));
+        self.lines.retain(|line| !matches!(line, TranscriptLine::SuspectedViolation));
         Ok(())
     }
 
     /// The number of responses before any anomaly.
     pub fn judged_operations(&self) -> usize {
-        let is_response =
-            |line: &&Line| matches!(line, Line::Event(Event::Received(_, Message::Response(..))));
+        let is_response = |line: &&TranscriptLine| {
+            matches!(
+                line,
+                TranscriptLine::Event(HistoryEvent::Received(_, ServerMessage::Response(..)))
+            )
+        };
         self.lines_before_anomaly().filter(is_response).count()
     }
 
-    fn lines_before_anomaly(&self) -> impl Iterator<Item = &Line> {
-        self.lines.iter().take_while(|line| !matches!(line, Line::Anomaly))
+    fn lines_before_anomaly(&self) -> impl Iterator<Item = &TranscriptLine> {
+        self.lines.iter().take_while(|line| !matches!(line, TranscriptLine::SuspectedViolation))
     }
 
-    fn events(&self) -> Vec<Event> {
-        let event = |line: &Line| match line {
-            Line::Event(event) => Some(event.clone()),
-            Line::Step(_) | Line::Anomaly => None,
+    fn events(&self) -> Vec<HistoryEvent> {
+        let event = |line: &TranscriptLine| match line {
+            TranscriptLine::Event(event) => Some(event.clone()),
+            TranscriptLine::Step(_) | TranscriptLine::SuspectedViolation => None,
         };
         self.lines.iter().filter_map(event).collect()
     }
 
     /// The anomaly as a violation, once a review has confirmed it.
-    pub fn violation(&self, block_size: u32) -> Option<Violation> {
+    pub fn violation(&self, block_size: u32) -> Option<HistoryViolation> {
         let anomaly = self.anomaly.as_ref()?;
-        let mut printer =
-            Printer { text: format!("block-size {block_size}\n"), ..Printer::default() };
+        let mut printer = DialoguePrinter {
+            text: format!("block-size {block_size}\n"),
+            ..DialoguePrinter::default()
+        };
         for line in &self.lines {
             match line {
-                Line::Step(step) => printer.step(step),
-                Line::Event(event) => printer.event(event),
-                Line::Anomaly => printer.anomaly(anomaly, &self.judge),
+                TranscriptLine::Step(step) => printer.step(step),
+                TranscriptLine::Event(event) => printer.event(event),
+                TranscriptLine::SuspectedViolation => printer.anomaly(anomaly, &self.judge),
             }
         }
         let steps = self.lines_before_anomaly().filter_map(|line| match line {
-            Line::Step(step) => Some(step.clone()),
-            Line::Event(_) | Line::Anomaly => None,
+            TranscriptLine::Step(step) => Some(step.clone()),
+            TranscriptLine::Event(_) | TranscriptLine::SuspectedViolation => None,
         });
-        Some(Violation {
+        Some(HistoryViolation {
             history: History { block_size, steps: steps.collect() },
             dialogue: printer.text,
-            events: (!matches!(anomaly, Anomaly::Protocol(_))).then(|| self.events()),
+            events: (!matches!(anomaly, SuspectedViolation::Protocol(_))).then(|| self.events()),
         })
     }
 }
 
 #[derive(Default)]
-struct Printer {
+struct DialoguePrinter {
     text: String,
     last_step: String,
     /// The step of each request.
-    steps: BTreeMap<RequestId, String>,
+    steps: BTreeMap<HistoryRequestId, String>,
 }
 
-impl Printer {
-    fn step(&mut self, step: &Step) {
+impl DialoguePrinter {
+    fn step(&mut self, step: &HistoryStep) {
         self.last_step = step.to_string();
         self.text += &format!("{step}\n");
     }
 
-    fn event(&mut self, event: &Event) {
+    fn event(&mut self, event: &HistoryEvent) {
         match event {
-            Event::Sent(_, id, _) => {
+            HistoryEvent::Sent(_, id, _) => {
                 self.steps.insert(*id, self.last_step.clone());
             }
-            Event::Received(client, message) => self.comment(&self.describe(*client, message)),
-            Event::Endangered(client) => {
+            HistoryEvent::Received(client, message) => {
+                self.comment(&self.describe(*client, message))
+            }
+            HistoryEvent::SessionAtRisk(client) => {
                 self.comment(&format!("{client} may lose its session from here on"))
             }
-            Event::Disconnected(client) => self.comment(&format!("{client} is disconnected")),
-            Event::Cancelled(..) | Event::Watching(..) => {}
+            HistoryEvent::Disconnected(client) => {
+                self.comment(&format!("{client} is disconnected"))
+            }
+            HistoryEvent::Cancelled(..) | HistoryEvent::Watching(..) => {}
         }
     }
 
-    fn anomaly(&mut self, anomaly: &Anomaly, judge: &Judge) {
+    fn anomaly(&mut self, anomaly: &SuspectedViolation, judge: &LinearizabilityJudge) {
         match anomaly {
-            Anomaly::Protocol(what) => return self.comment(&format!("VIOLATION: {what}")),
-            Anomaly::UnexpectedMessage => {
+            SuspectedViolation::Protocol(what) => {
+                return self.comment(&format!("VIOLATION: {what}"));
+            }
+            SuspectedViolation::UnexpectedMessage => {
                 self.comment("VIOLATION: no server may send the last message")
             }
-            Anomaly::Silence => self.comment("VIOLATION: the server owes a message"),
+            SuspectedViolation::Silence => self.comment("VIOLATION: the server owes a message"),
         }
         for (client, message) in judge.likely_messages().iter().take(ALTERNATIVES_MAX) {
             self.comment(&format!("  the model has: {}", self.describe(*client, message)));
         }
     }
 
-    fn describe(&self, client: ClientId, message: &Message) -> String {
+    fn describe(&self, client: HistoryClientId, message: &ServerMessage) -> String {
         match message {
-            Message::Response(id, reply) => {
+            ServerMessage::Response(id, response) => {
                 let step = self.steps.get(id).map_or("", String::as_str);
                 let request: Vec<&str> =
                     step.split(' ').take(3).filter(|word| *word != "&").collect();
-                format!("{}: {reply}", request.join(" "))
+                format!("{}: {response}", request.join(" "))
             }
-            Message::Break(notification) => format!("{client} gets {notification}"),
+            ServerMessage::BreakNotification(notification) => {
+                format!("{client} gets {notification}")
+            }
         }
     }
 

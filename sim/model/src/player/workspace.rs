@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use holdfast_client::connection::Watcher;
-use holdfast_client::{Exchange, Patience};
+use holdfast_client::connection::ConnectionMonitor;
+use holdfast_client::{ResponseTimeouts, SmbConnection};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
@@ -13,15 +13,15 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, FileId, LeaseState, OplockLevel, SessionId,
 };
 
-use super::requests::Codec;
+use super::requests::WireCodec;
 use super::responses::{directory_entries, kind};
-use super::target::{ConnectError, Link, Login, Target};
-use crate::history::Features;
+use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
+use crate::history::ServerFeatures;
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, OpenRequest,
-    Range,
+    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, LeaseNumber,
+    ModelDurability, ModelFileKind, OpenParameters,
 };
-use crate::path::Path;
+use crate::path::ModelPath;
 
 /// Levels of directories that are removed at most. A history can make at most one for each of its steps.
 const DEPTH_MAX: usize = 64;
@@ -31,7 +31,7 @@ pub enum WorkspaceError {
     #[error(transparent)]
     NoSession(#[from] ConnectError),
     #[error("the server does not answer a request for {0:?}")]
-    NoAnswer(String),
+    NoResponse(String),
     #[error("the server refuses a request for {0:?}: {1}")]
     Refused(String, NtStatus),
     #[error("the server has an invalid listing or too many levels of directories at {0:?}")]
@@ -43,34 +43,38 @@ pub enum WorkspaceError {
 }
 
 /// Logons report what is wrong with them by their result, and other responses are not judged here.
-struct Indifferent;
+struct IgnoringWatcher;
 
-impl Watcher for Indifferent {
-    fn bad_answer(&self, _what: String) {}
+impl ConnectionMonitor for IgnoringWatcher {
+    fn protocol_violation(&self, _what: String) {}
 
-    fn heard_late(&self, _bytes: usize) {}
+    fn received_after_close(&self, _bytes: usize) {}
 }
 
 /// A session for work on directories. Their paths count from the root of the share, with backslashes.
-pub struct Workspace<'a> {
-    target: &'a Target,
-    link: Link,
+pub struct DirectorySession<'a> {
+    target: &'a TargetServer,
+    link: LoggedOnConnection,
 }
 
-impl<'a> Workspace<'a> {
+impl<'a> DirectorySession<'a> {
     /// Logs on to a share of a node. Both are counted modulo their number.
     ///
     /// # Errors
     /// The node cannot be reached, or refuses the logon.
     pub async fn connect(
-        target: &'a Target,
+        target: &'a TargetServer,
         node: usize,
         share: usize,
-    ) -> Result<Workspace<'a>, ConnectError> {
-        let login =
-            Login { node, share, client_guid: target.new_guid(), session: &mut SessionId(0) };
-        let link = target.log_on(login, Arc::new(Indifferent), |_| {}).await?;
-        Ok(Workspace { target, link })
+    ) -> Result<DirectorySession<'a>, ConnectError> {
+        let login = LogonParameters {
+            node,
+            share,
+            client_guid: target.new_guid(),
+            session: &mut SessionId(0),
+        };
+        let link = target.log_on(login, Arc::new(IgnoringWatcher), |_| {}).await?;
+        Ok(DirectorySession { target, link })
     }
 
     pub fn is_continuously_available(&self) -> bool {
@@ -84,9 +88,10 @@ impl<'a> Workspace<'a> {
     /// # Errors
     /// The name exists, or the server refuses or does not answer.
     pub async fn create_directory(&self, path: &str) -> Result<(), WorkspaceError> {
-        let open = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::NONE);
+        let open =
+            OpenParameters::plain(ModelPath::default(), ModelFileKind::Directory, AccessMask::NONE);
         let created = self
-            .open(path, &OpenRequest { disposition: CreateDisposition::CREATE, ..open })
+            .open(path, &OpenParameters { disposition: CreateDisposition::CREATE, ..open })
             .await?;
         self.on_handle(path, created.file_id, HandleOperation::Close).await.map(drop)
     }
@@ -95,8 +100,12 @@ impl<'a> Workspace<'a> {
     ///
     /// # Errors
     /// The server refuses or does not answer.
-    pub async fn list(&self, path: &str) -> Result<Vec<(String, FileKind)>, WorkspaceError> {
-        let open = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::READ_DATA);
+    pub async fn list(&self, path: &str) -> Result<Vec<(String, ModelFileKind)>, WorkspaceError> {
+        let open = OpenParameters::plain(
+            ModelPath::default(),
+            ModelFileKind::Directory,
+            AccessMask::READ_DATA,
+        );
         let file_id = self.open(path, &open).await?.file_id;
         let listing = self.on_handle(path, file_id, HandleOperation::List).await;
         self.on_handle(path, file_id, HandleOperation::Close).await?;
@@ -118,11 +127,11 @@ impl<'a> Workspace<'a> {
     /// # Errors
     /// The server refuses or does not answer.
     pub async fn remove_tree(&self, path: &str) -> Result<(), WorkspaceError> {
-        let mut found = vec![(path.to_owned(), FileKind::Directory, 0)];
+        let mut found = vec![(path.to_owned(), ModelFileKind::Directory, 0)];
         let mut next = 0;
         while let Some((directory, kind, depth)) = found.get(next).cloned() {
             next += 1;
-            if kind == FileKind::File {
+            if kind == ModelFileKind::File {
                 continue;
             }
             for (name, kind) in self.list(&directory).await? {
@@ -134,7 +143,7 @@ impl<'a> Workspace<'a> {
             }
         }
         for (path, kind, _) in found.iter().rev() {
-            let open = OpenRequest::plain(Path::default(), *kind, AccessMask::DELETE);
+            let open = OpenParameters::plain(ModelPath::default(), *kind, AccessMask::DELETE);
             let file_id = self.open(path, &open).await?.file_id;
             let deleted =
                 self.on_handle(path, file_id, HandleOperation::SetDeletePending(true)).await;
@@ -147,34 +156,47 @@ impl<'a> Workspace<'a> {
     ///
     /// # Errors
     /// The server does not answer, or refuses a plain file.
-    pub async fn probe(&self, directory: &str) -> Result<Features, WorkspaceError> {
-        let file = OpenRequest {
+    pub async fn probe(&self, directory: &str) -> Result<ServerFeatures, WorkspaceError> {
+        let file = OpenParameters {
             disposition: CreateDisposition::OPEN_IF,
-            ..OpenRequest::plain(Path::default().join('a'), FileKind::File, AccessMask::WRITE_DATA)
+            ..OpenParameters::plain(
+                ModelPath::default().join('a'),
+                ModelFileKind::File,
+                AccessMask::WRITE_DATA,
+            )
         };
-        let lease = |state| Caching::Lease { key: LeaseNumber(1), state, parent: None };
-        let durable =
-            |caching| OpenRequest { caching, durability: Durability::Durable, ..file.clone() };
+        let lease = |state| CachingRequest::Lease { key: LeaseNumber(1), state, parent: None };
+        let durable = |caching| OpenParameters {
+            caching,
+            durability: ModelDurability::Durable,
+            ..file.clone()
+        };
         let with_oplock =
-            self.try_open(directory, &durable(Caching::Oplock(LeaseState::RWH))).await?;
+            self.try_open(directory, &durable(CachingRequest::Oplock(LeaseState::RWH))).await?;
         let with_lease = self.try_open(directory, &durable(lease(LeaseState::RWH))).await?;
-        let root = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::READ_DATA);
+        let root = OpenParameters::plain(
+            ModelPath::default(),
+            ModelFileKind::Directory,
+            AccessMask::READ_DATA,
+        );
         let leased_root = self
-            .try_open(directory, &OpenRequest { caching: lease(LeaseState::RH), ..root })
+            .try_open(directory, &OpenParameters { caching: lease(LeaseState::RH), ..root })
             .await?;
-        let stream =
-            OpenRequest { path: Path { stream: Some('s'), ..file.path.clone() }, ..file.clone() };
+        let stream = OpenParameters {
+            path: ModelPath { stream: Some('s'), ..file.path.clone() },
+            ..file.clone()
+        };
         let streams = is_offered(self.try_open(directory, &stream).await)?;
         let file_id = self.open(directory, &file).await?.file_id;
-        let link = HandleOperation::Link(Path::default().join('b'));
+        let link = HandleOperation::Link(ModelPath::default().join('b'));
         let hard_links = is_offered(self.on_handle(directory, file_id, link).await)?;
-        let zero = HandleOperation::Zero(Range { offset: 0, length: 1 });
+        let zero = HandleOperation::Zero(BlockRange { offset: 0, length: 1 });
         let zero_data = is_offered(self.on_handle(directory, file_id, zero).await)?;
         self.on_handle(directory, file_id, HandleOperation::Close).await?;
         let is_leased = |open: &CreateResponse| {
             open.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty())
         };
-        Ok(Features {
+        Ok(ServerFeatures {
             oplocks: with_oplock.oplock_level == OplockLevel::BATCH,
             leases: is_leased(&with_lease),
             directory_leases: is_leased(&leased_root),
@@ -191,7 +213,7 @@ impl<'a> Workspace<'a> {
     async fn try_open(
         &self,
         directory: &str,
-        open: &OpenRequest,
+        open: &OpenParameters,
     ) -> Result<CreateResponse, WorkspaceError> {
         let opened = self.open(directory, open).await?;
         self.on_handle(directory, opened.file_id, HandleOperation::Close).await?;
@@ -201,12 +223,13 @@ impl<'a> Workspace<'a> {
     async fn open(
         &self,
         directory: &str,
-        open: &OpenRequest,
+        open: &OpenParameters,
     ) -> Result<CreateResponse, WorkspaceError> {
-        let request: CreateRequest = self.codec(directory).create(ClientId(0), HandleId(0), open);
-        match self.ask(directory, request.into()).await? {
+        let request: CreateRequest =
+            self.codec(directory).create(HistoryClientId(0), HistoryHandleId(0), open);
+        match self.request(directory, request.into()).await? {
             Response::Create(opened) => Ok(opened),
-            _ => Err(WorkspaceError::NoAnswer(directory.to_owned())),
+            _ => Err(WorkspaceError::NoResponse(directory.to_owned())),
         }
     }
 
@@ -216,20 +239,21 @@ impl<'a> Workspace<'a> {
         file_id: FileId,
         operation: HandleOperation,
     ) -> Result<Response, WorkspaceError> {
-        self.ask(path, self.codec(path).on_handle(file_id, &operation)).await
+        self.request(path, self.codec(path).on_handle(file_id, &operation)).await
     }
 
-    fn codec(&self, directory: &str) -> Codec {
-        Codec::new(self.target, directory, 1)
+    fn codec(&self, directory: &str) -> WireCodec {
+        WireCodec::new(self.target, directory, 1)
     }
 
-    async fn ask(&self, path: &str, request: Request) -> Result<Response, WorkspaceError> {
-        let limit = self.target.limits.response;
-        let patience = Patience { answer: limit, pending: limit, cancel: false };
-        match self.link.connection.ask(&request, self.link.envelope(), patience).await {
+    async fn request(&self, path: &str, request: Request) -> Result<Response, WorkspaceError> {
+        let limit = self.target.timeouts.response;
+        let timeouts =
+            ResponseTimeouts { response: limit, after_interim: limit, cancel_on_timeout: false };
+        match self.link.connection.request(&request, self.link.envelope(), timeouts).await {
             Ok((NtStatus::SUCCESS, response)) => Ok(response),
             Ok((status, _)) => Err(WorkspaceError::Refused(path.to_owned(), status)),
-            Err(_) => Err(WorkspaceError::NoAnswer(path.to_owned())),
+            Err(_) => Err(WorkspaceError::NoResponse(path.to_owned())),
         }
     }
 }

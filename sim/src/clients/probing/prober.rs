@@ -1,6 +1,6 @@
 //! A session on one node, during the faults. Any request may stay without a result.
 
-use holdfast_client::{Exchange, NoAnswer, Patience};
+use holdfast_client::{NoResponse, ResponseTimeouts, SmbConnection};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileDispositionInformation, FileRenameInformation};
 use holdfast_proto::info::{FileInformationClass, Information};
@@ -10,60 +10,69 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{AccessMask, CreateDisposition, FileId};
 
-use crate::clients::line::{Line, file_request};
+use crate::clients::channel::{ClientChannel, file_request};
 use crate::clients::names::set_info;
 
 /// A fault has ended a probe before its result.
-pub struct Interrupted;
+pub struct ProbeInterruption;
 
-impl From<NoAnswer> for Interrupted {
-    fn from(_: NoAnswer) -> Interrupted {
-        Interrupted
+impl From<NoResponse> for ProbeInterruption {
+    fn from(_: NoResponse) -> ProbeInterruption {
+        ProbeInterruption
     }
 }
 
 /// A connection with a session of its own. It is closed when this is dropped.
-pub struct Prober {
-    pub(super) line: Line,
-    pub(super) patience: Patience,
+pub struct ProbeSession {
+    pub(super) channel: ClientChannel,
+    pub(super) timeouts: ResponseTimeouts,
 }
 
-impl Drop for Prober {
+impl Drop for ProbeSession {
     fn drop(&mut self) {
-        self.line.connection.close();
+        self.channel.connection.close();
     }
 }
 
-impl Prober {
-    pub async fn ask(&self, request: impl Into<Request>) -> Result<(NtStatus, Response), NoAnswer> {
-        self.line.connection.ask(&request.into(), self.line.envelope, self.patience).await
+impl ProbeSession {
+    pub async fn request(
+        &self,
+        request: impl Into<Request>,
+    ) -> Result<(NtStatus, Response), NoResponse> {
+        self.channel.connection.request(&request.into(), self.channel.envelope, self.timeouts).await
     }
 
     /// Sends a request without whose success the probe cannot go on.
-    pub async fn need(&self, request: impl Into<Request>) -> Result<Response, Interrupted> {
-        match self.ask(request).await? {
+    pub async fn require_success(
+        &self,
+        request: impl Into<Request>,
+    ) -> Result<Response, ProbeInterruption> {
+        match self.request(request).await? {
             (NtStatus::SUCCESS, response) => Ok(response),
-            _ => Err(Interrupted),
+            _ => Err(ProbeInterruption),
         }
     }
 
-    pub async fn create(&self, request: CreateRequest) -> Result<CreateResponse, Interrupted> {
-        match self.need(request).await? {
+    pub async fn create(
+        &self,
+        request: CreateRequest,
+    ) -> Result<CreateResponse, ProbeInterruption> {
+        match self.require_success(request).await? {
             Response::Create(created) => Ok(created),
-            _ => Err(Interrupted),
+            _ => Err(ProbeInterruption),
         }
     }
 
-    pub async fn open(&self, request: CreateRequest) -> Result<FileId, Interrupted> {
+    pub async fn open(&self, request: CreateRequest) -> Result<FileId, ProbeInterruption> {
         Ok(self.create(request).await?.file_id)
     }
 
-    pub async fn close(&self, file_id: FileId) -> Result<(), Interrupted> {
-        self.need(CloseRequest { file_id, ..CloseRequest::default() }).await.map(drop)
+    pub async fn close(&self, file_id: FileId) -> Result<(), ProbeInterruption> {
+        self.require_success(CloseRequest { file_id, ..CloseRequest::default() }).await.map(drop)
     }
 
     /// Opens or creates a file, and closes it.
-    pub async fn make(&self, request: CreateRequest) -> Result<(), Interrupted> {
+    pub async fn open_and_close(&self, request: CreateRequest) -> Result<(), ProbeInterruption> {
         self.close(self.open(request).await?).await
     }
 
@@ -71,9 +80,11 @@ impl Prober {
         &self,
         file: FileId,
         delete_pending: bool,
-    ) -> Result<(), Interrupted> {
+    ) -> Result<(), ProbeInterruption> {
         let disposition = FileDispositionInformation { delete_pending }.to_bytes();
-        self.need(set_info(file, FileInformationClass::DISPOSITION, disposition)).await.map(drop)
+        self.require_success(set_info(file, FileInformationClass::DISPOSITION, disposition))
+            .await
+            .map(drop)
     }
 
     /// Renames a file, or gives it a further name.
@@ -82,31 +93,38 @@ impl Prober {
         file: FileId,
         class: FileInformationClass,
         name: &str,
-    ) -> Result<(), Interrupted> {
-        self.ask_for_name(file, class, name).await?.is_success().then_some(()).ok_or(Interrupted)
+    ) -> Result<(), ProbeInterruption> {
+        self.try_set_name(file, class, name)
+            .await?
+            .is_success()
+            .then_some(())
+            .ok_or(ProbeInterruption)
     }
 
     /// Like [`Self::set_name`], but returns the status.
-    pub async fn ask_for_name(
+    pub async fn try_set_name(
         &self,
         file: FileId,
         class: FileInformationClass,
         name: &str,
-    ) -> Result<NtStatus, NoAnswer> {
+    ) -> Result<NtStatus, NoResponse> {
         let name = FileRenameInformation { name: name.to_owned(), ..Default::default() };
-        Ok(self.ask(set_info(file, class, name.to_bytes())).await?.0)
+        Ok(self.request(set_info(file, class, name.to_bytes())).await?.0)
     }
 
     /// Renames a file over another one. Returns the status.
-    pub async fn replace(&self, file: FileId, name: &str) -> Result<NtStatus, NoAnswer> {
+    pub async fn replace(&self, file: FileId, name: &str) -> Result<NtStatus, NoResponse> {
         let name = name.to_owned();
         let rename = FileRenameInformation { name, replace_if_exists: true, root_directory: 0 };
-        Ok(self.ask(set_info(file, FileInformationClass::RENAME, rename.to_bytes())).await?.0)
+        Ok(self.request(set_info(file, FileInformationClass::RENAME, rename.to_bytes())).await?.0)
     }
 
     /// Opens a file, reads its attributes and closes it in one compound. Returns the status of the CREATE.
-    pub async fn read_attributes(&self, name: &str) -> Result<NtStatus, Interrupted> {
-        let open = CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..existing(name) };
+    pub async fn read_attributes(&self, name: &str) -> Result<NtStatus, ProbeInterruption> {
+        let open = CreateRequest {
+            desired_access: AccessMask::READ_ATTRIBUTES,
+            ..existing_file_request(name)
+        };
         let query = QueryInfoRequest {
             info_type: InfoType::FILE,
             file_info_class: FileInformationClass::ALL_INFORMATION.0,
@@ -115,15 +133,15 @@ impl Prober {
             ..QueryInfoRequest::default()
         };
         let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
-        let Line { connection, envelope } = &self.line;
-        let patience = self.patience;
+        let ClientChannel { connection, envelope } = &self.channel;
+        let timeouts = self.timeouts;
         let requests = [open.into(), query.into(), close.into()];
-        let answers = connection.ask_compound(&requests, *envelope, patience).await?;
-        answers.first().map(|(status, _)| *status).ok_or(Interrupted)
+        let responses = connection.request_compound(&requests, *envelope, timeouts).await?;
+        responses.first().map(|(status, _)| *status).ok_or(ProbeInterruption)
     }
 }
 
 /// Opens a file, and does not create it.
-pub fn existing(name: &str) -> CreateRequest {
+pub fn existing_file_request(name: &str) -> CreateRequest {
     CreateRequest { create_disposition: CreateDisposition::OPEN, ..file_request(name) }
 }

@@ -1,26 +1,32 @@
 //! A handle that was promised to persist comes back as the same open, whatever happened.
 
-use super::super::history::{At, ClientId, Event};
-use super::{Checker, Kind, Violation};
+use super::super::history::{ClientEvent, ClientId, RoundTime};
+use super::{HistoryChecker, Violation, ViolationKind};
 
 #[derive(Default)]
-pub struct Handles;
+pub struct HandleChecker;
 
-impl Checker for Handles {
-    fn observe(&mut self, at: At, client: ClientId, event: &Event) -> Option<Violation> {
-        let who = format!("at {at:?} client {}", client.0);
+impl HistoryChecker for HandleChecker {
+    fn observe(
+        &mut self,
+        at: RoundTime,
+        client: ClientId,
+        event: &ClientEvent,
+    ) -> Option<Violation> {
+        let context = format!("at {at:?} client {}", client.0);
         match event {
-            Event::Opened { file, persistent: false, .. } => {
-                let what = format!("{who}: the open of {file} was not made persistent");
-                Some(Violation::new(Kind::BadAnswer, what))
+            ClientEvent::Opened { file, persistent: false, .. } => {
+                let what = format!("{context}: the open of {file} was not made persistent");
+                Some(Violation::new(ViolationKind::BadAnswer, what))
             }
-            Event::Reclaimed { handle, before, after } if before != after => {
-                let what = format!("{who}: {handle:?} was open {before:#x} and is now {after:#x}");
-                Some(Violation::new(Kind::LostHandle, what))
+            ClientEvent::Reclaimed { handle, before, after } if before != after => {
+                let what =
+                    format!("{context}: {handle:?} was open {before:#x} and is now {after:#x}");
+                Some(Violation::new(ViolationKind::LostHandle, what))
             }
-            Event::Lost { handle, file, answer } => {
-                let what = format!("{who}: {handle:?} of {file} is gone: {answer}");
-                Some(Violation::new(Kind::LostHandle, what))
+            ClientEvent::Lost { handle, file, answer } => {
+                let what = format!("{context}: {handle:?} of {file} is gone: {answer}");
+                Some(Violation::new(ViolationKind::LostHandle, what))
             }
             _ => None,
         }
@@ -30,14 +36,14 @@ impl Checker for Handles {
 #[cfg(test)]
 mod tests {
     use super::super::super::history::HandleId;
-    use super::super::testing::first;
+    use super::super::testing::first_violation;
     use super::*;
 
     #[test]
     fn a_reclaimed_handle_with_another_open_is_lost() {
-        let reclaimed = |after| Event::Reclaimed { handle: HandleId(1), before: 7, after };
-        assert_eq!(first(&mut Handles, &[(1, reclaimed(7))]), None);
-        let lost = first(&mut Handles, &[(1, reclaimed(8))]).expect("seen");
-        assert_eq!(lost.kind, Kind::LostHandle);
+        let reclaimed = |after| ClientEvent::Reclaimed { handle: HandleId(1), before: 7, after };
+        assert_eq!(first_violation(&mut HandleChecker, &[(1, reclaimed(7))]), None);
+        let lost = first_violation(&mut HandleChecker, &[(1, reclaimed(8))]).expect("seen");
+        assert_eq!(lost.kind, ViolationKind::LostHandle);
     }
 }

@@ -6,83 +6,113 @@
 
 use std::collections::BTreeMap;
 
-use super::super::history::{At, Block, ClientId, Event, HandleId, Stamp, WriteEnd};
-use super::{Checker, Kind, Violation};
+use super::super::history::{
+    ClientEvent, ClientId, FileBlock, HandleId, RoundTime, WriteOutcome, WriteStamp,
+};
+use super::{HistoryChecker, Violation, ViolationKind};
 
-struct Held {
+struct HeldLock {
     handle: HandleId,
-    since: At,
+    since: RoundTime,
     /// Contradictions, which are violations if the lock was held at their time.
-    suspects: Vec<(At, String)>,
+    suspected_violations: Vec<(RoundTime, String)>,
 }
 
 #[derive(Default)]
-pub struct Locks {
-    held: BTreeMap<Block, Vec<Held>>,
-    writes: BTreeMap<Stamp, At>,
+pub struct LockChecker {
+    held: BTreeMap<FileBlock, Vec<HeldLock>>,
+    writes: BTreeMap<WriteStamp, RoundTime>,
 }
 
-impl Locks {
-    fn locked(&mut self, at: At, block: &Block, handle: HandleId, invoked: At) {
+impl LockChecker {
+    fn on_lock_granted(
+        &mut self,
+        at: RoundTime,
+        block: &FileBlock,
+        handle: HandleId,
+        invoked: RoundTime,
+    ) {
         let held = self.held.entry(block.clone()).or_default();
         for other in held.iter_mut().filter(|other| other.handle != handle) {
             // The lock was granted at some moment between request and response. Only a lock that was held all
             // that time excludes it.
             if other.since < invoked {
-                other.suspects.push((at, format!("{handle:?} was given the lock as well")));
+                other
+                    .suspected_violations
+                    .push((at, format!("{handle:?} was given the lock as well")));
             }
         }
         held.retain(|lock| lock.handle != handle);
-        held.push(Held { handle, since: at, suspects: Vec::new() });
+        held.push(HeldLock { handle, since: at, suspected_violations: Vec::new() });
     }
 
-    fn written(&mut self, at: At, block: &Block, handle: HandleId, stamp: Stamp) {
+    fn on_write_acknowledged(
+        &mut self,
+        at: RoundTime,
+        block: &FileBlock,
+        handle: HandleId,
+        stamp: WriteStamp,
+    ) {
         let Some(invoked) = self.writes.get(&stamp) else { return };
         for held in self.held.get_mut(block).into_iter().flatten() {
             if held.handle != handle && held.since < *invoked {
-                held.suspects.push((at, format!("a write of {handle:?} was acknowledged")));
+                held.suspected_violations
+                    .push((at, format!("a write of {handle:?} was acknowledged")));
             }
         }
     }
 
-    fn heard_of(&mut self, handle: HandleId, sent: At) -> Option<Violation> {
+    fn on_handle_confirmed(&mut self, handle: HandleId, sent: RoundTime) -> Option<Violation> {
         for (block, held) in &mut self.held {
             for lock in held.iter_mut().filter(|lock| lock.handle == handle) {
-                if let Some((at, what)) = lock.suspects.iter().find(|(at, _)| *at < sent) {
+                if let Some((at, what)) =
+                    lock.suspected_violations.iter().find(|(at, _)| *at < sent)
+                {
                     let since = lock.since;
                     let what =
                         format!("{handle:?} holds {block:?} since {since:?}; at {at:?} {what}");
-                    lock.suspects.clear();
-                    return Some(Violation::new(Kind::BrokenLock, what));
+                    lock.suspected_violations.clear();
+                    return Some(Violation::new(ViolationKind::BrokenLock, what));
                 }
             }
         }
         None
     }
 
-    fn gone(&mut self, handle: HandleId) {
+    fn release_locks_of(&mut self, handle: HandleId) {
         for held in self.held.values_mut() {
             held.retain(|lock| lock.handle != handle);
         }
     }
 }
 
-impl Checker for Locks {
-    fn observe(&mut self, at: At, _client: ClientId, event: &Event) -> Option<Violation> {
+impl HistoryChecker for LockChecker {
+    fn observe(
+        &mut self,
+        at: RoundTime,
+        _client: ClientId,
+        event: &ClientEvent,
+    ) -> Option<Violation> {
         match event {
-            Event::WriteInvoked { stamp, .. } => {
+            ClientEvent::WriteInvoked { stamp, .. } => {
                 self.writes.insert(*stamp, at);
             }
-            Event::WriteEnded { handle, block, stamp, end: WriteEnd::Acknowledged } => {
-                self.written(at, block, *handle, *stamp);
+            ClientEvent::WriteEnded { handle, block, stamp, end: WriteOutcome::Acknowledged } => {
+                self.on_write_acknowledged(at, block, *handle, *stamp);
             }
-            Event::Locked { handle, block, invoked } => self.locked(at, block, *handle, *invoked),
-            Event::UnlockInvoked { handle, block } => {
+            ClientEvent::Locked { handle, block, invoked } => {
+                self.on_lock_granted(at, block, *handle, *invoked)
+            }
+            ClientEvent::UnlockInvoked { handle, block } => {
                 let held = self.held.entry(block.clone()).or_default();
                 held.retain(|lock| lock.handle != *handle);
             }
-            Event::CloseInvoked { handle } | Event::Lost { handle, .. } => self.gone(*handle),
-            Event::Answered { handle, sent, .. } => return self.heard_of(*handle, *sent),
+            ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
+                self.release_locks_of(*handle)
+            }
+            ClientEvent::Answered { handle, sent, .. } => {
+                return self.on_handle_confirmed(*handle, *sent);
+            }
             _ => {}
         }
         None
@@ -91,38 +121,46 @@ impl Checker for Locks {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::history::Operation;
+    use super::super::super::history::OperationKind;
     use super::super::testing::*;
     use super::*;
 
-    fn locked(handle: u64, invoked: u64) -> Event {
-        Event::Locked { handle: HandleId(handle), block: block(0), invoked: ms(invoked) }
+    fn locked(handle: u64, invoked: u64) -> ClientEvent {
+        ClientEvent::Locked { handle: HandleId(handle), block: block(0), invoked: ms(invoked) }
     }
 
-    fn answered(handle: u64, sent: u64) -> Event {
+    fn answered(handle: u64, sent: u64) -> ClientEvent {
         let handle = HandleId(handle);
-        let operation = Operation::Read;
-        Event::Answered { handle, operation, invoked: ms(sent), sent: ms(sent) }
+        let operation = OperationKind::Read;
+        ClientEvent::Answered { handle, operation, invoked: ms(sent), sent: ms(sent) }
     }
 
     #[test]
     fn two_holders_of_a_lock_are_detected() {
         let events = [(2, locked(1, 1)), (6, locked(2, 5)), (9, answered(1, 8))];
-        assert!(first(&mut Locks::default(), &events).is_some());
+        assert!(first_violation(&mut LockChecker::default(), &events).is_some());
         let events = [(2, locked(1, 1)), (6, locked(2, 1)), (9, answered(1, 5))];
-        assert_eq!(first(&mut Locks::default(), &events), None, "which came first is unknown");
-        let released = Event::UnlockInvoked { handle: HandleId(1), block: block(0) };
+        assert_eq!(
+            first_violation(&mut LockChecker::default(), &events),
+            None,
+            "which came first is unknown"
+        );
+        let released = ClientEvent::UnlockInvoked { handle: HandleId(1), block: block(0) };
         let events = [(2, locked(1, 1)), (3, released), (6, locked(2, 5)), (9, answered(1, 8))];
-        assert_eq!(first(&mut Locks::default(), &events), None);
+        assert_eq!(first_violation(&mut LockChecker::default(), &events), None);
     }
 
     #[test]
     fn a_write_into_the_lock_of_another_client_is_detected() {
-        let written = ended(2, 11, WriteEnd::Acknowledged);
+        let written = ended(2, 11, WriteOutcome::Acknowledged);
         let events =
             [(2, locked(1, 1)), (4, invoked(2, 11)), (5, written.clone()), (9, answered(1, 8))];
-        assert!(first(&mut Locks::default(), &events).is_some());
+        assert!(first_violation(&mut LockChecker::default(), &events).is_some());
         let events = [(1, invoked(2, 11)), (2, locked(1, 1)), (5, written), (9, answered(1, 8))];
-        assert_eq!(first(&mut Locks::default(), &events), None, "it may have been the first");
+        assert_eq!(
+            first_violation(&mut LockChecker::default(), &events),
+            None,
+            "it may have been the first"
+        );
     }
 }

@@ -4,18 +4,18 @@
 mod creates;
 mod handles;
 mod locks;
-mod manners;
 mod registers;
+mod responses;
 #[cfg(test)]
 mod testing;
 
 use std::fmt;
 
-use super::history::{At, ClientId, Event, Record};
+use super::history::{ClientEvent, ClientId, HistoryRecord, RoundTime};
 
 /// What kind of promise was broken.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
+pub enum ViolationKind {
     LostHandle,
     LostWrite,
     TornWrite,
@@ -27,76 +27,81 @@ pub enum Kind {
     Stuck,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 8] = [
-        Kind::LostHandle,
-        Kind::LostWrite,
-        Kind::TornWrite,
-        Kind::DoubledCreate,
-        Kind::BrokenLock,
-        Kind::StaleCache,
-        Kind::BadAnswer,
-        Kind::Stuck,
+impl ViolationKind {
+    pub const ALL: [ViolationKind; 8] = [
+        ViolationKind::LostHandle,
+        ViolationKind::LostWrite,
+        ViolationKind::TornWrite,
+        ViolationKind::DoubledCreate,
+        ViolationKind::BrokenLock,
+        ViolationKind::StaleCache,
+        ViolationKind::BadAnswer,
+        ViolationKind::Stuck,
     ];
 
     /// Name of the kind in result files.
     pub fn name(self) -> &'static str {
         match self {
-            Kind::LostHandle => "lost-handle",
-            Kind::LostWrite => "lost-write",
-            Kind::TornWrite => "torn-write",
-            Kind::DoubledCreate => "doubled-create",
-            Kind::BrokenLock => "broken-lock",
-            Kind::StaleCache => "stale-cache",
-            Kind::BadAnswer => "bad-answer",
-            Kind::Stuck => "stuck",
+            ViolationKind::LostHandle => "lost-handle",
+            ViolationKind::LostWrite => "lost-write",
+            ViolationKind::TornWrite => "torn-write",
+            ViolationKind::DoubledCreate => "doubled-create",
+            ViolationKind::BrokenLock => "broken-lock",
+            ViolationKind::StaleCache => "stale-cache",
+            ViolationKind::BadAnswer => "bad-answer",
+            ViolationKind::Stuck => "stuck",
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name)
+    pub fn from_name(name: &str) -> Option<ViolationKind> {
+        ViolationKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
 /// A promise that was broken.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    pub kind: Kind,
-    pub what: String,
+    pub kind: ViolationKind,
+    pub description: String,
 }
 
 impl Violation {
-    pub fn new(kind: Kind, what: impl Into<String>) -> Violation {
-        Violation { kind, what: what.into() }
+    pub fn new(kind: ViolationKind, description: impl Into<String>) -> Violation {
+        Violation { kind, description: description.into() }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.kind.name(), self.what)
+        write!(f, "{}: {}", self.kind.name(), self.description)
     }
 }
 
 /// A rule that reads the history record by record.
-trait Checker {
-    fn observe(&mut self, at: At, client: ClientId, event: &Event) -> Option<Violation>;
+trait HistoryChecker {
+    fn observe(
+        &mut self,
+        at: RoundTime,
+        client: ClientId,
+        event: &ClientEvent,
+    ) -> Option<Violation>;
 }
 
 /// All violations in a history, each once.
-pub fn judge(records: &[Record]) -> Vec<Violation> {
-    let mut checkers: [Box<dyn Checker>; 5] = [
-        Box::<handles::Handles>::default(),
-        Box::<registers::Registers>::default(),
-        Box::<creates::Creates>::default(),
-        Box::<locks::Locks>::default(),
-        Box::<manners::Manners>::default(),
+pub fn check_history(records: &[HistoryRecord]) -> Vec<Violation> {
+    let mut checkers: [Box<dyn HistoryChecker>; 5] = [
+        Box::<handles::HandleChecker>::default(),
+        Box::<registers::RegisterChecker>::default(),
+        Box::<creates::CreateChecker>::default(),
+        Box::<locks::LockChecker>::default(),
+        Box::<responses::ResponseChecker>::default(),
     ];
-    let mut found = Vec::new();
-    for Record { at, client, event } in records {
+    let mut violations = Vec::new();
+    for HistoryRecord { at, client, event } in records {
         for checker in &mut checkers {
             let violation = checker.observe(*at, *client, event);
-            found.extend(violation.filter(|violation| !found.contains(violation)));
+            violations.extend(violation.filter(|violation| !violations.contains(violation)));
         }
     }
-    found
+    violations
 }

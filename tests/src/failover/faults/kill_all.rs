@@ -1,7 +1,7 @@
 //! Every node ends at once.
 
-use super::{Scene, Strike, kill};
+use super::{FaultContext, FaultReport, kill};
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    kill(scene, scene.nodes()).await
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    kill(context, context.nodes()).await
 }

@@ -1,10 +1,10 @@
 //! A node that does not lead ends without warning.
 
-use super::{Scene, Strike, kill};
+use super::{FaultContext, FaultReport, kill};
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let leader = scene.leader().await?;
-    let followers: Vec<u64> = scene.cluster.nodes().filter(|node| *node != leader).collect();
-    let victim = scene.random.pick(&followers).ok_or("a cluster of one node has no follower")?;
-    kill(scene, vec![victim]).await
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let leader = context.leader().await?;
+    let followers: Vec<u64> = context.cluster.nodes().filter(|node| *node != leader).collect();
+    let victim = context.random.pick(&followers).ok_or("a cluster of one node has no follower")?;
+    kill(context, vec![victim]).await
 }

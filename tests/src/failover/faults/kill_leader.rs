@@ -1,8 +1,8 @@
 //! The node that leads ends without warning.
 
-use super::{Scene, Strike, kill};
+use super::{FaultContext, FaultReport, kill};
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let leader = scene.leader().await?;
-    kill(scene, vec![leader]).await
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let leader = context.leader().await?;
+    kill(context, vec![leader]).await
 }

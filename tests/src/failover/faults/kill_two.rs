@@ -1,13 +1,13 @@
 //! Two nodes end at once: of three, the quorum goes with them.
 
-use super::{Scene, Strike, kill};
+use super::{FaultContext, FaultReport, kill};
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let mut nodes = scene.nodes();
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let mut nodes = context.nodes();
     if nodes.len() < 2 {
         return Err("a cluster of one node has no two that could fail".to_owned());
     }
-    scene.random.shuffle(&mut nodes);
+    context.random.shuffle(&mut nodes);
     nodes.truncate(2);
-    kill(scene, nodes).await
+    kill(context, nodes).await
 }

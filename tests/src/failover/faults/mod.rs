@@ -1,11 +1,11 @@
 //! The faults that strike nodes, one file each.
 
-mod figures;
 mod freeze;
 mod kill_all;
 mod kill_follower;
 mod kill_leader;
 mod kill_two;
+mod limits;
 mod mounted;
 mod partition;
 mod partition_clients;
@@ -29,15 +29,15 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::checkers::Violation;
-use super::history::At;
-use super::workload::Around;
-use crate::cluster::{Boot, Cluster, Kind, Process};
-use crate::random::Random;
+use super::history::RoundTime;
+use super::workload::WorkloadState;
+use crate::cluster::{ClusterKind, ProcessHandle, SimulatedBoot, TestCluster};
+use crate::random::SeededRandom;
 
 /// Time limits for a process to end after SIGKILL, and for a cluster to serve again.
-const END_LIMIT: Duration = Duration::from_secs(10);
-const BACK_LIMIT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum)]
 pub enum Fault {
@@ -85,40 +85,40 @@ pub enum Fault {
 }
 
 /// What a fault acts on: the cluster and its clients. Its random choices come from `random`.
-pub struct Scene<'a> {
-    pub cluster: &'a Cluster,
-    pub around: &'a Arc<Around>,
-    pub random: &'a mut Random,
+pub struct FaultContext<'a> {
+    pub cluster: &'a TestCluster,
+    pub workload: &'a Arc<WorkloadState>,
+    pub random: &'a mut SeededRandom,
 }
 
 /// What a fault did.
 #[derive(Debug, Default)]
-pub struct Strike {
+pub struct FaultReport {
     /// Nodes that failed: their clients must come back.
     pub victims: Vec<u64>,
     /// When the fault began.
-    pub at: At,
+    pub started_at: RoundTime,
     /// When the fault was complete. Only a response to a request sent later ends a blackout.
-    pub after: At,
+    pub effective_at: RoundTime,
     /// Start of the clients' blackouts: the fault, or the return of the quorum.
-    pub counted_from: At,
+    pub blackout_start: RoundTime,
     /// Counts each client's blackout from its first attempt on another node instead. For faults that clients
     /// must notice by themselves.
     pub from_first_attempt: bool,
     /// True if the victims continue to serve for a while. The longest operation is then measured instead of the
     /// first response.
-    pub longest: bool,
+    pub measures_longest_operation: bool,
     /// Clients are back once a request that they sent after this time was answered.
-    pub over: At,
-    pub about: String,
+    pub healed_at: RoundTime,
+    pub description: String,
     /// Violations that were seen during the fault.
     pub violations: Vec<Violation>,
     /// Incarnations that were cut off from the storage.
-    pub cuts: u64,
+    pub fenced_incarnations: u64,
     /// Storage operations that were refused because their incarnation was cut off.
-    pub refused: u64,
+    pub refused_operations: u64,
     /// Unsynced changes that were lost.
-    pub lost: u64,
+    pub lost_changes: u64,
 }
 
 impl Fault {
@@ -143,21 +143,21 @@ impl Fault {
     ];
 
     /// Faults that run if the command line names none. Those that this machine cannot run are left out.
-    pub fn usual() -> impl Iterator<Item = Fault> {
+    pub fn defaults() -> impl Iterator<Item = Fault> {
         Fault::ALL.into_iter().filter(|fault| *fault != Fault::ManyOpens)
     }
 
     /// Kind of cluster that the fault needs.
-    pub fn kind(self) -> Kind {
+    pub fn cluster_kind(self) -> ClusterKind {
         match self {
-            Fault::StopCut => Kind::Recorded,
-            Fault::PowerCut => Kind::Powered,
+            Fault::StopCut => ClusterKind::RecordingStorage,
+            Fault::PowerCut => ClusterKind::CrashableStorage,
             Fault::PartitionClients
             | Fault::PartitionNode
             | Fault::PartitionOneWay
-            | Fault::PartitionLeader => Kind::Networked,
-            Fault::SilentLoss => Kind::Floating,
-            _ => Kind::Plain,
+            | Fault::PartitionLeader => ClusterKind::OwnNetwork,
+            Fault::SilentLoss => ClusterKind::FloatingAddresses,
+            _ => ClusterKind::Plain,
         }
     }
 
@@ -167,32 +167,38 @@ impl Fault {
     }
 
     /// True if no further round can use the cluster, even if nothing was broken.
-    pub fn spends_its_cluster(self) -> bool {
+    pub fn needs_fresh_cluster_afterwards(self) -> bool {
         matches!(self, Fault::ManyOpens | Fault::Reboot)
     }
 
     /// What this machine lacks to run the fault.
-    pub fn lacks(self) -> Option<String> {
-        let is_special =
-            self.kind() != Kind::Plain || matches!(self, Fault::Reboot | Fault::Mounted);
-        if is_special && !rustix::process::geteuid().is_root() {
+    pub fn missing_prerequisite(self) -> Option<String> {
+        let needs_root = self.cluster_kind() != ClusterKind::Plain
+            || matches!(self, Fault::Reboot | Fault::Mounted);
+        if needs_root && !rustix::process::geteuid().is_root() {
             return Some("it takes root".to_owned());
         }
-        let there = |program: &str| {
-            let folders =
+        let is_installed = |program: &str| {
+            let directories =
                 ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
-            folders.iter().any(|folder| Path::new(folder).join(program).exists())
+            directories.iter().any(|directory| Path::new(directory).join(program).exists())
         };
         let missing = |programs: &[&str]| {
-            let missing = programs.iter().find(|program| !there(program))?;
+            let missing = programs.iter().find(|program| !is_installed(program))?;
             Some(format!("there is no «{missing}»"))
         };
-        match (self, self.kind()) {
-            (_, Kind::Recorded | Kind::Powered) if !Path::new("/dev/fuse").exists() => {
+        match (self, self.cluster_kind()) {
+            (_, ClusterKind::RecordingStorage | ClusterKind::CrashableStorage)
+                if !Path::new("/dev/fuse").exists() =>
+            {
                 Some("there is no /dev/fuse".to_owned())
             }
-            (_, Kind::Networked | Kind::Floating) => missing(&["ip", "nsenter"]),
-            (Fault::Reboot, _) => missing(&["unshare"]).or_else(Boot::lacks),
+            (_, ClusterKind::OwnNetwork | ClusterKind::FloatingAddresses) => {
+                missing(&["ip", "nsenter"])
+            }
+            (Fault::Reboot, _) => {
+                missing(&["unshare"]).or_else(SimulatedBoot::missing_prerequisite)
+            }
             (Fault::Mounted, _) if !Path::new("/dev/net/tun").exists() => {
                 Some("there is no /dev/net/tun".to_owned())
             }
@@ -236,82 +242,93 @@ impl Fault {
     }
 
     /// Runs the fault. Returns when it is over, which may be long after clients have come back.
-    pub async fn strike(self, scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
+    pub async fn inject(self, context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
         match self {
-            Fault::KillFollower | Fault::ManyOpens => kill_follower::strike(scene).await,
-            Fault::KillLeader => kill_leader::strike(scene).await,
-            Fault::KillTwo => kill_two::strike(scene).await,
-            Fault::KillAll => kill_all::strike(scene).await,
-            Fault::Stop => stop::strike(scene).await,
-            Fault::Path => path::strike(scene).await,
-            Fault::Rolling => rolling::strike(scene).await,
-            Fault::StopCut => stop_cut::strike(scene).await,
-            Fault::PartitionClients => partition_clients::strike(scene).await,
-            Fault::PartitionNode => partition_node::strike(scene).await,
-            Fault::PartitionOneWay => partition_one_way::strike(scene).await,
-            Fault::PartitionLeader => partition_leader::strike(scene).await,
-            Fault::SilentLoss => silent_loss::strike(scene).await,
-            Fault::Reboot => reboot::strike(scene).await,
-            Fault::PowerCut => power_cut::strike(scene).await,
-            Fault::Mounted => mounted::strike(scene).await,
+            Fault::KillFollower | Fault::ManyOpens => kill_follower::inject(context).await,
+            Fault::KillLeader => kill_leader::inject(context).await,
+            Fault::KillTwo => kill_two::inject(context).await,
+            Fault::KillAll => kill_all::inject(context).await,
+            Fault::Stop => stop::inject(context).await,
+            Fault::Path => path::inject(context).await,
+            Fault::Rolling => rolling::inject(context).await,
+            Fault::StopCut => stop_cut::inject(context).await,
+            Fault::PartitionClients => partition_clients::inject(context).await,
+            Fault::PartitionNode => partition_node::inject(context).await,
+            Fault::PartitionOneWay => partition_one_way::inject(context).await,
+            Fault::PartitionLeader => partition_leader::inject(context).await,
+            Fault::SilentLoss => silent_loss::inject(context).await,
+            Fault::Reboot => reboot::inject(context).await,
+            Fault::PowerCut => power_cut::inject(context).await,
+            Fault::Mounted => mounted::inject(context).await,
         }
     }
 }
 
-impl Scene<'_> {
+impl FaultContext<'_> {
     fn nodes(&self) -> Vec<u64> {
         self.cluster.nodes().collect()
     }
 
     async fn leader(&self) -> Result<u64, String> {
-        self.cluster.leader(BACK_LIMIT).await
+        self.cluster.wait_for_leader(RECOVERY_TIMEOUT).await
     }
 }
 
 /// Sends SIGKILL to all victims at once. If no quorum is left, waits until one serves again. Blackouts then
 /// count from the start of its processes.
-async fn kill(scene: &Scene<'_>, victims: Vec<u64>) -> Result<Vec<Strike>, String> {
-    let processes = victims.iter().map(|node| scene.cluster.process(*node));
-    let processes: Vec<Process> = processes.collect::<Result<_, String>>()?;
-    let at = scene.around.history.now();
+async fn kill(context: &FaultContext<'_>, victims: Vec<u64>) -> Result<Vec<FaultReport>, String> {
+    let processes = victims.iter().map(|node| context.cluster.process(*node));
+    let processes: Vec<ProcessHandle> = processes.collect::<Result<_, String>>()?;
+    let started_at = context.workload.history.now();
     for process in &processes {
-        let killed = process.send(Signal::KILL);
+        let killed = process.send_signal(Signal::KILL);
         killed.map_err(|error| format!("process {}: {error}", process.pid))?;
     }
-    let after = scene.around.history.now();
+    let effective_at = context.workload.history.now();
     for process in &processes {
-        process.ended(END_LIMIT).await?;
+        process.wait_for_exit(EXIT_TIMEOUT).await?;
     }
-    let all = scene.nodes().len();
+    let all = context.nodes().len();
     let quorum = all / 2 + 1;
-    let mut counted_from = at;
+    let mut blackout_start = started_at;
     if all - victims.len() < quorum {
-        running_again(scene, &processes, quorum).await?;
-        counted_from = scene.around.history.now();
-        scene.cluster.listening(quorum, BACK_LIMIT).await?;
+        wait_for_restarts(context, &processes, quorum).await?;
+        blackout_start = context.workload.history.now();
+        context.cluster.wait_until_listening(quorum, RECOVERY_TIMEOUT).await?;
     }
-    let about = format!("node {} killed", list(&victims));
-    Ok(vec![Strike { victims, at, after, counted_from, about, ..Strike::default() }])
+    let description = format!("node {} killed", format_nodes(&victims));
+    Ok(vec![FaultReport {
+        victims,
+        started_at,
+        effective_at,
+        blackout_start,
+        description,
+        ..FaultReport::default()
+    }])
 }
 
-/// Waits until `wanted` nodes have running processes, not counting those in `killed`.
-async fn running_again(scene: &Scene<'_>, killed: &[Process], wanted: usize) -> Result<(), String> {
-    let deadline = Instant::now() + BACK_LIMIT;
+/// Waits until `required` nodes have running processes, not counting those in `killed`.
+async fn wait_for_restarts(
+    context: &FaultContext<'_>,
+    killed: &[ProcessHandle],
+    required: usize,
+) -> Result<(), String> {
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         // A pid file may be incomplete or name a dead process. Such a node does not run.
-        let running = scene.cluster.nodes().filter_map(|node| scene.cluster.process(node).ok());
-        let is_new = |process: &Process| killed.iter().all(|dead| dead.pid != process.pid);
-        if running.filter(is_new).count() >= wanted {
+        let running = context.cluster.nodes().filter_map(|node| context.cluster.process(node).ok());
+        let is_new = |process: &ProcessHandle| killed.iter().all(|dead| dead.pid != process.pid);
+        if running.filter(is_new).count() >= required {
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(format!("{wanted} nodes are not started again"));
+            return Err(format!("{required} nodes are not started again"));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn list(nodes: &[u64]) -> String {
+fn format_nodes(nodes: &[u64]) -> String {
     nodes.iter().map(u64::to_string).collect::<Vec<_>>().join("+")
 }
 

@@ -12,14 +12,14 @@ use rustix::process::Signal;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::{BACK_LIMIT, Scene, Strike, kill};
-use crate::cluster::Process;
-use crate::failover::checkers::{Kind, Violation};
+use super::{FaultContext, FaultReport, RECOVERY_TIMEOUT, kill};
+use crate::cluster::ProcessHandle;
+use crate::failover::checkers::{Violation, ViolationKind};
 
 /// How long programs write on the mount.
-const WRITING: Duration = Duration::from_secs(12);
+const WRITE_DURATION: Duration = Duration::from_secs(12);
 /// Time limit for the kernel to start and mount the share, even on a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between the return of a node and the next kill.
 const PAUSE: Duration = Duration::from_secs(2);
 /// The script that runs a program in a kernel client, and the program.
@@ -28,20 +28,21 @@ const WRITERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/linux_client/writers
 
 /// What a program on the mount reports at its end.
 #[derive(PartialEq, Eq, Debug)]
-struct Written {
+struct WriterReport {
     name: String,
     acknowledged: usize,
     /// The longest time for a few lines, in seconds, and the errors that the program got.
-    about: String,
+    description: String,
 }
 
 /// The process of the client script. When dropped, it ends with its kernel.
-struct Client(Child);
+struct KernelClient(Child);
 
-impl Drop for Client {
+impl Drop for KernelClient {
     fn drop(&mut self) {
         if let Ok(None) = self.0.try_wait() {
-            let ended = Process::open(self.0.id()).and_then(|process| process.send(Signal::TERM));
+            let ended = ProcessHandle::open(self.0.id())
+                .and_then(|process| process.send_signal(Signal::TERM));
             if let Err(error) = ended.and_then(|()| self.0.wait()) {
                 eprintln!("the Linux client cannot be ended: {error}");
             }
@@ -49,39 +50,40 @@ impl Drop for Client {
     }
 }
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let folder = format!("mounted-{}", scene.around.history.now().as_nanos());
-    let nodes = scene.nodes();
-    let server = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let client = start(scene, server, &folder)?;
-    let (begun, beginning) = oneshot::channel();
-    let reading = tokio::task::spawn_blocking(move || read(client, begun));
-    match timeout(START_LIMIT, beginning).await {
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let directory = format!("mounted-{}", context.workload.history.now().as_nanos());
+    let nodes = context.nodes();
+    let server = context.random.pick(&nodes).ok_or("no nodes")?;
+    let client = start(context, server, &directory)?;
+    let (started_sender, started) = oneshot::channel();
+    let reading = tokio::task::spawn_blocking(move || read(client, started_sender));
+    match timeout(START_TIMEOUT, started).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) => return Err(format!("the Linux client does not write: {:?}", reading.await)),
         Err(_) => return Err("the Linux client does not begin to write".to_owned()),
     }
-    let mut strikes = Vec::new();
+    let mut reports = Vec::new();
     while !reading.is_finished() {
         // Every second victim is the node that serves the mount. Killing another node may change the leader.
-        let victim = if strikes.len() % 2 == 0 { Some(server) } else { scene.random.pick(&nodes) };
-        strikes.extend(kill(scene, victim.into_iter().collect()).await?);
-        scene.cluster.whole(BACK_LIMIT).await?;
+        let victim =
+            if reports.len() % 2 == 0 { Some(server) } else { context.random.pick(&nodes) };
+        reports.extend(kill(context, victim.into_iter().collect()).await?);
+        context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
         sleep(PAUSE).await;
     }
-    let written = reading.await.map_err(|error| error.to_string())??;
-    if let Some(last) = strikes.last_mut() {
-        for written in &written {
-            last.violations.extend(judge(&scene.cluster.volume().join(&folder), written)?);
-            last.about += &format!("; mounted: {} {}", written.name, written.about);
+    let report = reading.await.map_err(|error| error.to_string())??;
+    if let Some(last) = reports.last_mut() {
+        for report in &report {
+            last.violations.extend(check_file(&context.cluster.volume().join(&directory), report)?);
+            last.description += &format!("; mounted: {} {}", report.name, report.description);
         }
     }
-    Ok(strikes)
+    Ok(reports)
 }
 
-fn start(scene: &Scene<'_>, server: u64, folder: &str) -> Result<Client, String> {
-    let address = scene.cluster.address(server);
-    let account = &scene.around.account;
+fn start(context: &FaultContext<'_>, server: u64, directory: &str) -> Result<KernelClient, String> {
+    let address = context.cluster.address(server);
+    let account = &context.workload.account;
     let options = format!(
         "port={},vers=3.1.1,hard,persistenthandles,username={},password={}",
         address.port(),
@@ -89,72 +91,75 @@ fn start(scene: &Scene<'_>, server: u64, folder: &str) -> Result<Client, String>
         account.password
     );
     let share = format!("//{}/{}", address.ip(), account.share);
-    let limit = (WRITING + BACK_LIMIT).as_secs().to_string();
+    let limit = (WRITE_DURATION + RECOVERY_TIMEOUT).as_secs().to_string();
     let child = Command::new("python3")
-        .args([CLIENT, "--timeout", &limit, "python3", WRITERS, &share, &options, folder])
-        .arg(WRITING.as_secs().to_string())
+        .args([CLIENT, "--timeout", &limit, "python3", WRITERS, &share, &options, directory])
+        .arg(WRITE_DURATION.as_secs().to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         // Ctrl-C must reach only the runner.
         .process_group(0)
         .spawn();
-    Ok(Client(child.map_err(|error| format!("python3: {error}"))?))
+    Ok(KernelClient(child.map_err(|error| format!("python3: {error}"))?))
 }
 
-/// Reads the client's output until the client ends. Reports on `begun` when its programs have begun to write.
-fn read(mut client: Client, begun: oneshot::Sender<()>) -> Result<Vec<Written>, String> {
+/// Reads the client's output until the client ends. Reports on `started_sender` when its programs have begun to write.
+fn read(
+    mut client: KernelClient,
+    started_sender: oneshot::Sender<()>,
+) -> Result<Vec<WriterReport>, String> {
     let output = client.0.stdout.take().ok_or("the Linux client has no output")?;
-    let mut begun = Some(begun);
-    let mut written = Vec::new();
+    let mut started_sender = Some(started_sender);
+    let mut report = Vec::new();
     for line in BufReader::new(output).lines() {
         let line = line.map_err(|error| format!("the Linux client: {error}"))?;
-        match (parse(&line), begun.take()) {
+        match (parse(&line), started_sender.take()) {
             // Fails only if the receiver has stopped waiting.
-            (None, Some(begun)) if line == "writing" => drop(begun.send(())),
-            (Some(one), None) => written.push(one),
+            (None, Some(started_sender)) if line == "writing" => drop(started_sender.send(())),
+            (Some(one), None) => report.push(one),
             _ => return Err(format!("the Linux client says: {line}")),
         }
     }
     let ended = client.0.wait().map_err(|error| format!("the Linux client: {error}"))?;
-    match ended.success() && !written.is_empty() {
-        true => Ok(written),
-        false => Err(format!("the Linux client ended with {ended} after {written:?}")),
+    match ended.success() && !report.is_empty() {
+        true => Ok(report),
+        false => Err(format!("the Linux client ended with {ended} after {report:?}")),
     }
 }
 
 /// Reads "NAME ACKNOWLEDGED LONGEST ERRORS".
-fn parse(line: &str) -> Option<Written> {
+fn parse(line: &str) -> Option<WriterReport> {
     let mut words = line.split(' ');
     let name = words.next()?.to_owned();
     let acknowledged = words.next()?.parse().ok()?;
     let longest = words.next()?;
     let errors = words.next()?;
-    let about = format!("{acknowledged} lines, {longest} s at most, errors: {errors}");
-    Some(Written { name, acknowledged, about })
+    let description = format!("{acknowledged} lines, {longest} s at most, errors: {errors}");
+    Some(WriterReport { name, acknowledged, description })
 }
 
 /// Compares a file on the volume with the acknowledged lines.
-fn judge(folder: &Path, written: &Written) -> Result<Vec<Violation>, String> {
-    let path = folder.join(&written.name);
+fn check_file(directory: &Path, report: &WriterReport) -> Result<Vec<Violation>, String> {
+    let path = directory.join(&report.name);
     let data = fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(compare(&data, written))
+    Ok(compare(&data, report))
 }
 
-fn compare(data: &[u8], written: &Written) -> Vec<Violation> {
-    let name = &written.name;
+fn compare(data: &[u8], report: &WriterReport) -> Vec<Violation> {
+    let name = &report.name;
     let line = |number: usize| format!("{name} line {number:010}\n").into_bytes();
     let found: Vec<&[u8]> = data.chunks(line(0).len()).collect();
     let mut violations = Vec::new();
-    if found.len() < written.acknowledged {
-        let what = format!("{name} has {} of {} lines", found.len(), written.acknowledged);
-        violations.push(Violation::new(Kind::LostWrite, what));
+    if found.len() < report.acknowledged {
+        let what = format!("{name} has {} of {} lines", found.len(), report.acknowledged);
+        violations.push(Violation::new(ViolationKind::LostWrite, what));
     }
     // An incomplete line after the last acknowledged one is allowed: its write was cut off.
-    let acknowledged = found.iter().take(written.acknowledged).enumerate();
+    let acknowledged = found.iter().take(report.acknowledged).enumerate();
     if let Some((number, line)) = acknowledged.into_iter().find(|(at, found)| **found != line(*at))
     {
         let what = format!("line {number} of {name} is {:?}", String::from_utf8_lossy(line));
-        violations.push(Violation::new(Kind::TornWrite, what));
+        violations.push(Violation::new(ViolationKind::TornWrite, what));
     }
     violations
 }
@@ -165,18 +170,18 @@ mod tests {
 
     #[test]
     fn lost_torn_and_repeated_lines_are_detected() {
-        let written = parse("direct 3 0.250 EAGAIN*2").unwrap();
+        let report = parse("direct 3 0.250 EAGAIN*2").unwrap();
         let whole = "direct line 0000000000\ndirect line 0000000001\ndirect line 0000000002\n";
-        assert_eq!(compare(whole.as_bytes(), &written), []);
+        assert_eq!(compare(whole.as_bytes(), &report), []);
         let kinds = |data: &str| {
-            compare(data.as_bytes(), &written).iter().map(|found| found.kind).collect::<Vec<_>>()
+            compare(data.as_bytes(), &report).iter().map(|found| found.kind).collect::<Vec<_>>()
         };
         assert_eq!(kinds(&format!("{whole}direct li")), []);
-        assert_eq!(kinds(&whole[..46]), [Kind::LostWrite]);
-        assert_eq!(kinds(&whole.replace("0001", "0000")), [Kind::TornWrite]);
+        assert_eq!(kinds(&whole[..46]), [ViolationKind::LostWrite]);
+        assert_eq!(kinds(&whole.replace("0001", "0000")), [ViolationKind::TornWrite]);
         assert_eq!(
             kinds(&whole.replace("line 0000000001", "\0\0\0\0 0000000001")),
-            [Kind::TornWrite]
+            [ViolationKind::TornWrite]
         );
     }
 }

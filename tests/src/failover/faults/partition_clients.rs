@@ -1,15 +1,16 @@
 //! A node and its clients cannot reach each other; all nodes keep running. Clients that notice this connect to
 //! other nodes and reclaim handles that the node still holds. It learns of them only from the other nodes.
 
-use super::partition::{self, Partition, both};
-use super::{Scene, Strike};
-use crate::network::Member;
+use super::partition::{self, NetworkPartition, both_directions};
+use super::{FaultContext, FaultReport};
+use crate::network::NetworkEndpoint;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let nodes = scene.nodes();
-    let victim = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let ways = both(Member::Clients, Member::Node(victim)).into();
-    let how = format!("node {victim} cut off from its clients");
-    let partition = Partition { victim, ways, how, silent: true, mute: false };
-    partition::strike(scene, partition).await
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let nodes = context.nodes();
+    let victim = context.random.pick(&nodes).ok_or("no nodes")?;
+    let paths = both_directions(NetworkEndpoint::Clients, NetworkEndpoint::Node(victim)).into();
+    let summary = format!("node {victim} cut off from its clients");
+    let partition =
+        NetworkPartition { victim, paths, summary, is_silent: true, is_victim_mute: false };
+    partition::inject(context, partition).await
 }

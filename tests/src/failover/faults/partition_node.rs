@@ -1,14 +1,15 @@
 //! A node is cut off from the other nodes in both directions, but its clients still reach it. It must stop
 //! serving before another node takes over.
 
-use super::partition::{self, Partition, with_other_nodes};
-use super::{Scene, Strike};
+use super::partition::{self, NetworkPartition, paths_to_other_nodes};
+use super::{FaultContext, FaultReport};
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let nodes = scene.nodes();
-    let victim = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let ways = with_other_nodes(scene, victim);
-    let how = format!("node {victim} cut off from the other nodes");
-    let partition = Partition { victim, ways, how, silent: false, mute: true };
-    partition::strike(scene, partition).await
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let nodes = context.nodes();
+    let victim = context.random.pick(&nodes).ok_or("no nodes")?;
+    let paths = paths_to_other_nodes(context, victim);
+    let summary = format!("node {victim} cut off from the other nodes");
+    let partition =
+        NetworkPartition { victim, paths, summary, is_silent: false, is_victim_mute: true };
+    partition::inject(context, partition).await
 }

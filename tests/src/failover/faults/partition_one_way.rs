@@ -1,33 +1,34 @@
 //! Packets between a node and one or all of the other nodes pass in one direction only. Data on a connection
 //! then arrives, but the sender gets no acknowledgement.
 
-use super::partition::{self, Partition};
-use super::{Scene, Strike};
-use crate::network::Member;
+use super::partition::{self, NetworkPartition};
+use super::{FaultContext, FaultReport};
+use crate::network::NetworkEndpoint;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let mut others = scene.nodes();
-    scene.random.shuffle(&mut others);
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let mut others = context.nodes();
+    context.random.shuffle(&mut others);
     let victim = others.pop().ok_or("no nodes")?;
-    let deaf = scene.random.percent(50);
-    let all = scene.random.percent(50);
-    if !all {
+    let drops_incoming = context.random.percent(50);
+    let affects_all = context.random.percent(50);
+    if !affects_all {
         others.truncate(1);
     }
-    let own = Member::Node(victim);
-    let ways = others.iter().map(|other| match deaf {
-        true => (Member::Node(*other), own),
-        false => (own, Member::Node(*other)),
+    let own = NetworkEndpoint::Node(victim);
+    let paths = others.iter().map(|other| match drops_incoming {
+        true => (NetworkEndpoint::Node(*other), own),
+        false => (own, NetworkEndpoint::Node(*other)),
     });
-    let ways = ways.collect();
-    let whom = match (all, others.first()) {
+    let paths = paths.collect();
+    let peers = match (affects_all, others.first()) {
         (false, Some(other)) => format!("node {other}"),
         _ => "the other nodes".to_owned(),
     };
-    let how = match deaf {
-        true => format!("node {victim} deaf to {whom}"),
-        false => format!("node {victim} not heard by {whom}"),
+    let summary = match drops_incoming {
+        true => format!("node {victim} deaf to {peers}"),
+        false => format!("node {victim} not heard by {peers}"),
     };
-    let partition = Partition { victim, ways, how, silent: false, mute: false };
-    partition::strike(scene, partition).await
+    let partition =
+        NetworkPartition { victim, paths, summary, is_silent: false, is_victim_mute: false };
+    partition::inject(context, partition).await
 }

@@ -2,19 +2,26 @@
 //! other nodes and reclaim handles that the node still holds. In half of the cases the node is not notified
 //! that its clients have gone.
 
-use super::{Scene, Strike};
-use crate::client::Parting;
+use super::{FaultContext, FaultReport};
+use crate::client::CloseMode;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let nodes = scene.nodes();
-    let node = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let (parting, how) = match scene.random.percent(50) {
-        true => (Parting::Silent, "without a word"),
-        false => (Parting::Told, "and it was told"),
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let nodes = context.nodes();
+    let node = context.random.pick(&nodes).ok_or("no nodes")?;
+    let (disconnect_mode, how) = match context.random.percent(50) {
+        true => (CloseMode::Silent, "without a word"),
+        false => (CloseMode::Normal, "and it was told"),
     };
-    let at = scene.around.history.now();
-    scene.around.disconnect(node, parting);
-    let about = format!("clients of node {node} cut off {how}");
+    let started_at = context.workload.history.now();
+    context.workload.disconnect(node, disconnect_mode);
+    let description = format!("clients of node {node} cut off {how}");
     let victims = vec![node];
-    Ok(vec![Strike { victims, at, after: at, counted_from: at, about, ..Strike::default() }])
+    Ok(vec![FaultReport {
+        victims,
+        started_at,
+        effective_at: started_at,
+        blackout_start: started_at,
+        description,
+        ..FaultReport::default()
+    }])
 }

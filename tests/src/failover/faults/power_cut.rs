@@ -2,42 +2,52 @@
 //! changes are lost completely or in part, in any order and torn at sectors, as on real disks. Acknowledged
 //! opens, locks, leases, names and writes must survive.
 
-use super::freeze::victim;
-use super::{BACK_LIMIT, END_LIMIT, Scene, Strike, list, running_again};
-use crate::cluster::{PowerCut, Process};
+use super::freeze::pick_victim;
+use super::{
+    EXIT_TIMEOUT, FaultContext, FaultReport, RECOVERY_TIMEOUT, format_nodes, wait_for_restarts,
+};
+use crate::cluster::{PowerCut, ProcessHandle};
 
 /// How many of a hundred unsynced changes may survive, if any do.
-const SURVIVING: [u64; 4] = [5, 50, 50, 95];
+const SURVIVAL_PERCENTS: [u64; 4] = [5, 50, 50, 95];
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let all = scene.nodes();
-    let (victims, share, whose) = match scene.random.below(100) {
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let all = context.nodes();
+    let (victims, includes_share, scope) = match context.random.below(100) {
         0..40 => {
-            let (victim, what) = victim(scene).await?;
-            (vec![victim], false, format!("{what} {victim}"))
+            let (victim, role) = pick_victim(context).await?;
+            (vec![victim], false, format!("{role} {victim}"))
         }
-        40..60 => (all.clone(), false, format!("nodes {}, not of the storage", list(&all))),
+        40..60 => (all.clone(), false, format!("nodes {}, not of the storage", format_nodes(&all))),
         _ => (all.clone(), true, "the machine with everything".to_owned()),
     };
-    let survive = match scene.random.percent(40) {
+    let survival_percent = match context.random.percent(40) {
         true => 0,
-        false => scene.random.pick(&SURVIVING).unwrap_or(0),
+        false => context.random.pick(&SURVIVAL_PERCENTS).unwrap_or(0),
     };
-    let processes = victims.iter().map(|node| scene.cluster.process(*node));
-    let processes: Vec<Process> = processes.collect::<Result<_, String>>()?;
-    let cut = PowerCut { nodes: victims.clone(), share, survive };
-    let at = scene.around.history.now();
-    let mut choices = scene.random.fork();
-    let lost = scene.cluster.cut_power(&cut, &mut choices, END_LIMIT).await?;
-    let after = scene.around.history.now();
+    let processes = victims.iter().map(|node| context.cluster.process(*node));
+    let processes: Vec<ProcessHandle> = processes.collect::<Result<_, String>>()?;
+    let cut = PowerCut { nodes: victims.clone(), includes_share, survival_percent };
+    let started_at = context.workload.history.now();
+    let mut choices = context.random.fork();
+    let lost_changes = context.cluster.cut_power(&cut, &mut choices, EXIT_TIMEOUT).await?;
+    let effective_at = context.workload.history.now();
     let quorum = all.len() / 2 + 1;
-    let mut counted_from = at;
+    let mut blackout_start = started_at;
     if all.len() - victims.len() < quorum {
-        running_again(scene, &processes, quorum).await?;
-        counted_from = scene.around.history.now();
-        scene.cluster.listening(quorum, BACK_LIMIT).await?;
+        wait_for_restarts(context, &processes, quorum).await?;
+        blackout_start = context.workload.history.now();
+        context.cluster.wait_until_listening(quorum, RECOVERY_TIMEOUT).await?;
     }
-    let about = format!("power of {whose} cut: {lost}");
-    let lost = lost.all();
-    Ok(vec![Strike { victims, at, after, counted_from, about, lost, ..Strike::default() }])
+    let description = format!("power of {scope} cut: {lost_changes}");
+    let lost_changes = lost_changes.total();
+    Ok(vec![FaultReport {
+        victims,
+        started_at,
+        effective_at,
+        blackout_start,
+        description,
+        lost_changes,
+        ..FaultReport::default()
+    }])
 }

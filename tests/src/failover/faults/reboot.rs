@@ -8,103 +8,121 @@ use holdfast_proto::types::FileTime;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 
-use super::super::checkers::{Kind, Violation};
-use super::super::history::{At, Event};
-use super::super::workload::Worker;
-use super::{BACK_LIMIT, END_LIMIT, Scene, Strike, running_again};
-use crate::cluster::{Boot, Process, boot_clock};
+use super::super::checkers::{Violation, ViolationKind};
+use super::super::history::{ClientEvent, RoundTime};
+use super::super::workload::WorkloadClient;
+use super::{EXIT_TIMEOUT, FaultContext, FaultReport, RECOVERY_TIMEOUT, wait_for_restarts};
+use crate::cluster::{ProcessHandle, SimulatedBoot, boot_clock};
 
 /// How far the wall clock jumps ahead.
-const AHEAD: Duration = Duration::from_secs(2 * 24 * 3600);
+const CLOCK_JUMP: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Tolerance when clocks are compared.
-const DOUBT: Duration = Duration::from_secs(60);
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 /// Timeout that the sleeping clients request for their handles.
-const PROMISED: Duration = Duration::from_secs(8);
+const HANDLE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The handles must still exist this long before their timeout.
-const BEFORE: Duration = Duration::from_secs(1);
+const MARGIN_BEFORE_EXPIRY: Duration = Duration::from_secs(1);
 /// The handles must be gone this long after their timeout. Deadlines are checked periodically, and time without
 /// a leader does not count.
-const AFTER: Duration = Duration::from_secs(4);
+const MARGIN_AFTER_EXPIRY: Duration = Duration::from_secs(4);
 /// Number of handles of each sleeping client.
 const HANDLES: u64 = 5;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let boot = Boot::new(scene.cluster.folder(), AHEAD, scene.random)?;
-    let mut early = sleeper(scene, 1).await?;
-    let mut late = sleeper(scene, 2).await?;
-    let processes: Vec<Process> =
-        scene.nodes().iter().map(|node| scene.cluster.process(*node)).collect::<Result<_, _>>()?;
-    let history = &scene.around.history;
-    let at = history.now();
-    scene.cluster.power_off(END_LIMIT).await?;
-    let after = history.now();
-    scene.cluster.power_on(&boot)?;
-    let on = history.now();
-    let nodes = scene.nodes();
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let boot = SimulatedBoot::new(context.cluster.directory(), CLOCK_JUMP, context.random)?;
+    let mut early = disconnected_client(context, 1).await?;
+    let mut late = disconnected_client(context, 2).await?;
+    let processes: Vec<ProcessHandle> = context
+        .nodes()
+        .iter()
+        .map(|node| context.cluster.process(*node))
+        .collect::<Result<_, _>>()?;
+    let history = &context.workload.history;
+    let started_at = history.now();
+    context.cluster.power_off(EXIT_TIMEOUT).await?;
+    let effective_at = history.now();
+    context.cluster.power_on(&boot)?;
+    let powered_on_at = history.now();
+    let nodes = context.nodes();
     let quorum = nodes.len() / 2 + 1;
-    running_again(scene, &processes, quorum).await?;
-    let counted_from = history.now();
-    scene.cluster.whole(BACK_LIMIT).await?;
-    let whole = history.now();
+    wait_for_restarts(context, &processes, quorum).await?;
+    let blackout_start = history.now();
+    context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
+    let all_serving_at = history.now();
     let mut violations = Vec::new();
     for node in &nodes {
-        let since = boot_clock(scene.cluster.process(*node)?.pid)?;
-        if since > history.now().saturating_sub(on) + DOUBT {
+        let since = boot_clock(context.cluster.process(*node)?.pid)?;
+        if since > history.now().saturating_sub(powered_on_at) + CLOCK_TOLERANCE {
             return Err(format!("node {node} runs on a boot clock of {since:?}: it is not faked"));
         }
     }
 
     // The timeout cannot have begun before the power was back.
-    until(history.now(), on + PROMISED.saturating_sub(BEFORE)).await;
-    let (asked, clock) = early.wake_up(false).await;
-    if asked > on + PROMISED {
+    sleep_until(history.now(), powered_on_at + HANDLE_TIMEOUT.saturating_sub(MARGIN_BEFORE_EXPIRY))
+        .await;
+    let (reconnected_at, clock) = early.reconnect_and_finish(false).await;
+    if reconnected_at > powered_on_at + HANDLE_TIMEOUT {
         return Err("the machine is too slow to ask for anything in time".to_owned());
     }
     let clock = clock.ok_or("a node that does not tell its clock")?;
     let ahead = ahead(clock);
-    if ahead < AHEAD.saturating_sub(DOUBT) || ahead > AHEAD + DOUBT {
+    if ahead < CLOCK_JUMP.saturating_sub(CLOCK_TOLERANCE) || ahead > CLOCK_JUMP + CLOCK_TOLERANCE {
         return Err(format!(
-            "nodes' wall clocks are {ahead:?} ahead instead of {AHEAD:?}: the program does not ask \
+            "nodes' wall clocks are {ahead:?} ahead instead of {CLOCK_JUMP:?}: the program does not ask \
              the C library for it, or libfaketime does not work here"
         ));
     }
     // The timeout has begun at the latest when every node served.
-    until(history.now(), whole + PROMISED + AFTER).await;
-    late.wake_up(true).await;
+    sleep_until(history.now(), all_serving_at + HANDLE_TIMEOUT + MARGIN_AFTER_EXPIRY).await;
+    late.reconnect_and_finish(true).await;
     let expired = history.read(|records| {
-        records.iter().filter(|record| matches!(record.event, Event::Expired { .. })).count() as u64
+        records.iter().filter(|record| matches!(record.event, ClientEvent::Expired { .. })).count()
+            as u64
     });
     let outlived = history.read(|records| {
-        records.iter().filter(|record| matches!(record.event, Event::Overstayed { .. })).count()
+        records
+            .iter()
+            .filter(|record| matches!(record.event, ClientEvent::Overstayed { .. }))
+            .count()
     });
     if expired + outlived as u64 != HANDLES {
         let what = format!("of {HANDLES} handles whose time was over {expired} are gone");
-        violations.push(Violation::new(Kind::BadAnswer, what));
+        violations.push(Violation::new(ViolationKind::BadAnswer, what));
     }
-    let about = format!(
+    let description = format!(
         "power off, on again after {} ms with the wall clock {} h ahead and the boot clock at zero; \
          {HANDLES} handles of {} s asked for in time, {expired} of {HANDLES} expired after it",
-        (on - at).as_millis(),
+        (powered_on_at - started_at).as_millis(),
         ahead.as_secs().div_ceil(3600),
-        PROMISED.as_secs(),
+        HANDLE_TIMEOUT.as_secs(),
     );
-    let strike =
-        Strike { victims: nodes, at, after, counted_from, about, violations, ..Strike::default() };
-    Ok(vec![strike])
+    let report = FaultReport {
+        victims: nodes,
+        started_at,
+        effective_at,
+        blackout_start,
+        description,
+        violations,
+        ..FaultReport::default()
+    };
+    Ok(vec![report])
 }
 
 /// Creates a client that opens handles with a timeout of its own and disconnects.
-async fn sleeper(scene: &mut Scene<'_>, number: u64) -> Result<Worker, String> {
-    let nodes = scene.nodes();
-    let node = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let id = scene.around.clients + number;
-    let choices = scene.random.fork();
-    let mut sleeper = Worker::new(id, scene.around.clone(), node, choices);
-    sleeper.fall_asleep(HANDLES, PROMISED).await?;
-    Ok(sleeper)
+async fn disconnected_client(
+    context: &mut FaultContext<'_>,
+    number: u64,
+) -> Result<WorkloadClient, String> {
+    let nodes = context.nodes();
+    let node = context.random.pick(&nodes).ok_or("no nodes")?;
+    let id = context.workload.clients + number;
+    let choices = context.random.fork();
+    let mut disconnected_client = WorkloadClient::new(id, context.workload.clone(), node, choices);
+    disconnected_client.open_and_disconnect(HANDLES, HANDLE_TIMEOUT).await?;
+    Ok(disconnected_client)
 }
 
-async fn until(now: At, then: At) {
+async fn sleep_until(now: RoundTime, then: RoundTime) {
     sleep(then.saturating_sub(now)).await;
 }
 

@@ -7,49 +7,50 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{BACK_LIMIT, Scene, Strike};
+use super::{FaultContext, FaultReport, RECOVERY_TIMEOUT};
 
 /// Time limit for an orderly shutdown.
-const DRAIN_LIMIT: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two nodes, and between draining a node and ending it.
 const PAUSE: Duration = Duration::from_millis(500);
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let mut nodes = scene.nodes();
-    scene.random.shuffle(&mut nodes);
-    let mut strikes = Vec::new();
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let mut nodes = context.nodes();
+    context.random.shuffle(&mut nodes);
+    let mut reports = Vec::new();
     for victim in nodes.iter().copied() {
-        let process = scene.cluster.process(victim)?;
+        let process = context.cluster.process(victim)?;
         // The command may be given to any node, which forwards it.
-        let asked = scene.random.pick(&nodes).filter(|_| scene.random.percent(50));
-        let at = scene.around.history.now();
-        if let Some(asked) = asked {
-            drain(scene, asked, victim).await?;
+        let admin_node = context.random.pick(&nodes).filter(|_| context.random.percent(50));
+        let started_at = context.workload.history.now();
+        if let Some(admin_node) = admin_node {
+            drain(context, admin_node, victim).await?;
         }
-        let sent = process.send(Signal::TERM);
+        let sent = process.send_signal(Signal::TERM);
         sent.map_err(|error| format!("process {}: {error}", process.pid))?;
-        process.ended(DRAIN_LIMIT).await?;
-        scene.cluster.whole(BACK_LIMIT).await?;
+        process.wait_for_exit(DRAIN_TIMEOUT).await?;
+        context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
         sleep(PAUSE).await;
-        let first = asked.map_or_else(String::new, |asked| format!("drained through {asked}, "));
-        strikes.push(Strike {
+        let first = admin_node
+            .map_or_else(String::new, |admin_node| format!("drained through {admin_node}, "));
+        reports.push(FaultReport {
             victims: vec![victim],
-            at,
-            after: at,
-            counted_from: at,
-            longest: true,
-            about: format!("node {victim} {first}restarted"),
-            ..Strike::default()
+            started_at,
+            effective_at: started_at,
+            blackout_start: started_at,
+            measures_longest_operation: true,
+            description: format!("node {victim} {first}restarted"),
+            ..FaultReport::default()
         });
     }
-    Ok(strikes)
+    Ok(reports)
 }
 
-async fn drain(scene: &Scene<'_>, asked: u64, victim: u64) -> Result<(), String> {
-    let words = ["node", "drain", &victim.to_string()];
-    let drained = scene.cluster.administer(asked, &words).await;
-    drained.map_err(|why| format!("node {victim} is not drained: {why}"))?;
-    if scene.cluster.listens(victim).await {
+async fn drain(context: &FaultContext<'_>, admin_node: u64, victim: u64) -> Result<(), String> {
+    let arguments = ["node", "drain", &victim.to_string()];
+    let drained = context.cluster.run_admin_command(admin_node, &arguments).await;
+    drained.map_err(|reason| format!("node {victim} is not drained: {reason}"))?;
+    if context.cluster.is_listening(victim).await {
         return Err(format!("node {victim} is drained and takes clients"));
     }
     sleep(PAUSE).await;

@@ -4,32 +4,40 @@
 
 use std::time::Duration;
 
-use super::freeze::until_ended;
-use super::{BACK_LIMIT, Scene, Strike};
+use super::freeze::watch_for_exit;
+use super::{FaultContext, FaultReport, RECOVERY_TIMEOUT};
 
 /// How long the node is unplugged, in milliseconds. No client waits for its return.
-const LONG: std::ops::RangeInclusive<u64> = 4_000..=8_000;
+const DURATION_MS: std::ops::RangeInclusive<u64> = 4_000..=8_000;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let nodes = scene.nodes();
-    let victim = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let long = Duration::from_millis(scene.random.between(*LONG.start(), *LONG.end()));
-    let network = scene.cluster.network()?;
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let nodes = context.nodes();
+    let victim = context.random.pick(&nodes).ok_or("no nodes")?;
+    let duration =
+        Duration::from_millis(context.random.between(*DURATION_MS.start(), *DURATION_MS.end()));
+    let network = context.cluster.network()?;
     // Clients record the number of the address that they use, not the number of a node.
-    let victims = scene.cluster.floating_of(victim).await?;
-    let process = scene.cluster.process(victim)?;
-    let history = &scene.around.history;
-    let at = history.now();
+    let victims = context.cluster.floating_addresses_of(victim).await?;
+    let process = context.cluster.process(victim)?;
+    let history = &context.workload.history;
+    let started_at = history.now();
     network.unplug(victim)?;
-    let after = history.now();
-    let ended = until_ended(scene, &process, long).await;
+    let effective_at = history.now();
+    let ended = watch_for_exit(context, &process, duration).await;
     network.plug_in(victim)?;
     let how = match ended? {
         Some(_) => "fenced",
         None => "not fenced",
     };
-    scene.cluster.whole(BACK_LIMIT).await?;
-    scene.cluster.spread(BACK_LIMIT).await?;
-    let about = format!("node {victim} unplugged for {} ms, {how}", long.as_millis());
-    Ok(vec![Strike { victims, at, after, counted_from: at, about, ..Strike::default() }])
+    context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
+    context.cluster.spread_addresses(RECOVERY_TIMEOUT).await?;
+    let description = format!("node {victim} unplugged for {} ms, {how}", duration.as_millis());
+    Ok(vec![FaultReport {
+        victims,
+        started_at,
+        effective_at,
+        blackout_start: started_at,
+        description,
+        ..FaultReport::default()
+    }])
 }

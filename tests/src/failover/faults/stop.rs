@@ -3,41 +3,45 @@
 
 use rustix::process::Signal;
 
-use super::freeze::{clients_of, given_back_early, how_long, signal, until_ended, victim};
-use super::{END_LIMIT, Scene, Strike};
-use crate::client::Parting;
+use super::freeze::{
+    clients_of, pick_freeze_duration, pick_victim, premature_reclaims, signal, watch_for_exit,
+};
+use super::{EXIT_TIMEOUT, FaultContext, FaultReport};
+use crate::client::CloseMode;
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let (victim, what) = victim(scene).await?;
-    let path_lost = scene.random.percent(50);
-    let long = how_long(scene);
-    let process = scene.cluster.process(victim)?;
-    let history = &scene.around.history;
-    let at = history.now();
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let (victim, role) = pick_victim(context).await?;
+    let path_lost = context.random.percent(50);
+    let duration = pick_freeze_duration(context);
+    let process = context.cluster.process(victim)?;
+    let history = &context.workload.history;
+    let started_at = history.now();
     signal(&process, Signal::STOP)?;
-    let frozen = process.stands_still(END_LIMIT).await;
-    let after = history.now();
-    let clients = clients_of(scene, victim, after);
+    let frozen = process.wait_until_stopped(EXIT_TIMEOUT).await;
+    let effective_at = history.now();
+    let clients = clients_of(context, victim, effective_at);
     if path_lost {
-        scene.around.disconnect(victim, Parting::Silent);
+        context.workload.disconnect(victim, CloseMode::Silent);
     }
-    let ended = until_ended(scene, &process, long).await;
+    let ended = watch_for_exit(context, &process, duration).await;
     // The node is thawed even after an error, so that no stopped process is left behind.
-    let over = history.now();
+    let thawed_at = history.now();
     signal(&process, Signal::CONT)?;
     frozen?;
     let ended = ended?;
-    let early = given_back_early(scene, victim, &clients, (after, ended.unwrap_or(over)));
+    let early =
+        premature_reclaims(context, victim, &clients, (effective_at, ended.unwrap_or(thawed_at)));
     let fenced = if ended.is_some() { ", fenced" } else { "" };
     let path = if path_lost { ", its clients go elsewhere" } else { "" };
-    let about = format!("{what} {victim} frozen for {} ms{path}{fenced}", long.as_millis());
-    Ok(vec![Strike {
+    let description =
+        format!("{role} {victim} frozen for {} ms{path}{fenced}", duration.as_millis());
+    Ok(vec![FaultReport {
         victims: vec![victim],
-        at,
-        after,
-        counted_from: at,
-        about,
+        started_at,
+        effective_at,
+        blackout_start: started_at,
+        description,
         violations: early,
-        ..Strike::default()
+        ..FaultReport::default()
     }])
 }

@@ -11,129 +11,141 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::super::checkers::{Kind, Violation};
-use super::super::history::{At, ClientId, Event};
-use super::freeze::{clients_of, given_back_early, how_long, signal, victim};
-use super::{END_LIMIT, POLL, Scene, Strike};
-use crate::client::Parting;
-use crate::layer::{Fate, Life};
+use super::super::checkers::{Violation, ViolationKind};
+use super::super::history::{ClientEvent, ClientId, RoundTime};
+use super::freeze::{clients_of, pick_freeze_duration, pick_victim, premature_reclaims, signal};
+use super::{EXIT_TIMEOUT, FaultContext, FaultReport, POLL_INTERVAL};
+use crate::client::CloseMode;
+use crate::layer::{OperationOutcome, ProcessIo};
 
 /// How long operations are gathered before the freeze, in milliseconds.
-const GATHER: std::ops::RangeInclusive<u64> = 5..=40;
+const HOLD_BEFORE_FREEZE_MS: std::ops::RangeInclusive<u64> = 5..=40;
 /// Time limit for the first operation to arrive.
-const GATHER_LIMIT: Duration = Duration::from_secs(2);
+const FIRST_OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a node that was cut off to end by itself after its thaw.
-const AFTERMATH: Duration = Duration::from_secs(10);
+const SELF_TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
-    let (victim, what) = busy_victim(scene).await?;
-    let long = how_long(scene);
-    let gather = scene.random.between(*GATHER.start(), *GATHER.end());
-    let storage = scene.cluster.storage()?;
-    let history = &scene.around.history;
-    storage.forget_before(history.begun());
-    let process = scene.cluster.process(victim)?;
-    let life = storage.life(victim)?;
-    let at = history.now();
+pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    let (victim, what) = busy_victim(context).await?;
+    let duration = pick_freeze_duration(context);
+    let hold_ms =
+        context.random.between(*HOLD_BEFORE_FREEZE_MS.start(), *HOLD_BEFORE_FREEZE_MS.end());
+    let storage = context.cluster.recording_storage()?;
+    let history = &context.workload.history;
+    storage.forget_before(history.started_at());
+    let process = context.cluster.process(victim)?;
+    let process_io = storage.process_io(victim)?;
+    let started_at = history.now();
     storage.hold(victim);
-    sleep(Duration::from_millis(gather)).await;
+    sleep(Duration::from_millis(hold_ms)).await;
     // On a slow machine, no operation may have arrived yet.
     let waited = Instant::now();
-    while storage.held(victim) == 0 && waited.elapsed() < GATHER_LIMIT {
-        sleep(POLL).await;
+    while storage.held(victim) == 0 && waited.elapsed() < FIRST_OPERATION_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
     }
     let stopped = signal(&process, Signal::STOP);
-    let frozen = process.stands_still(END_LIMIT).await;
-    let after = history.now();
-    let clients = clients_of(scene, victim, after);
-    scene.around.disconnect(victim, Parting::Silent);
-    sleep(long).await;
+    let frozen = process.wait_until_stopped(EXIT_TIMEOUT).await;
+    let effective_at = history.now();
+    let clients = clients_of(context, victim, effective_at);
+    context.workload.disconnect(victim, CloseMode::Silent);
+    sleep(duration).await;
     // The node thaws and its operations are released even after an error, so that nothing waits for ever.
-    let over = history.now();
+    let thawed_at = history.now();
     let thawed = signal(&process, Signal::CONT);
     let held = storage.release(victim)?;
     stopped.and(thawed)?;
     frozen?;
-    let cut = life.cut();
-    let cut_at = cut.map(|cut| history.at(cut.at));
-    let mut violations =
-        given_back_early(scene, victim, &clients, (after, cut_at.map_or(over, |at| at.min(over))));
-    let mut fate = String::new();
-    let mut refused = 0;
+    let cut = process_io.cut();
+    let cut_at = cut.map(|cut| history.round_time(cut.at));
+    let mut violations = premature_reclaims(
+        context,
+        victim,
+        &clients,
+        (effective_at, cut_at.map_or(thawed_at, |started_at| started_at.min(thawed_at))),
+    );
+    let mut fence_summary = String::new();
+    let mut refused_operations = 0;
     if let (Some(cut), Some(cut_at)) = (cut, cut_at) {
-        if process.ended(AFTERMATH).await.is_err() {
+        if process.wait_for_exit(SELF_TERMINATION_TIMEOUT).await.is_err() {
             let what = format!("node {victim} was cut off and does not end");
-            violations.push(Violation::new(Kind::Stuck, what));
+            violations.push(Violation::new(ViolationKind::Stuck, what));
         }
-        violations.extend(took_effect_after(&life, scene));
-        violations.extend(heard_after(scene, victim, &clients, cut_at));
-        refused =
-            life.read(|all| all.iter().filter(|one| one.fate == Fate::Refused).count() as u64);
-        fate = format!(
-            ", incarnation {} cut off after {} ms: {refused} operations refused",
+        violations.extend(operations_after_fence(&process_io, context));
+        violations.extend(responses_after_fence(context, victim, &clients, cut_at));
+        refused_operations = process_io.with_operations(|all| {
+            all.iter().filter(|operation| operation.outcome == OperationOutcome::Refused).count()
+                as u64
+        });
+        fence_summary = format!(
+            ", incarnation {} cut off after {} ms: {refused_operations} operations refused",
             cut.incarnation,
-            cut_at.saturating_sub(at).as_millis()
+            cut_at.saturating_sub(started_at).as_millis()
         );
     }
-    let about = format!(
-        "{what} {victim} frozen for {} ms with {held} operations on their way{fate}",
-        long.as_millis()
+    let description = format!(
+        "{what} {victim} frozen for {} ms with {held} operations on their way{fence_summary}",
+        duration.as_millis()
     );
-    Ok(vec![Strike {
+    Ok(vec![FaultReport {
         victims: vec![victim],
-        at,
-        after,
-        counted_from: at,
-        about,
+        started_at,
+        effective_at,
+        blackout_start: started_at,
+        description,
         violations,
-        cuts: u64::from(cut.is_some()),
-        refused,
-        ..Strike::default()
+        fenced_incarnations: u64::from(cut.is_some()),
+        refused_operations,
+        ..FaultReport::default()
     }])
 }
 
 /// The leader or another node. If no client uses that node, it has no operations under way, and one with
 /// clients is taken.
-async fn busy_victim(scene: &mut Scene<'_>) -> Result<(u64, &'static str), String> {
-    let (node, what) = victim(scene).await?;
-    let history = &scene.around.history;
-    let used = history.whereabouts(history.now());
+async fn busy_victim(context: &mut FaultContext<'_>) -> Result<(u64, &'static str), String> {
+    let (node, role) = pick_victim(context).await?;
+    let history = &context.workload.history;
+    let used = history.client_nodes_at(history.now());
     match used.values().any(|used| *used == node) {
-        true => Ok((node, what)),
-        false => Ok(used.values().next().map_or((node, what), |used| (*used, "node"))),
+        true => Ok((node, role)),
+        false => Ok(used.values().next().map_or((node, role), |used| (*used, "node"))),
     }
 }
 
 /// Operations of an incarnation that took effect although it had been cut off.
-fn took_effect_after(life: &Life, scene: &Scene<'_>) -> Vec<Violation> {
-    let Some(cut) = life.cut() else { return Vec::new() };
-    life.read(|all| {
-        let late = all.iter().filter(|one| one.fate == Fate::Done && one.ended > cut.at);
-        late.map(|one| {
-            let at = scene.around.history.at(one.ended);
-let node = life.node;
+fn operations_after_fence(process_io: &ProcessIo, context: &FaultContext<'_>) -> Vec<Violation> {
+    let Some(cut) = process_io.cut() else { return Vec::new() };
+    process_io.with_operations(|all| {
+        let late = all.iter().filter(|operation| operation.outcome == OperationOutcome::Done && operation.ended_at > cut.at);
+        late.map(|operation| {
+            let at = context.workload.history.round_time(operation.ended_at);
+let node = process_io.node;
 let incarnation = cut.incarnation;
             let what = format!(
                 "a {} of node {node}, incarnation {incarnation}, took effect at {at:?}, after the fence",
-                one.operation
+                operation.operation
             );
-            Violation::new(Kind::LostWrite, what)
+            Violation::new(ViolationKind::LostWrite, what)
         })
         .collect()
     })
 }
 
 /// Bytes that a node's clients received after the node was fenced.
-fn heard_after(scene: &Scene<'_>, node: u64, clients: &[ClientId], cut: At) -> Vec<Violation> {
-    scene.around.history.read(|records| {
+fn responses_after_fence(
+    context: &FaultContext<'_>,
+    node: u64,
+    clients: &[ClientId],
+    cut: RoundTime,
+) -> Vec<Violation> {
+    context.workload.history.read(|records| {
         let late = records.iter().filter(|record| {
             record.at > cut
                 && clients.contains(&record.client)
-                && matches!(record.event, Event::HeardLate { .. })
+                && matches!(record.event, ClientEvent::HeardLate { .. })
         });
         late.map(|record| {
             let what = format!("node {node} was fenced at {cut:?} and still answered: {record}");
-            Violation::new(Kind::BadAnswer, what)
+            Violation::new(ViolationKind::BadAnswer, what)
         })
         .collect()
     })

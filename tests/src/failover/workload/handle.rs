@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::types::{CreateGuid, FileId, LeaseKey};
 
-use super::super::history::{At, Block, HandleId, Stamp};
+use super::super::history::{FileBlock, HandleId, RoundTime, WriteStamp};
 
 /// What a handle is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub enum HandlePurpose {
     /// The client's own file.
     Own,
     /// A file that all clients use.
@@ -20,9 +20,9 @@ pub enum Purpose {
 }
 
 /// A handle, or a CREATE whose answer is not known.
-pub struct Handle {
+pub struct ClientHandle {
     pub id: HandleId,
-    pub purpose: Purpose,
+    pub purpose: HandlePurpose,
     pub file: String,
     pub create_guid: CreateGuid,
     pub lease: Option<LeaseKey>,
@@ -38,9 +38,9 @@ pub struct Handle {
     pub lock_numbers: BTreeMap<u32, u8>,
 }
 
-impl Handle {
-    pub fn block(&self, index: u32) -> Block {
-        Block { file: self.file.clone(), index }
+impl ClientHandle {
+    pub fn block(&self, index: u32) -> FileBlock {
+        FileBlock { file: self.file.clone(), index }
     }
 
     /// The LockSequenceNumber for the next operation on a bucket.
@@ -53,16 +53,16 @@ impl Handle {
 
 /// Times of the operation that a client is running.
 #[derive(Clone, Copy, Debug)]
-pub struct Attempt {
-    pub invoked: At,
+pub struct AttemptTimes {
+    pub invoked: RoundTime,
     /// When the latest request of the operation was sent.
-    pub sent: At,
+    pub sent: RoundTime,
 }
 
 /// Result of reading a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Seen {
-    Stamp(Stamp),
+pub enum ReadOutcome {
+    Stamp(WriteStamp),
     /// The block was torn, or the read was refused or not answered.
     Nothing,
 }

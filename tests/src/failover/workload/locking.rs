@@ -5,15 +5,15 @@ use holdfast_proto::msg::LockRequest;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use tokio::time::Instant;
 
-use super::super::history::{Event, HandleId, Operation};
+use super::super::history::{ClientEvent, HandleId, OperationKind};
 use super::files::block_size;
-use super::handle::Attempt;
-use super::worker::Worker;
+use super::handle::AttemptTimes;
+use super::worker::WorkloadClient;
 use crate::client::is_gone;
 
 /// What to do with a lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum LockAct {
+pub enum LockAction {
     /// Take an exclusive lock, or fail at once.
     Lock,
     /// Take an exclusive lock and wait for it.
@@ -21,28 +21,28 @@ pub enum LockAct {
     Unlock,
 }
 
-impl Worker {
+impl WorkloadClient {
     /// Returns true if the server carried the request out.
-    pub(super) async fn lock(&mut self, id: HandleId, index: u32, act: LockAct) -> bool {
+    pub(super) async fn lock(&mut self, id: HandleId, index: u32, action: LockAction) -> bool {
         let Some(handle) = self.handles.get_mut(&id) else { return false };
         let block = handle.block(index);
         let bucket = 1 + index;
         let size = u64::from(block_size(&handle.file));
         let number = handle.next_lock_number(bucket);
-        let flags = match act {
-            LockAct::Unlock => LockFlags::UNLOCK,
-            LockAct::Lock => LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY,
-            LockAct::Wait => LockFlags::EXCLUSIVE_LOCK,
+        let flags = match action {
+            LockAction::Unlock => LockFlags::UNLOCK,
+            LockAction::Lock => LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY,
+            LockAction::Wait => LockFlags::EXCLUSIVE_LOCK,
         };
-        if act == LockAct::Unlock {
+        if action == LockAction::Unlock {
             handle.locks.remove(&index);
-            self.tell(Event::UnlockInvoked { handle: id, block: block.clone() });
+            self.record(ClientEvent::UnlockInvoked { handle: id, block: block.clone() });
         }
-        self.at(format!(
+        self.set_step(format!(
             "{} {block:?}",
-            if act == LockAct::Unlock { "unlocking" } else { "locking" }
+            if action == LockAction::Unlock { "unlocking" } else { "locking" }
         ));
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let invoked = self.now();
         while let Some(file_id) = self.file_id(id).await {
             let element = LockElement { offset: u64::from(index) * size, length: size, flags };
@@ -52,36 +52,38 @@ impl Worker {
                 file_id,
                 locks: vec![element],
             };
-            let attempt = Attempt { invoked, sent: self.now() };
-            match self.ask(request, false, self.patience()).await {
+            let attempt = AttemptTimes { invoked, sent: self.now() };
+            match self.send_request(request, false, self.timeouts()).await {
                 Err(_) => {}
                 Ok((NtStatus::SUCCESS, _)) => {
-                    self.answered(id, Operation::Lock, attempt);
-                    if act != LockAct::Unlock
+                    self.record_response(id, OperationKind::Lock, attempt);
+                    if action != LockAction::Unlock
                         && let Some(handle) = self.handles.get_mut(&id)
                     {
                         handle.locks.insert(index);
-                        self.tell(Event::Locked { handle: id, block, invoked });
+                        self.record(ClientEvent::Locked { handle: id, block, invoked });
                     }
                     return true;
                 }
                 Ok((status, _)) if is_gone(status) => {
-                    self.lost(id, status);
+                    self.on_handle_gone(id, status);
                     return false;
                 }
                 Ok((status, _)) if status.is_not_now() => {}
                 Ok((status, _)) => {
-                    self.answered(id, Operation::Lock, attempt);
+                    self.record_response(id, OperationKind::Lock, attempt);
                     let refused = status == NtStatus::LOCK_NOT_GRANTED
                         || status == NtStatus::FILE_LOCK_CONFLICT;
-                    if !(refused && act == LockAct::Lock) {
-                        self.bad(format!("the LOCK of {block:?} is answered by {status}"));
+                    if !(refused && action == LockAction::Lock) {
+                        self.record_bad_response(format!(
+                            "the LOCK of {block:?} is answered by {status}"
+                        ));
                     }
                     return false;
                 }
             }
-            if !self.goes_on(begun) {
-                self.bad(format!("the LOCK of {block:?} is never answered"));
+            if !self.may_retry(started_at) {
+                self.record_bad_response(format!("the LOCK of {block:?} is never answered"));
                 return false;
             }
             self.pause_before_retry().await;

@@ -4,16 +4,16 @@
 //! A client runs one operation at a time and acknowledges lease breaks meanwhile. When its node is gone, it
 //! continues through another one, as in [MS-SMB2] 3.2.
 
+mod disconnected;
 mod files;
-mod finale;
+mod final_checks;
 mod handle;
 mod io;
 mod locking;
-mod many;
+mod many_handles;
 mod opening;
 mod reclaim;
 mod scripts;
-mod sleeper;
 mod work;
 mod worker;
 
@@ -25,24 +25,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::history::{ClientId, Event, HandleId, History};
-use crate::client::{Account, Connection, Parting, Watcher};
+use super::history::{ClientEvent, ClientId, HandleId, History};
+use crate::client::{ClientConnection, CloseMode, ConnectionMonitor, TestAccount};
 pub use files::{blocks_of, is_stream};
-pub use scripts::{Cast, Script};
-pub use worker::{Step, Worker};
+pub use scripts::{Script, ScriptClients};
+pub use worker::{CurrentStep, WorkloadClient};
 
 /// How long a client waits for a response before it closes the connection. Frozen nodes are noticed earlier:
 /// their connections end when they are fenced.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a client waits after an interim response.
-const PENDING_PATIENCE: Duration = Duration::from_secs(60);
+const PENDING_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client repeats one operation.
-const LONGEST: Duration = Duration::from_secs(90);
+const RETRY_DURATION_MAX: Duration = Duration::from_secs(90);
 
 /// State that all clients of a round share.
-pub struct Around {
+pub struct WorkloadState {
     pub history: History,
-    pub account: Account,
+    pub account: TestAccount,
     /// Address of each node, from node 1 on, or the floating addresses in order.
     pub addresses: Vec<SocketAddr>,
     /// True if the addresses float: each client uses only one of them.
@@ -50,67 +50,67 @@ pub struct Around {
     pub clients: u64,
     /// Part of all file names, different in each round.
     pub round: String,
-    calm: AtomicBool,
-    numbers: AtomicU64,
+    is_stopping: AtomicBool,
+    next_handle_id: AtomicU64,
     /// The node and the connection that each client uses.
-    links: Mutex<BTreeMap<ClientId, (u64, Connection)>>,
+    connections: Mutex<BTreeMap<ClientId, (u64, ClientConnection)>>,
 }
 
-impl Around {
+impl WorkloadState {
     pub fn new(
-        account: Account,
+        account: TestAccount,
         (addresses, floating): (Vec<SocketAddr>, bool),
         clients: u64,
         round: String,
-    ) -> Around {
-        Around {
+    ) -> WorkloadState {
+        WorkloadState {
             history: History::default(),
             account,
             addresses,
             floating,
             clients,
             round,
-            calm: AtomicBool::new(false),
-            numbers: AtomicU64::new(1),
-            links: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            next_handle_id: AtomicU64::new(1),
+            connections: Mutex::default(),
         }
     }
 
     /// Ends the connections of a node's clients, as when the network path to it is lost.
-    pub fn disconnect(&self, node: u64, parting: Parting) {
-        for (at, connection) in self.links.lock().values() {
+    pub fn disconnect(&self, node: u64, mode: CloseMode) {
+        for (at, connection) in self.connections.lock().values() {
             if *at == node {
-                connection.part(parting);
+                connection.close_with(mode);
             }
         }
     }
 
     /// Lets every client finish its operation and begin no other.
-    pub fn set_calm(&self) {
-        self.calm.store(true, Ordering::SeqCst);
+    pub fn request_stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
     }
 
-    fn is_calm(&self) -> bool {
-        self.calm.load(Ordering::SeqCst)
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
     }
 
-    fn handle_id(&self) -> HandleId {
-        HandleId(self.numbers.fetch_add(1, Ordering::Relaxed))
+    fn allocate_handle_id(&self) -> HandleId {
+        HandleId(self.next_handle_id.fetch_add(1, Ordering::Relaxed))
     }
 }
 
 /// Records what a connection observes by itself: wrong responses and late bytes.
-struct Telltale {
-    around: Arc<Around>,
+struct HistoryRecorder {
+    workload: Arc<WorkloadState>,
     client: ClientId,
 }
 
-impl Watcher for Telltale {
-    fn bad_answer(&self, what: String) {
-        self.around.history.tell(self.client, Event::BadAnswer { what });
+impl ConnectionMonitor for HistoryRecorder {
+    fn protocol_violation(&self, what: String) {
+        self.workload.history.record(self.client, ClientEvent::BadAnswer { what });
     }
 
-    fn heard_late(&self, bytes: usize) {
-        self.around.history.tell(self.client, Event::HeardLate { bytes });
+    fn received_after_close(&self, bytes: usize) {
+        self.workload.history.record(self.client, ClientEvent::HeardLate { bytes });
     }
 }

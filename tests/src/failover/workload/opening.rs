@@ -11,9 +11,9 @@ use holdfast_proto::types::{
 };
 use tokio::time::Instant;
 
-use super::super::history::{Event, HandleId, Operation};
-use super::handle::{Attempt, Handle, Purpose};
-use super::worker::Worker;
+use super::super::history::{ClientEvent, HandleId, OperationKind};
+use super::handle::{AttemptTimes, ClientHandle, HandlePurpose};
+use super::worker::WorkloadClient;
 
 const ACCESS: AccessMask =
     AccessMask(AccessMask::FILE_GENERIC_READ.0 | AccessMask::FILE_GENERIC_WRITE.0);
@@ -21,23 +21,23 @@ const ACCESS: AccessMask =
 const SHARE_ALL: ShareAccess =
     ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0 | ShareAccess::DELETE.0);
 
-impl Worker {
+impl WorkloadClient {
     /// Opens a file persistently and creates it if needed. Asks for `lease` unless it is empty. None if the
     /// server refuses.
     pub(super) async fn open(
         &mut self,
         file: String,
-        purpose: Purpose,
+        purpose: HandlePurpose,
         lease: LeaseState,
     ) -> Option<HandleId> {
-        self.at(format!("opening {file}"));
-        let id = self.around.handle_id();
+        self.set_step(format!("opening {file}"));
+        let id = self.workload.allocate_handle_id();
         let create_guid = self.random.guid();
         let key = (!lease.is_empty()).then(|| self.random.guid());
         if let Some(key) = key {
-            self.leases.lock().expect(key);
+            self.leases.lock().register(key);
         }
-        let handle = Handle {
+        let handle = ClientHandle {
             id,
             purpose,
             file,
@@ -53,7 +53,7 @@ impl Worker {
         match self.create(id, lease).await {
             true => Some(id),
             false => {
-                self.forget(id);
+                self.remove_handle(id);
                 None
             }
         }
@@ -61,36 +61,38 @@ impl Worker {
 
     /// Returns true if the CREATE was carried out.
     async fn create(&mut self, id: HandleId, lease: LeaseState) -> bool {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let invoked = self.now();
         let mut sent_before = false;
         loop {
-            self.ensure_link().await;
+            self.ensure_connected().await;
             let Some(request) = self.create_request(id, lease) else { return false };
             let file = request.name.clone();
             let exclusive = request.create_disposition == CreateDisposition::CREATE;
-            let attempt = Attempt { invoked, sent: self.now() };
-            match self.ask(request, sent_before, self.patience()).await {
+            let attempt = AttemptTimes { invoked, sent: self.now() };
+            match self.send_request(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, Response::Create(response))) => {
-                    self.created(id, &response, exclusive, sent_before);
-                    self.answered(id, Operation::Create, attempt);
+                    self.on_created(id, &response, exclusive, sent_before);
+                    self.record_response(id, OperationKind::Create, attempt);
                     return true;
                 }
                 Ok((status, _)) => {
                     if exclusive && status == NtStatus::OBJECT_NAME_COLLISION {
-                        self.tell(Event::NotCreated { file, answer: status.to_string() });
+                        self.record(ClientEvent::NotCreated { file, answer: status.to_string() });
                         return false;
                     }
                     if !status.is_not_now() {
-                        self.bad(format!("the CREATE of {file} is answered by {status}"));
+                        self.record_bad_response(format!(
+                            "the CREATE of {file} is answered by {status}"
+                        ));
                         return false;
                     }
                 }
             }
             // A CREATE that may have taken effect is repeated until its outcome is known.
-            if !self.goes_on(begun) {
-                self.bad(format!("the CREATE of {file} is never answered"));
+            if !self.may_retry(started_at) {
+                self.record_bad_response(format!("the CREATE of {file} is never answered"));
                 return false;
             }
             self.pause_before_retry().await;
@@ -106,7 +108,7 @@ impl Worker {
             v2: Some(LeaseV2::default()),
         });
         let disposition = match handle.purpose {
-            Purpose::Created => CreateDisposition::CREATE,
+            HandlePurpose::Created => CreateDisposition::CREATE,
             _ => CreateDisposition::OPEN_IF,
         };
         Some(CreateRequest {
@@ -121,7 +123,7 @@ impl Worker {
             name: handle.file.clone(),
             contexts: CreateContexts {
                 durable_request_v2: Some(DurableHandleRequestV2 {
-                    timeout: self.timeout,
+                    timeout: self.durable_timeout_ms,
                     flags: DurableHandleFlags::PERSISTENT,
                     create_guid: handle.create_guid,
                 }),
@@ -132,7 +134,7 @@ impl Worker {
         })
     }
 
-    fn created(
+    fn on_created(
         &mut self,
         id: HandleId,
         response: &CreateResponse,
@@ -145,13 +147,13 @@ impl Worker {
         let persistent = response
             .contexts
             .durable_v2
-            .is_some_and(|promise| promise.flags.contains(DurableHandleFlags::PERSISTENT));
+            .is_some_and(|granted| granted.flags.contains(DurableHandleFlags::PERSISTENT));
         let file = handle.file.clone();
         let open = response.file_id.persistent;
         if exclusive && response.create_action != CreateAction::Created {
             let answer = format!("the action {:?}", response.create_action);
-            self.tell(Event::NotCreated { file: file.clone(), answer });
+            self.record(ClientEvent::NotCreated { file: file.clone(), answer });
         }
-        self.tell(Event::Opened { handle: id, file, open, persistent, replayed });
+        self.record(ClientEvent::Opened { handle: id, file, open, persistent, replayed });
     }
 }

@@ -8,58 +8,58 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, Response};
 use holdfast_proto::types::{CreateDisposition, LeaseState, OplockLevel};
 use tokio::time::Instant;
 
-use super::super::history::{Event, HandleId, Operation};
-use super::handle::Attempt;
-use super::worker::Worker;
-use crate::client::{NoAnswer, is_gone};
+use super::super::history::{ClientEvent, HandleId, OperationKind};
+use super::handle::AttemptTimes;
+use super::worker::WorkloadClient;
+use crate::client::{NoResponse, is_gone};
 
-impl Worker {
+impl WorkloadClient {
     /// Reclaims every handle that is not bound to the present connection. An error means that the connection is
     /// useless.
-    pub(super) async fn reclaim_all(&mut self) -> Result<(), NoAnswer> {
-        let wanted: Vec<HandleId> = self
+    pub(super) async fn reclaim_all(&mut self) -> Result<(), NoResponse> {
+        let detached: Vec<HandleId> = self
             .handles
             .values()
             .filter(|handle| !handle.attached && handle.file_id.is_some())
             .map(|handle| handle.id)
             .collect();
-        for id in wanted {
+        for id in detached {
             self.reclaim(id).await?;
         }
         Ok(())
     }
 
-    async fn reclaim(&mut self, id: HandleId) -> Result<(), NoAnswer> {
-        let begun = Instant::now();
+    async fn reclaim(&mut self, id: HandleId) -> Result<(), NoResponse> {
+        let started_at = Instant::now();
         let invoked = self.now();
         loop {
             let Some(request) = self.reconnect_request(id) else { return Ok(()) };
-            self.at(format!("reclaiming {}", request.name));
-            let attempt = Attempt { invoked, sent: self.now() };
-            match self.ask(request, false, self.patience()).await? {
+            self.set_step(format!("reclaiming {}", request.name));
+            let attempt = AttemptTimes { invoked, sent: self.now() };
+            match self.send_request(request, false, self.timeouts()).await? {
                 (NtStatus::SUCCESS, Response::Create(response)) => {
                     let Some(handle) = self.handles.get_mut(&id) else { return Ok(()) };
                     let after = response.file_id.persistent;
                     let before = handle.file_id.map_or(after, |file_id| file_id.persistent);
                     handle.file_id = Some(response.file_id);
                     handle.attached = true;
-                    let event = match self.is_late {
-                        true => Event::Overstayed { handle: id, file: handle.file.clone() },
-                        false => Event::Reclaimed { handle: id, before, after },
+                    let event = match self.expects_expiry {
+                        true => ClientEvent::Overstayed { handle: id, file: handle.file.clone() },
+                        false => ClientEvent::Reclaimed { handle: id, before, after },
                     };
-                    self.tell(event);
-                    self.answered(id, Operation::Reclaim, attempt);
+                    self.record(event);
+                    self.record_response(id, OperationKind::Reclaim, attempt);
                     return Ok(());
                 }
-                (status, _) if status.is_not_now() && self.goes_on(begun) => {
+                (status, _) if status.is_not_now() && self.may_retry(started_at) => {
                     self.pause_before_retry().await;
                 }
-                (status, _) if status.is_not_now() => return Err(NoAnswer),
+                (status, _) if status.is_not_now() => return Err(NoResponse),
                 (status, _) => {
                     if !is_gone(status) {
-                        self.bad(format!("a handle is not given back: {status}"));
+                        self.record_bad_response(format!("a handle is not given back: {status}"));
                     }
-                    self.lost(id, status);
+                    self.on_handle_gone(id, status);
                     return Ok(());
                 }
             }

@@ -11,80 +11,92 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::super::history::{At, ClientId, Event, HandleId, Operation, Stamp};
-use super::handle::{Attempt, Handle};
-use super::{Around, LONGEST, PATIENCE, PENDING_PATIENCE, Telltale};
-use crate::client::{Envelope, Exchange, Leases, Link, Logon, NoAnswer, Patience, Watcher};
-use crate::random::Random;
+use super::super::history::{
+    ClientEvent, ClientId, HandleId, OperationKind, RoundTime, WriteStamp,
+};
+use super::handle::{AttemptTimes, ClientHandle};
+use super::{
+    HistoryRecorder, PENDING_RESPONSE_TIMEOUT, RESPONSE_TIMEOUT, RETRY_DURATION_MAX, WorkloadState,
+};
+use crate::client::{
+    ConnectionMonitor, Envelope, LeaseCache, LogonAttempt, NoResponse, ResponseTimeouts,
+    ShareConnection, SmbConnection,
+};
+use crate::random::SeededRandom;
 
 /// Pause before a request is repeated that the server could not serve at that moment.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after every node was tried in vain.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 /// Time limit for a TCP connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for each response until the share is connected. A server may hold a request that it cannot decide
 /// for 10 s.
-const LOGON_LIMIT: Duration = Duration::from_secs(12);
+const LOGON_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Current step of a client, reported if a round does not continue.
-pub type Step = Arc<Mutex<String>>;
+pub type CurrentStep = Arc<Mutex<String>>;
 
 /// A client of a round.
-pub struct Worker {
+pub struct WorkloadClient {
     pub(super) id: ClientId,
     client_guid: ClientGuid,
-    pub(super) around: Arc<Around>,
-    watcher: Arc<dyn Watcher>,
-    pub(super) random: Random,
-    pub(super) link: Option<Link>,
+    pub(super) workload: Arc<WorkloadState>,
+    watcher: Arc<dyn ConnectionMonitor>,
+    pub(super) random: SeededRandom,
+    pub(super) link: Option<ShareConnection>,
     /// The last session that a server created for this client, sent as PreviousSessionId.
-    previous: SessionId,
+    previous_session: SessionId,
     /// ChannelSequence. It rises with every lost connection ([MS-SMB2] 3.2.4.1.5).
     pub(super) channel_sequence: u16,
-    pub(super) handles: BTreeMap<HandleId, Handle>,
-    pub(super) leases: Arc<Mutex<Leases>>,
+    pub(super) handles: BTreeMap<HandleId, ClientHandle>,
+    pub(super) leases: Arc<Mutex<LeaseCache>>,
     /// The node to try first.
-    pub(super) favourite: u64,
-    step: Step,
-    stamps: u64,
-    pub(super) names: u64,
+    pub(super) preferred_node: u64,
+    step: CurrentStep,
+    stamps_issued: u64,
+    pub(super) files_created: u64,
     /// Timeout to request for durable handles, in milliseconds. 0 requests the default of the share.
-    pub(super) timeout: u32,
+    pub(super) durable_timeout_ms: u32,
     /// True if the timeout of the handles is over: none may exist any more.
-    pub(super) is_late: bool,
+    pub(super) expects_expiry: bool,
     /// Time limit for the next request only. The connection is dropped if the response takes longer.
-    pub(super) haste: Option<Duration>,
+    pub(super) next_request_timeout: Option<Duration>,
 }
 
-impl Worker {
-    /// Creates a client that tries the node `favourite` first.
-    pub fn new(id: u64, around: Arc<Around>, favourite: u64, mut random: Random) -> Worker {
+impl WorkloadClient {
+    /// Creates a client that tries the node `preferred_node` first.
+    pub fn new(
+        id: u64,
+        workload: Arc<WorkloadState>,
+        preferred_node: u64,
+        mut random: SeededRandom,
+    ) -> WorkloadClient {
         let id = ClientId(id);
-        let watcher = Arc::new(Telltale { around: around.clone(), client: id });
-        Worker {
+        let watcher = Arc::new(HistoryRecorder { workload: workload.clone(), client: id });
+        WorkloadClient {
             id,
             client_guid: random.guid(),
-            around,
+            workload,
             watcher,
             random,
             link: None,
-            previous: SessionId(0),
+            previous_session: SessionId(0),
             channel_sequence: 0,
             handles: BTreeMap::new(),
             leases: Arc::default(),
-            favourite,
+            preferred_node,
             step: Arc::default(),
-            stamps: 0,
-            names: 0,
-            timeout: 0,
-            is_late: false,
-            haste: None,
+            stamps_issued: 0,
+            files_created: 0,
+            durable_timeout_ms: 0,
+            expects_expiry: false,
+            next_request_timeout: None,
         }
     }
 
     /// The client's current step, updated while it works.
-    pub fn step(&self) -> Step {
+    pub fn step(&self) -> CurrentStep {
         self.step.clone()
     }
 
@@ -93,52 +105,56 @@ impl Worker {
         self.leases.lock().breaks
     }
 
-    pub(super) fn tell(&self, event: Event) {
-        self.around.history.tell(self.id, event);
+    pub(super) fn record(&self, event: ClientEvent) {
+        self.workload.history.record(self.id, event);
     }
 
-    pub(super) fn now(&self) -> At {
-        self.around.history.now()
+    pub(super) fn now(&self) -> RoundTime {
+        self.workload.history.now()
     }
 
-    pub(super) fn at(&self, step: impl Into<String>) {
+    pub(super) fn set_step(&self, step: impl Into<String>) {
         *self.step.lock() = step.into();
     }
 
-    pub(super) fn stamp(&mut self) -> Stamp {
-        self.stamps += 1;
-        Stamp((self.id.0 + 1) << 32 | self.stamps)
+    pub(super) fn next_stamp(&mut self) -> WriteStamp {
+        self.stamps_issued += 1;
+        WriteStamp((self.id.0 + 1) << 32 | self.stamps_issued)
     }
 
-    pub(super) fn patience(&self) -> Patience {
-        Patience { answer: PATIENCE, pending: PENDING_PATIENCE, cancel: false }
+    pub(super) fn timeouts(&self) -> ResponseTimeouts {
+        ResponseTimeouts {
+            response: RESPONSE_TIMEOUT,
+            after_interim: PENDING_RESPONSE_TIMEOUT,
+            cancel_on_timeout: false,
+        }
     }
 
     fn nodes(&self) -> u64 {
-        self.around.addresses.len() as u64
+        self.workload.addresses.len() as u64
     }
 
     /// Tries another node next, because this one may be gone. A client with a floating address waits until the
     /// address has moved.
-    fn look_elsewhere(&mut self) {
-        if !self.around.floating {
-            self.favourite = self.favourite % self.nodes() + 1;
+    fn prefer_next_node(&mut self) {
+        if !self.workload.floating {
+            self.preferred_node = self.preferred_node % self.nodes() + 1;
         }
     }
 
     /// Disconnects and tries the next node.
-    pub(super) fn go_elsewhere(&mut self) {
-        self.drop_link();
-        self.look_elsewhere();
+    pub(super) fn switch_node(&mut self) {
+        self.disconnect();
+        self.prefer_next_node();
     }
 
     /// Closes the connection without LOGOFF. The cache is emptied, and all handles must be reclaimed.
-    pub(super) fn drop_link(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         if let Some(link) = self.link.take() {
             link.connection.close();
-            self.around.links.lock().remove(&self.id);
+            self.workload.connections.lock().remove(&self.id);
             self.channel_sequence = self.channel_sequence.wrapping_add(1);
-            self.tell(Event::Unlinked);
+            self.record(ClientEvent::Unlinked);
         }
         self.leases.lock().purge();
         for handle in self.handles.values_mut() {
@@ -148,24 +164,24 @@ impl Worker {
 
     /// Makes sure that there is a connection to some node, however long that takes, and that all handles are
     /// reclaimed.
-    pub(super) async fn ensure_link(&mut self) {
+    pub(super) async fn ensure_connected(&mut self) {
         let mut tried = 0;
         loop {
             if self.link.as_ref().is_some_and(|link| link.connection.is_closed()) {
-                self.drop_link();
-                self.look_elsewhere();
+                self.disconnect();
+                self.prefer_next_node();
             }
             if self.link.is_some() {
                 if self.reclaim_all().await.is_ok() {
                     return;
                 }
-                self.drop_link();
-                self.look_elsewhere();
+                self.disconnect();
+                self.prefer_next_node();
                 continue;
             }
             self.connect().await;
             if self.link.is_none() {
-                self.look_elsewhere();
+                self.prefer_next_node();
                 tried += 1;
                 if tried % self.nodes() == 0 {
                     sleep(RECONNECT_PAUSE).await;
@@ -175,60 +191,60 @@ impl Worker {
     }
 
     /// Waits until the present connection is closed.
-    pub(super) async fn until_cut_off(&self) {
+    pub(super) async fn wait_for_disconnect(&self) {
         if let Some(link) = &self.link {
             link.connection.closed().await;
         }
     }
 
     /// Stays connected, through any node that can be reached, until `done` is notified.
-    pub(super) async fn attend(&mut self, done: &Notify) {
+    pub(super) async fn stay_connected_until(&mut self, done: &Notify) {
         loop {
-            self.ensure_link().await;
+            self.ensure_connected().await;
             tokio::select! {
                 biased;
                 () = done.notified() => return,
-                () = self.until_cut_off() => {}
+                () = self.wait_for_disconnect() => {}
             }
         }
     }
 
     async fn connect(&mut self) {
-        let node = self.favourite;
-        self.at(format!("connecting to node {node}"));
-        let Some(address) = self.around.addresses.get(node as usize - 1).copied() else { return };
-        self.tell(Event::Connecting { node });
-        let mut made = SessionId(0);
-        let logon = Logon {
-            account: &self.around.account,
+        let node = self.preferred_node;
+        self.set_step(format!("connecting to node {node}"));
+        let Some(address) = self.workload.addresses.get(node as usize - 1).copied() else { return };
+        self.record(ClientEvent::Connecting { node });
+        let mut created_session = SessionId(0);
+        let logon = LogonAttempt {
+            account: &self.workload.account,
             client_guid: self.client_guid,
             watcher: &self.watcher,
             leases: &self.leases,
-            previous: self.previous,
+            previous_session: self.previous_session,
             gmac: self.id.0.is_multiple_of(2),
-            connect: CONNECT_LIMIT,
-            limit: LOGON_LIMIT,
-            patient: self.around.floating,
+            connect_timeout: CONNECT_TIMEOUT,
+            response_timeout: LOGON_TIMEOUT,
+            is_keepalive_disabled: self.workload.floating,
         };
-        let linked = logon.run(node, address, &mut self.random, &mut made).await;
-        if made != SessionId(0) {
-            self.previous = made;
+        let logged_on = logon.run(node, address, &mut self.random, &mut created_session).await;
+        if created_session != SessionId(0) {
+            self.previous_session = created_session;
         }
-        if let Ok(link) = linked {
-            self.around.links.lock().insert(self.id, (node, link.connection.clone()));
-            self.tell(Event::Linked { node });
+        if let Ok(link) = logged_on {
+            self.workload.connections.lock().insert(self.id, (node, link.connection.clone()));
+            self.record(ClientEvent::Linked { node });
             self.link = Some(link);
         }
     }
 
     /// Sends one request over the present connection.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &mut self,
         request: impl Into<Request>,
         replay: bool,
-        patience: Patience,
-    ) -> Result<(NtStatus, Response), NoAnswer> {
-        let Some(link) = &self.link else { return Err(NoAnswer) };
+        timeouts: ResponseTimeouts,
+    ) -> Result<(NtStatus, Response), NoResponse> {
+        let Some(link) = &self.link else { return Err(NoResponse) };
         let envelope = Envelope {
             session: link.session,
             tree: link.tree,
@@ -236,29 +252,33 @@ impl Worker {
             replay,
         };
         let connection = link.connection.clone();
-        let patience = match self.haste.take() {
-            Some(haste) => Patience { answer: haste, pending: haste, cancel: false },
-            None => patience,
+        let timeouts = match self.next_request_timeout.take() {
+            Some(next_request_timeout) => ResponseTimeouts {
+                response: next_request_timeout,
+                after_interim: next_request_timeout,
+                cancel_on_timeout: false,
+            },
+            None => timeouts,
         };
-        let answer = connection.ask(&request.into(), envelope, patience).await;
-        let lost = match &answer {
+        let result = connection.request(&request.into(), envelope, timeouts).await;
+        let lost = match &result {
             Err(_) => true,
             Ok((status, _)) => status.is_session_gone(),
         };
         if lost {
-            self.drop_link();
-            self.look_elsewhere();
-            return Err(NoAnswer);
+            self.disconnect();
+            self.prefer_next_node();
+            return Err(NoResponse);
         }
-        answer
+        result
     }
 
     /// Repeats a request until its status is a final one.
-    pub(super) async fn settled(&mut self, request: impl Into<Request>) -> NtStatus {
+    pub(super) async fn retry_until_final(&mut self, request: impl Into<Request>) -> NtStatus {
         let request = request.into();
         loop {
-            self.ensure_link().await;
-            match self.ask(request.clone(), false, self.patience()).await {
+            self.ensure_connected().await;
+            match self.send_request(request.clone(), false, self.timeouts()).await {
                 Ok((status, _)) if !status.is_not_now() => return status,
                 Ok(_) | Err(_) => self.pause_before_retry().await,
             }
@@ -273,7 +293,10 @@ impl Worker {
 
     /// Sends an ECHO. If it succeeds, everything that the server sent before it has been processed.
     pub(super) async fn echo(&mut self) -> bool {
-        matches!(self.ask(EchoRequest, false, self.patience()).await, Ok((NtStatus::SUCCESS, _)))
+        matches!(
+            self.send_request(EchoRequest, false, self.timeouts()).await,
+            Ok((NtStatus::SUCCESS, _))
+        )
     }
 
     pub(super) async fn pause_before_retry(&mut self) {
@@ -281,42 +304,47 @@ impl Worker {
         sleep(RETRY_PAUSE + Duration::from_millis(jitter)).await;
     }
 
-    /// True while an operation begun at `begun` is worth repeating.
-    pub(super) fn goes_on(&self, begun: Instant) -> bool {
-        begun.elapsed() < LONGEST
+    /// True while an operation begun at `started_at` is worth repeating.
+    pub(super) fn may_retry(&self, started_at: Instant) -> bool {
+        started_at.elapsed() < RETRY_DURATION_MAX
     }
 
     /// Removes a handle that is closed or gone.
-    pub(super) fn forget(&mut self, id: HandleId) {
+    pub(super) fn remove_handle(&mut self, id: HandleId) {
         if let Some(handle) = self.handles.remove(&id)
             && let Some(key) = handle.lease
         {
-            self.leases.lock().forget(key);
+            self.leases.lock().unregister(key);
         }
     }
 
     /// Handles the server's answer that a handle does not exist.
-    pub(super) fn lost(&mut self, id: HandleId, answer: NtStatus) {
+    pub(super) fn on_handle_gone(&mut self, id: HandleId, status: NtStatus) {
         if let Some(handle) = self.handles.get(&id) {
             // If the response to a CLOSE was lost, the missing handle is no violation.
-            if self.is_late {
-                self.tell(Event::Expired { handle: id });
+            if self.expects_expiry {
+                self.record(ClientEvent::Expired { handle: id });
             } else if !handle.closing && handle.file_id.is_some() {
                 let file = handle.file.clone();
-                let answer = answer.to_string();
-                self.tell(Event::Lost { handle: id, file, answer });
+                let status = status.to_string();
+                self.record(ClientEvent::Lost { handle: id, file, answer: status });
             }
         }
-        self.forget(id);
+        self.remove_handle(id);
     }
 
     /// Records that a request on the handle was answered.
-    pub(super) fn answered(&self, handle: HandleId, operation: Operation, attempt: Attempt) {
-        let Attempt { invoked, sent } = attempt;
-        self.tell(Event::Answered { handle, operation, invoked, sent });
+    pub(super) fn record_response(
+        &self,
+        handle: HandleId,
+        operation: OperationKind,
+        attempt: AttemptTimes,
+    ) {
+        let AttemptTimes { invoked, sent } = attempt;
+        self.record(ClientEvent::Answered { handle, operation, invoked, sent });
     }
 
-    pub(super) fn bad(&self, what: String) {
-        self.tell(Event::BadAnswer { what });
+    pub(super) fn record_bad_response(&self, what: String) {
+        self.record(ClientEvent::BadAnswer { what });
     }
 }

@@ -10,36 +10,41 @@ use std::path::PathBuf;
 use rustix::fs::{self, AtFlags, CWD, FileType, RenameFlags};
 use rustix::io::Errno;
 
-use super::names::{Entry, Inode};
-use super::{Lost, Tree, Unsynced};
-use crate::layer::passing::{own_path, stat};
-use crate::random::Random;
+use super::names::{DirectoryEntry, InodeNumber};
+use super::{LostChanges, NamespaceState, UnsyncedChanges};
+use crate::layer::passthrough::{proc_fd_path, stat};
+use crate::random::SeededRandom;
 
-impl Unsynced {
-    /// Simulates a power failure. Of a hundred unsynced changes, `survive` survive.
-    pub fn lose(&self, random: &mut Random, survive: u64) -> Result<Lost, String> {
-        let mut lost = Lost::default();
+impl UnsyncedChanges {
+    /// Simulates a power failure. Of a hundred unsynced changes, `survival_percent` survive.
+    pub fn lose(
+        &self,
+        random: &mut SeededRandom,
+        survival_percent: u64,
+    ) -> Result<LostChanges, String> {
+        let mut lost = LostChanges::default();
         for (inode, contents) in std::mem::take(&mut *self.contents.lock()) {
-            let of_one = contents.lock().lose(random, |random| random.percent(survive));
-            lost.add(of_one.map_err(|errno| format!("inode {inode}: {errno}"))?);
+            let lost_of_inode =
+                contents.lock().lose(random, |random| random.percent(survival_percent));
+            lost.add(lost_of_inode.map_err(|errno| format!("inode {inode}: {errno}"))?);
         }
         let tree = &mut *self.tree.lock();
         let names = std::mem::take(&mut tree.names);
         let mut survivors = 0;
-        let gone = names.lost(|| {
-            let survives = random.percent(survive);
+        let lost_names = names.lost(|| {
+            let survives = random.percent(survival_percent);
             survivors += u64::from(survives);
             survives
         });
         lost.survived += survivors;
-        lost.names += gone.len() as u64;
-        self.put_back(tree, &gone).map_err(|(entry, errno)| {
+        lost.names += lost_names.len() as u64;
+        self.restore_names(tree, &lost_names).map_err(|(entry, errno)| {
             let name = String::from_utf8_lossy(&entry.name).into_owned();
             format!("«{name}» in directory {}: {errno}", entry.directory)
         })?;
-        tree.kept.clear();
+        tree.retained_fds.clear();
         tree.limbo.clear();
-        let limbo = place_of(&self.limbo).map_err(|errno| format!("limbo: {errno}"))?;
+        let limbo = current_path(&self.limbo).map_err(|errno| format!("limbo: {errno}"))?;
         for entry in std::fs::read_dir(&limbo).map_err(|error| error.to_string())? {
             let path = entry.map_err(|error| error.to_string())?.path();
             let is_directory = path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
@@ -52,50 +57,50 @@ impl Unsynced {
         Ok(lost)
     }
 
-    fn put_back(
+    fn restore_names(
         &self,
-        tree: &Tree,
-        gone: &BTreeMap<Entry, Option<Inode>>,
-    ) -> Result<(), (Entry, Errno)> {
+        tree: &NamespaceState,
+        lost_names: &BTreeMap<DirectoryEntry, Option<InodeNumber>>,
+    ) -> Result<(), (DirectoryEntry, Errno)> {
         // All changed names are removed first, so that none is in the way of another.
-        for (number, entry) in gone.keys().enumerate() {
+        for (number, entry) in lost_names.keys().enumerate() {
             let at = |errno| (entry.clone(), errno);
-            let directory = kept(tree, entry.directory).map_err(at)?;
+            let directory = retained_fd(tree, entry.directory).map_err(at)?;
             let name = entry.name.as_slice();
-            let waiting = format!("cut-{number}");
+            let temporary_name = format!("cut-{number}");
             let flags = RenameFlags::NOREPLACE;
-            match fs::renameat_with(directory, name, &self.limbo, waiting, flags) {
+            match fs::renameat_with(directory, name, &self.limbo, temporary_name, flags) {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(errno) => return Err(at(errno)),
             }
         }
-        for (entry, before) in gone {
+        for (entry, before) in lost_names {
             let at = |errno| (entry.clone(), errno);
             let Some(inode) = before else { continue };
-            let directory = kept(tree, entry.directory).map_err(at)?;
-            let object = kept(tree, *inode).map_err(at)?;
-            give_name(object, directory, &entry.name).map_err(at)?;
+            let directory = retained_fd(tree, entry.directory).map_err(at)?;
+            let object = retained_fd(tree, *inode).map_err(at)?;
+            restore_name(object, directory, &entry.name).map_err(at)?;
         }
         Ok(())
     }
 }
 
-fn kept(tree: &Tree, inode: Inode) -> Result<&OwnedFd, Errno> {
-    tree.kept.get(&inode).ok_or(Errno::STALE)
+fn retained_fd(tree: &NamespaceState, inode: InodeNumber) -> Result<&OwnedFd, Errno> {
+    tree.retained_fds.get(&inode).ok_or(Errno::STALE)
 }
 
-fn give_name(object: &OwnedFd, directory: &OwnedFd, name: &[u8]) -> Result<(), Errno> {
+fn restore_name(object: &OwnedFd, directory: &OwnedFd, name: &[u8]) -> Result<(), Errno> {
     match FileType::from_raw_mode(stat(object)?.stx_mode.into()) {
         FileType::Directory => {
             let flags = RenameFlags::NOREPLACE;
-            fs::renameat_with(CWD, place_of(object)?, directory, name, flags)
+            fs::renameat_with(CWD, current_path(object)?, directory, name, flags)
         }
-        _ => fs::linkat(CWD, own_path(object), directory, name, AtFlags::SYMLINK_FOLLOW),
+        _ => fs::linkat(CWD, proc_fd_path(object), directory, name, AtFlags::SYMLINK_FOLLOW),
     }
 }
 
 /// Present path of the object that a descriptor refers to.
-fn place_of(fd: impl AsFd) -> Result<PathBuf, Errno> {
-    let path = fs::readlinkat(CWD, own_path(fd), Vec::new())?;
+fn current_path(fd: impl AsFd) -> Result<PathBuf, Errno> {
+    let path = fs::readlinkat(CWD, proc_fd_path(fd), Vec::new())?;
     Ok(OsString::from_vec(path.into_bytes()).into())
 }

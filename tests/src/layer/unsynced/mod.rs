@@ -14,7 +14,7 @@
 mod contents;
 mod crash;
 mod names;
-mod trail;
+mod undo_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
@@ -27,14 +27,15 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
-use super::passing::{own_path, stat};
-pub use contents::Contents;
-use names::{Entry, Inode, Names};
-use trail::Epoch;
+use super::passthrough::{proc_fd_path, stat};
+pub use contents::UnsyncedContents;
+use undo_log::SyncEpoch;
+
+use names::{DirectoryEntry, InodeNumber, UnsyncedNames};
 
 /// Number of unsynced changes that were lost, by kind, and of those that survived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Lost {
+pub struct LostChanges {
     pub sectors: u64,
     pub sizes: u64,
     pub attributes: u64,
@@ -42,8 +43,8 @@ pub struct Lost {
     pub survived: u64,
 }
 
-impl Lost {
-    pub fn add(&mut self, other: Lost) {
+impl LostChanges {
+    pub fn add(&mut self, other: LostChanges) {
         self.sectors += other.sectors;
         self.sizes += other.sizes;
         self.attributes += other.attributes;
@@ -52,14 +53,14 @@ impl Lost {
     }
 
     /// Number of all changes that were lost.
-    pub fn all(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.sectors + self.sizes + self.attributes + self.names
     }
 }
 
-impl fmt::Display for Lost {
+impl fmt::Display for LostChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Lost { sectors, sizes, attributes, names, survived } = self;
+        let LostChanges { sectors, sizes, attributes, names, survived } = self;
         write!(
             f,
             "{sectors} sectors, {sizes} lengths, {attributes} attributes, {names} names lost and \
@@ -69,44 +70,44 @@ impl fmt::Display for Lost {
 }
 
 /// All unsynced changes of one folder, for all mounts that show it.
-pub struct Unsynced {
+pub struct UnsyncedChanges {
     /// Folder for removed files and directories.
     limbo: OwnedFd,
-    tree: Mutex<Tree>,
-    contents: Mutex<BTreeMap<Inode, Arc<Mutex<Contents>>>>,
+    tree: Mutex<NamespaceState>,
+    contents: Mutex<BTreeMap<InodeNumber, Arc<Mutex<UnsyncedContents>>>>,
 }
 
 /// Unsynced names, and the inodes that may have to be restored.
 #[derive(Default)]
-struct Tree {
-    names: Names,
-    kept: BTreeMap<Inode, OwnedFd>,
-    limbo: BTreeSet<Inode>,
+struct NamespaceState {
+    names: UnsyncedNames,
+    retained_fds: BTreeMap<InodeNumber, OwnedFd>,
+    limbo: BTreeSet<InodeNumber>,
 }
 
-/// What a sync covers, for `synced`.
-pub struct Syncing {
-    inode: Inode,
-    contents: Option<(Arc<Mutex<Contents>>, Epoch)>,
+/// What a sync covers, for `finish_sync`.
+pub struct SyncInProgress {
+    inode: InodeNumber,
+    contents: Option<(Arc<Mutex<UnsyncedContents>>, SyncEpoch)>,
     step: u64,
 }
 
-impl Unsynced {
+impl UnsyncedChanges {
     /// Creates `limbo`, the folder for removed files. It must be on the same file system.
-    pub fn new(limbo: &Path) -> Result<Unsynced, String> {
-        let at = |why: &dyn fmt::Display| format!("{}: {why}", limbo.display());
+    pub fn new(limbo: &Path) -> Result<UnsyncedChanges, String> {
+        let at = |reason: &dyn fmt::Display| format!("{}: {reason}", limbo.display());
         std::fs::create_dir_all(limbo).map_err(|error| at(&error))?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let limbo = fs::open(limbo, flags, Mode::empty()).map_err(|errno| at(&errno))?;
-        Ok(Unsynced { limbo, tree: Mutex::default(), contents: Mutex::default() })
+        Ok(UnsyncedChanges { limbo, tree: Mutex::default(), contents: Mutex::default() })
     }
 
-    /// Changes the contents of an object, after `note` has recorded the old contents.
-    pub fn changing<T>(
+    /// Changes the contents of an object, after `save_old` has recorded the old contents.
+    pub fn change_contents<T>(
         &self,
         object: BorrowedFd<'_>,
-        note: impl FnOnce(&mut Contents) -> Result<(), Errno>,
-        act: impl FnOnce() -> Result<T, Errno>,
+        save_old: impl FnOnce(&mut UnsyncedContents) -> Result<(), Errno>,
+        apply: impl FnOnce() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let found = stat(object)?;
         let contents = {
@@ -118,39 +119,40 @@ impl Unsynced {
                         FileType::RegularFile => OFlags::RDWR,
                         _ => OFlags::RDONLY,
                     };
-                    let fd = fs::open(own_path(object), flags | OFlags::CLOEXEC, Mode::empty())?;
-                    let made = Arc::new(Mutex::new(Contents::new(fd)));
-                    all.insert(found.stx_ino, made.clone());
-                    made
+                    let fd =
+                        fs::open(proc_fd_path(object), flags | OFlags::CLOEXEC, Mode::empty())?;
+                    let created = Arc::new(Mutex::new(UnsyncedContents::new(fd)));
+                    all.insert(found.stx_ino, created.clone());
+                    created
                 }
             }
         };
         // Recorded and changed under one lock, so that a sync covers both or neither.
         let mut contents = contents.lock();
-        note(&mut contents)?;
-        act()
+        save_old(&mut contents)?;
+        apply()
     }
 
     /// Begins a sync of an object.
-    pub fn begin_sync(&self, object: BorrowedFd<'_>) -> Result<Syncing, Errno> {
+    pub fn begin_sync(&self, object: BorrowedFd<'_>) -> Result<SyncInProgress, Errno> {
         let inode = stat(object)?.stx_ino;
-        let step = self.tree.lock().names.last();
+        let step = self.tree.lock().names.last_step();
         let contents = self.contents.lock().get(&inode).cloned().map(|contents| {
             let epoch = contents.lock().begin_sync();
             (contents, epoch)
         });
-        Ok(Syncing { inode, contents, step })
+        Ok(SyncInProgress { inode, contents, step })
     }
 
     /// Ends a successful sync.
-    pub fn synced(&self, sync: Syncing, data_only: bool) {
-        let Syncing { inode, contents, step } = sync;
+    pub fn finish_sync(&self, sync: SyncInProgress, data_only: bool) {
+        let SyncInProgress { inode, contents, step } = sync;
         if let Some((contents, epoch)) = contents {
-            contents.lock().synced(epoch, data_only);
+            contents.lock().finish_sync(epoch, data_only);
             drop(contents);
             let mut all = self.contents.lock();
             // No other operation is about to record a change in it.
-            let idle = |contents: &Arc<Mutex<Contents>>| {
+            let idle = |contents: &Arc<Mutex<UnsyncedContents>>| {
                 Arc::strong_count(contents) == 1 && contents.lock().is_stable()
             };
             if all.get(&inode).is_some_and(idle) {
@@ -159,33 +161,33 @@ impl Unsynced {
         }
         if !data_only {
             let mut tree = self.tree.lock();
-            tree.names.synced(inode, step);
-            self.let_go(&mut tree);
+            tree.names.finish_sync(inode, step);
+            self.release_unneeded(&mut tree);
         }
     }
 
     /// Begins a step that changes names. Only one such step runs at a time.
-    pub fn renaming(&self) -> Renaming<'_> {
-        Renaming { all: self, tree: self.tree.lock() }
+    pub fn lock_namespace(&self) -> NamespaceGuard<'_> {
+        NamespaceGuard { changes: self, tree: self.tree.lock() }
     }
 
     /// Number of an inode's links that are only in limbo.
-    pub fn hidden_links(&self, inode: Inode) -> u32 {
+    pub fn hidden_links(&self, inode: InodeNumber) -> u32 {
         u32::from(self.tree.lock().limbo.contains(&inode))
     }
 
     /// Removes inodes from limbo that no unsynced name refers to any more.
-    fn let_go(&self, tree: &mut Tree) {
-        let needed = tree.names.needed();
-        tree.kept.retain(|inode, _| needed.contains(inode));
-        let gone: Vec<Inode> = tree.limbo.difference(&needed).copied().collect();
+    fn release_unneeded(&self, tree: &mut NamespaceState) {
+        let needed = tree.names.needed_inodes();
+        tree.retained_fds.retain(|inode, _| needed.contains(inode));
+        let gone: Vec<InodeNumber> = tree.limbo.difference(&needed).copied().collect();
         for inode in gone {
             tree.limbo.remove(&inode);
-            if let Err(why) = self.remove_from_limbo(inode) {
-                eprintln!("what was removed stays in limbo: {why}");
+            if let Err(reason) = self.remove_from_limbo(inode) {
+                eprintln!("what was removed stays in limbo: {reason}");
             }
             let mut all = self.contents.lock();
-            let is_gone = |contents: &Arc<Mutex<Contents>>| {
+            let is_gone = |contents: &Arc<Mutex<UnsyncedContents>>| {
                 fs::fstat(contents.lock().fd()).is_ok_and(|stat| stat.st_nlink == 0)
             };
             if all.get(&inode).is_some_and(is_gone) {
@@ -194,7 +196,7 @@ impl Unsynced {
         }
     }
 
-    fn remove_from_limbo(&self, inode: Inode) -> Result<(), Errno> {
+    fn remove_from_limbo(&self, inode: InodeNumber) -> Result<(), Errno> {
         let name = inode.to_string();
         match fs::unlinkat(&self.limbo, name.as_str(), AtFlags::empty()) {
             Err(Errno::ISDIR | Errno::PERM) => {
@@ -206,22 +208,25 @@ impl Unsynced {
 }
 
 /// A step that changes names. No other one runs meanwhile.
-pub struct Renaming<'a> {
-    all: &'a Unsynced,
-    tree: MutexGuard<'a, Tree>,
+pub struct NamespaceGuard<'a> {
+    changes: &'a UnsyncedChanges,
+    tree: MutexGuard<'a, NamespaceState>,
 }
 
-impl Renaming<'_> {
-    /// Runs `act`, which changes the names in `places`, and records what they referred to.
+impl NamespaceGuard<'_> {
+    /// Runs `apply`, which changes the names in `entries`, and records what they referred to.
     pub fn change<T>(
         mut self,
-        places: &[(BorrowedFd<'_>, &CStr)],
-        act: impl FnOnce() -> Result<T, Errno>,
+        entries: &[(BorrowedFd<'_>, &CStr)],
+        apply: impl FnOnce() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let mut changes = Vec::new();
         let mut directories = Vec::new();
-        for (directory, name) in places {
-            let entry = Entry { directory: stat(directory)?.stx_ino, name: name.to_bytes().into() };
+        for (directory, name) in entries {
+            let entry = DirectoryEntry {
+                directory: stat(directory)?.stx_ino,
+                name: name.to_bytes().into(),
+            };
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let before = match fs::openat(directory, *name, flags, Mode::empty()) {
                 Ok(fd) => Some((stat(&fd)?.stx_ino, fd)),
@@ -231,31 +236,31 @@ impl Renaming<'_> {
             directories.push((entry.directory, directory.try_clone_to_owned()));
             changes.push((entry, before.as_ref().map(|(inode, _)| *inode)));
             if let Some((inode, fd)) = before {
-                self.keep(inode, fd)?;
+                self.retain(inode, fd)?;
             }
         }
-        let done = act();
+        let done = apply();
         if done.is_ok() {
             for (inode, fd) in directories {
                 let fd = fd.map_err(|_| Errno::MFILE)?;
-                self.tree.kept.entry(inode).or_insert(fd);
+                self.tree.retained_fds.entry(inode).or_insert(fd);
             }
-            self.tree.names.changed(changes);
+            self.tree.names.record_step(changes);
         }
-        self.all.let_go(&mut self.tree);
+        self.changes.release_unneeded(&mut self.tree);
         done
     }
 
     /// Keeps an inode beyond its last name, by a link in limbo. A directory can have only one name. It is moved
     /// to limbo when it is removed.
-    fn keep(&mut self, inode: Inode, fd: OwnedFd) -> Result<(), Errno> {
+    fn retain(&mut self, inode: InodeNumber, fd: OwnedFd) -> Result<(), Errno> {
         let is_directory = FileType::from_raw_mode(stat(&fd)?.stx_mode.into()).is_dir();
         if !is_directory && self.tree.limbo.insert(inode) {
-            let path = own_path(&fd);
+            let path = proc_fd_path(&fd);
             let name = inode.to_string();
-            fs::linkat(CWD, path, &self.all.limbo, name, AtFlags::SYMLINK_FOLLOW)?;
+            fs::linkat(CWD, path, &self.changes.limbo, name, AtFlags::SYMLINK_FOLLOW)?;
         }
-        self.tree.kept.entry(inode).or_insert(fd);
+        self.tree.retained_fds.entry(inode).or_insert(fd);
         Ok(())
     }
 
@@ -270,14 +275,14 @@ impl Renaming<'_> {
         }
         let inode = stat(&removed)?.stx_ino;
         let parent = (stat(directory)?.stx_ino, directory.try_clone_to_owned());
-        let entry = Entry { directory: parent.0, name: name.to_bytes().into() };
-        let limbo = &self.all.limbo;
-        let waiting = inode.to_string();
-        fs::renameat_with(directory, name, limbo, waiting, RenameFlags::NOREPLACE)?;
+        let entry = DirectoryEntry { directory: parent.0, name: name.to_bytes().into() };
+        let limbo = &self.changes.limbo;
+        let limbo_name = inode.to_string();
+        fs::renameat_with(directory, name, limbo, limbo_name, RenameFlags::NOREPLACE)?;
         self.tree.limbo.insert(inode);
-        self.tree.kept.entry(inode).or_insert(removed);
-        self.tree.kept.entry(parent.0).or_insert(parent.1.map_err(|_| Errno::MFILE)?);
-        self.tree.names.changed([(entry, Some(inode))]);
+        self.tree.retained_fds.entry(inode).or_insert(removed);
+        self.tree.retained_fds.entry(parent.0).or_insert(parent.1.map_err(|_| Errno::MFILE)?);
+        self.tree.names.record_step([(entry, Some(inode))]);
         Ok(())
     }
 }

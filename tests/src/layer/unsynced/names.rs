@@ -6,47 +6,50 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An inode's number.
-pub type Inode = u64;
+pub type InodeNumber = u64;
 
 /// A name in a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Entry {
-    pub directory: Inode,
+pub struct DirectoryEntry {
+    pub directory: InodeNumber,
     pub name: Vec<u8>,
 }
 
 /// What a name referred to before a step.
 #[derive(Clone, Copy, Debug)]
-struct Change {
+struct NameChange {
     step: u64,
-    before: Option<Inode>,
+    before: Option<InodeNumber>,
 }
 
 /// All names with unsynced changes.
 #[derive(Default)]
-pub struct Names {
-    pending: BTreeMap<Entry, VecDeque<Change>>,
-    last: u64,
+pub struct UnsyncedNames {
+    pending: BTreeMap<DirectoryEntry, VecDeque<NameChange>>,
+    last_step: u64,
 }
 
-impl Names {
+impl UnsyncedNames {
     /// Records a step that changed several names at once.
-    pub fn changed(&mut self, entries: impl IntoIterator<Item = (Entry, Option<Inode>)>) {
-        self.last += 1;
+    pub fn record_step(
+        &mut self,
+        entries: impl IntoIterator<Item = (DirectoryEntry, Option<InodeNumber>)>,
+    ) {
+        self.last_step += 1;
         for (entry, before) in entries {
-            let change = Change { step: self.last, before };
+            let change = NameChange { step: self.last_step, before };
             self.pending.entry(entry).or_default().push_back(change);
         }
     }
 
     /// Number of the last step. A sync that begins now covers it.
-    pub fn last(&self) -> u64 {
-        self.last
+    pub fn last_step(&self) -> u64 {
+        self.last_step
     }
 
     /// Ends a sync of a directory. It covers all steps up to `until`.
-    pub fn synced(&mut self, directory: Inode, until: u64) {
-        let within = |entry: &Entry| entry.directory == directory;
+    pub fn finish_sync(&mut self, directory: InodeNumber, until: u64) {
+        let within = |entry: &DirectoryEntry| entry.directory == directory;
         let changes = self.pending.iter().filter(|(entry, _)| within(entry));
         let steps = changes.flat_map(|(_, changes)| changes.iter().map(|change| change.step));
         let mut stable: Vec<u64> = steps.filter(|step| *step <= until).collect();
@@ -63,14 +66,17 @@ impl Names {
 
     /// Names that a power failure changes back, and what they then refer to. `survives` is called for the
     /// steps, the oldest first, and decides whether a step survives.
-    pub fn lost(&self, mut survives: impl FnMut() -> bool) -> BTreeMap<Entry, Option<Inode>> {
-        let mut steps: BTreeMap<u64, Vec<(&Entry, Option<Inode>)>> = BTreeMap::new();
+    pub fn lost(
+        &self,
+        mut survives: impl FnMut() -> bool,
+    ) -> BTreeMap<DirectoryEntry, Option<InodeNumber>> {
+        let mut steps: BTreeMap<u64, Vec<(&DirectoryEntry, Option<InodeNumber>)>> = BTreeMap::new();
         for (entry, changes) in &self.pending {
             for change in changes {
                 steps.entry(change.step).or_default().push((entry, change.before));
             }
         }
-        let mut lost = BTreeMap::<Entry, Option<Inode>>::new();
+        let mut lost = BTreeMap::<DirectoryEntry, Option<InodeNumber>>::new();
         for changes in steps.into_values() {
             // A step cannot survive if an earlier one on the same name was lost.
             let possible = changes.iter().all(|(entry, _)| !lost.contains_key(*entry));
@@ -84,9 +90,9 @@ impl Names {
     }
 
     /// Inodes that may have to be restored: directories with changed names, and what the names referred to.
-    pub fn needed(&self) -> BTreeSet<Inode> {
-        let denoted = self.pending.values().flatten().filter_map(|change| change.before);
-        self.pending.keys().map(|entry| entry.directory).chain(denoted).collect()
+    pub fn needed_inodes(&self) -> BTreeSet<InodeNumber> {
+        let referenced = self.pending.values().flatten().filter_map(|change| change.before);
+        self.pending.keys().map(|entry| entry.directory).chain(referenced).collect()
     }
 }
 
@@ -94,42 +100,45 @@ impl Names {
 mod tests {
     use super::*;
 
-    const STAGING: Inode = 1;
-    const FOLDER: Inode = 2;
+    const STAGING: InodeNumber = 1;
+    const DIRECTORY: InodeNumber = 2;
 
-    fn entry(directory: Inode, name: &str) -> Entry {
-        Entry { directory, name: name.into() }
+    fn entry(directory: InodeNumber, name: &str) -> DirectoryEntry {
+        DirectoryEntry { directory, name: name.into() }
     }
 
     /// File 7 was created in one directory and moved to the other.
-    fn moved() -> Names {
-        let mut names = Names::default();
-        names.changed([(entry(STAGING, "s"), None)]);
-        names.changed([(entry(STAGING, "s"), Some(7)), (entry(FOLDER, "f"), None)]);
+    fn moved() -> UnsyncedNames {
+        let mut names = UnsyncedNames::default();
+        names.record_step([(entry(STAGING, "s"), None)]);
+        names.record_step([(entry(STAGING, "s"), Some(7)), (entry(DIRECTORY, "f"), None)]);
         names
     }
 
     #[test]
     fn syncing_a_rename_makes_the_earlier_steps_durable() {
         let mut names = moved();
-        names.changed([(entry(STAGING, "other"), None)]);
-        let until = names.last();
-        names.changed([(entry(FOLDER, "late"), None)]);
-        names.synced(FOLDER, until);
+        names.record_step([(entry(STAGING, "other"), None)]);
+        let until = names.last_step();
+        names.record_step([(entry(DIRECTORY, "late"), None)]);
+        names.finish_sync(DIRECTORY, until);
         let lost = names.lost(|| false);
-        assert_eq!(lost, [(entry(FOLDER, "late"), None), (entry(STAGING, "other"), None)].into());
-        assert_eq!(names.needed(), [STAGING, FOLDER].into());
+        assert_eq!(
+            lost,
+            [(entry(DIRECTORY, "late"), None), (entry(STAGING, "other"), None)].into()
+        );
+        assert_eq!(names.needed_inodes(), [STAGING, DIRECTORY].into());
     }
 
     #[test]
     fn steps_that_depend_on_a_lost_step_are_lost() {
         let lost = moved().lost(|| false);
-        assert_eq!(lost, [(entry(FOLDER, "f"), None), (entry(STAGING, "s"), None)].into());
+        assert_eq!(lost, [(entry(DIRECTORY, "f"), None), (entry(STAGING, "s"), None)].into());
         let mut survive = [false, true].into_iter();
         assert_eq!(moved().lost(|| survive.next().unwrap()), lost);
         let mut survive = [true, false].into_iter();
         let half = moved().lost(|| survive.next().unwrap());
-        assert_eq!(half, [(entry(FOLDER, "f"), None), (entry(STAGING, "s"), Some(7))].into());
+        assert_eq!(half, [(entry(DIRECTORY, "f"), None), (entry(STAGING, "s"), Some(7))].into());
         assert!(moved().lost(|| true).is_empty());
     }
 }

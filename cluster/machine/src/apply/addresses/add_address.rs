@@ -5,17 +5,18 @@ use core::net::IpAddr;
 use crate::apply::*;
 use crate::state::{FloatingAddress, limits};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn add_address(&mut self, address: IpAddr) -> Verdict {
-        let fit = !(address.is_unspecified() || address.is_multicast() || address.is_loopback());
-        if !fit || address != address.to_canonical() {
-            return Err(Refusal::InvalidParameter);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn add_address(&mut self, address: IpAddr) -> CommandResult {
+        let is_usable =
+            !(address.is_unspecified() || address.is_multicast() || address.is_loopback());
+        if !is_usable || address != address.to_canonical() {
+            return Err(CommandRefusal::InvalidParameter);
         }
         if self.state.addresses.get(address).is_some() {
-            return Err(Refusal::Exists);
+            return Err(CommandRefusal::Exists);
         }
         if self.state.addresses.len() >= limits::ADDRESSES {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
         self.state.addresses.insert(address, FloatingAddress::default());
         self.assign_addresses();

@@ -5,20 +5,20 @@ use core::net::IpAddr;
 use holdfast_proto::types::NodeId;
 
 use crate::apply::*;
-use crate::state::Destination;
+use crate::state::AddressDestination;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn move_address(&mut self, address: IpAddr, to: NodeId) -> Verdict {
-        let record = self.state.addresses.get(address).ok_or(Refusal::NotFound)?;
-        if record.leaving == Some(Destination::Nowhere) {
-            return Err(Refusal::NotFound);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn move_address(&mut self, address: IpAddr, to: NodeId) -> CommandResult {
+        let record = self.state.addresses.get(address).ok_or(CommandRefusal::NotFound)?;
+        if record.moving_to == Some(AddressDestination::Nowhere) {
+            return Err(CommandRefusal::NotFound);
         }
-        if !self.state.fit_carriers().any(|life| life.node == to) {
-            return Err(Refusal::InvalidParameter);
+        if !self.state.live_eligible_holders().any(|incarnation| incarnation.node == to) {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let holder = record.holder.ok_or(Refusal::InUse)?;
-        let leaving = (holder.node != to).then_some(Destination::Node(to));
-        self.change_address(address, |record| record.leaving = leaving);
+        let holder = record.holder.ok_or(CommandRefusal::InUse)?;
+        let moving_to = (holder.node != to).then_some(AddressDestination::Node(to));
+        self.update_address(address, |record| record.moving_to = moving_to);
         Ok(Outcome::Done)
     }
 }

@@ -4,14 +4,18 @@ use core::net::IpAddr;
 
 use crate::apply::*;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn release_address(&mut self, life: NodeLife, address: IpAddr) -> Verdict {
-        let record = self.state.addresses.get(address).ok_or(Refusal::NotFound)?;
-        let asked = record.holder == Some(life) && record.leaving.is_some();
-        if life != self.submitter() || !asked {
-            return Err(Refusal::InvalidParameter);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn release_address(
+        &mut self,
+        incarnation: NodeIncarnation,
+        address: IpAddr,
+    ) -> CommandResult {
+        let record = self.state.addresses.get(address).ok_or(CommandRefusal::NotFound)?;
+        let is_moving = record.holder == Some(incarnation) && record.moving_to.is_some();
+        if incarnation != self.submitter() || !is_moving {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        self.pass_on(address);
+        self.reassign_address(address);
         Ok(Outcome::Done)
     }
 }

@@ -4,19 +4,19 @@
 use core::net::IpAddr;
 
 use crate::apply::*;
-use crate::state::Destination;
+use crate::state::AddressDestination;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn remove_address(&mut self, address: IpAddr) -> Verdict {
-        let record = self.state.addresses.get(address).ok_or(Refusal::NotFound)?;
-        if record.free_from.is_some() {
-            return Err(Refusal::InUse);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn remove_address(&mut self, address: IpAddr) -> CommandResult {
+        let record = self.state.addresses.get(address).ok_or(CommandRefusal::NotFound)?;
+        if record.assignable_at.is_some() {
+            return Err(CommandRefusal::InUse);
         }
         if record.holder.is_none() {
             self.drop_address(address);
         } else {
-            let leaving = Some(Destination::Nowhere);
-            self.change_address(address, |record| record.leaving = leaving);
+            let moving_to = Some(AddressDestination::Nowhere);
+            self.update_address(address, |record| record.moving_to = moving_to);
         }
         Ok(Outcome::Done)
     }

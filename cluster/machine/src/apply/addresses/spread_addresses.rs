@@ -2,9 +2,9 @@
 
 use crate::apply::*;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn spread_addresses(&mut self) -> Verdict {
-        self.spread(false);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn spread_addresses(&mut self) -> CommandResult {
+        self.rebalance_addresses(false);
         Ok(Outcome::Done)
     }
 }

@@ -2,22 +2,24 @@
 
 use holdfast_proto::types::{FoldedName, Sid};
 
-use super::share_access::SUB_AUTHORITIES;
+use super::share_access::SUB_AUTHORITIES_MAX;
 use crate::apply::*;
 use crate::state::{GroupRecord, limits};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn put_group(&mut self, name: &str) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn put_group(&mut self, name: &str) -> CommandResult {
         self.add_group(name, None)
     }
 
-    pub(in crate::apply) fn import_group(&mut self, name: &str, sid: &Sid) -> Verdict {
+    pub(in crate::apply) fn import_group(&mut self, name: &str, sid: &Sid) -> CommandResult {
         let folded = FoldedName::new(name);
-        let has_it = |(other, group): (&FoldedName, &GroupRecord)| {
+        let has_same_sid = |(other, group): (&FoldedName, &GroupRecord)| {
             *other != folded && group.sid.as_ref() == Some(sid)
         };
-        if sid.sub_authorities.len() > SUB_AUTHORITIES || self.state.groups.iter().any(has_it) {
-            return Err(Refusal::InvalidParameter);
+        if sid.sub_authorities.len() > SUB_AUTHORITIES_MAX
+            || self.state.groups.iter().any(has_same_sid)
+        {
+            return Err(CommandRefusal::InvalidParameter);
         }
         let Some(group) = self.state.groups.get_mut(&folded) else {
             return self.add_group(name, Some(sid));
@@ -26,24 +28,25 @@ impl Transition<'_> {
         Ok(Outcome::Done)
     }
 
-    fn add_group(&mut self, name: &str, sid: Option<&Sid>) -> Verdict {
+    fn add_group(&mut self, name: &str, sid: Option<&Sid>) -> CommandResult {
         if name.is_empty() || name.len() > limits::TEXT_BYTES {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
         let folded = FoldedName::new(name);
         if self.state.groups.contains_key(&folded) || self.state.users.contains_key(&folded) {
-            return Err(Refusal::Exists);
+            return Err(CommandRefusal::Exists);
         }
         if self.state.groups.len() >= limits::GROUPS {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
         let group = GroupRecord { rid: self.next_rid(), name: name.to_owned(), sid: sid.cloned() };
         self.state.groups.insert(folded, group);
         Ok(Outcome::Done)
     }
 
-    pub(in crate::apply) fn remove_group(&mut self, name: &str) -> Verdict {
-        let group = self.state.groups.remove(&FoldedName::new(name)).ok_or(Refusal::NotFound)?;
+    pub(in crate::apply) fn remove_group(&mut self, name: &str) -> CommandResult {
+        let group =
+            self.state.groups.remove(&FoldedName::new(name)).ok_or(CommandRefusal::NotFound)?;
         let is_member = |name: &&FoldedName| {
             self.state.users.get(*name).is_some_and(|user| user.member_of.contains(&group.rid))
         };
@@ -59,21 +62,22 @@ impl Transition<'_> {
         group: &str,
         added: &[String],
         removed: &[String],
-    ) -> Verdict {
+    ) -> CommandResult {
         if added.len() + removed.len() > limits::CHANGED_MEMBERS {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let group = self.state.groups.get(&FoldedName::new(group)).ok_or(Refusal::NotFound)?.rid;
+        let group =
+            self.state.groups.get(&FoldedName::new(group)).ok_or(CommandRefusal::NotFound)?.rid;
         let folded = |names: &[String]| -> Vec<FoldedName> {
             names.iter().map(|name| FoldedName::new(name)).collect()
         };
         let added = folded(added);
         let removed = folded(removed);
         for name in added.iter().chain(&removed) {
-            let user = self.state.users.get(name).ok_or(Refusal::NotFound)?;
+            let user = self.state.users.get(name).ok_or(CommandRefusal::NotFound)?;
             let is_full = user.member_of.len() >= limits::USER_GROUPS;
             if is_full && !user.member_of.contains(&group) && added.contains(name) {
-                return Err(Refusal::InsufficientResources);
+                return Err(CommandRefusal::InsufficientResources);
             }
         }
         added.iter().for_each(|name| self.set_member(name, group, true));

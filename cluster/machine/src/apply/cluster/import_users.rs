@@ -8,12 +8,12 @@ use crate::apply::*;
 use crate::command::UserSettings;
 use crate::state::{UserRecord, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn import_users(
         &mut self,
         users: &[UserSettings],
         replace: bool,
-    ) -> Verdict {
+    ) -> CommandResult {
         let is_valid = |user: &UserSettings| {
             !user.name.is_empty()
                 && user.name.len() <= limits::TEXT_BYTES
@@ -26,21 +26,21 @@ impl Transition<'_> {
             || names.len() < users.len()
             || !users.iter().all(is_valid)
         {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let known = names.iter().filter(|name| self.state.users.contains_key(*name)).count();
+        let existing = names.iter().filter(|name| self.state.users.contains_key(*name)).count();
         let is_group = names.iter().any(|name| self.state.groups.contains_key(name));
-        if is_group || known > 0 && !replace {
-            return Err(Refusal::Exists);
+        if is_group || existing > 0 && !replace {
+            return Err(CommandRefusal::Exists);
         }
-        if self.state.users.len() + names.len() - known > limits::USERS {
-            return Err(Refusal::InsufficientResources);
+        if self.state.users.len() + names.len() - existing > limits::USERS {
+            return Err(CommandRefusal::InsufficientResources);
         }
         for user in users {
             let name = FoldedName::new(&user.name);
-            if let Some(known) = self.state.users.get_mut(&name) {
-                known.settings.nt_hash = user.nt_hash;
-                known.settings.kerberos_keys = user.kerberos_keys.clone();
+            if let Some(existing) = self.state.users.get_mut(&name) {
+                existing.settings.nt_hash = user.nt_hash;
+                existing.settings.kerberos_keys = user.kerberos_keys.clone();
                 continue;
             }
             let rid = self.next_rid();

@@ -6,24 +6,26 @@ use holdfast_proto::types::VolumeId;
 use crate::apply::*;
 use crate::state::{UnfitVolume, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn judge_volume(
         &mut self,
         volume: VolumeId,
         unfit: Option<&str>,
-    ) -> Verdict {
-        if unfit.is_some_and(|why| why.len() > limits::TEXT_BYTES) {
-            return Err(Refusal::InvalidParameter);
+    ) -> CommandResult {
+        if unfit.is_some_and(|reason| reason.len() > limits::TEXT_BYTES) {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
         let volumes = &mut cluster.unfit_volumes;
-        match (volumes.binary_search_by_key(&volume, |known| known.volume), unfit) {
-            (Ok(at), Some(why)) => why.clone_into(&mut volumes[at].why),
+        match (volumes.binary_search_by_key(&volume, |record| record.volume), unfit) {
+            (Ok(at), Some(reason)) => reason.clone_into(&mut volumes[at].reason),
             (Ok(at), None) => drop(volumes.remove(at)),
             (Err(_), Some(_)) if volumes.len() >= limits::UNFIT_VOLUMES => {
-                return Err(Refusal::InsufficientResources);
+                return Err(CommandRefusal::InsufficientResources);
             }
-            (Err(at), Some(why)) => volumes.insert(at, UnfitVolume { volume, why: why.to_owned() }),
+            (Err(at), Some(reason)) => {
+                volumes.insert(at, UnfitVolume { volume, reason: reason.to_owned() })
+            }
             (Err(_), None) => {}
         }
         Ok(Outcome::Done)

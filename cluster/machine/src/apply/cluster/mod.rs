@@ -1,14 +1,14 @@
 //! Commands about the cluster as a whole: founding, versions, time, shares, users and volumes.
 
-pub mod begin_version;
-pub mod found_cluster;
+pub mod activate_version;
+pub mod bootstrap_cluster;
 pub mod groups;
 pub mod import_users;
 pub mod judge_volume;
-pub mod mark_volume;
 pub mod put_share;
 pub mod put_user;
 pub mod record_coherence;
+pub mod record_volume_guid;
 pub mod remove_share;
 pub mod remove_user;
 pub mod set_domain;

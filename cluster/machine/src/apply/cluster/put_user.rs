@@ -6,32 +6,36 @@ use crate::apply::*;
 use crate::command::UserSettings;
 use crate::state::{UserRecord, limits};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn put_user(&mut self, settings: &UserSettings, replace: bool) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn put_user(
+        &mut self,
+        settings: &UserSettings,
+        replace: bool,
+    ) -> CommandResult {
         if settings.name.is_empty() || settings.name.len() > limits::TEXT_BYTES {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
         if settings.groups.len() > limits::USER_GROUPS
             || settings.sid.is_none() && !settings.groups.is_empty()
             || !settings.kerberos_keys.is_valid()
         {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
         let name = FoldedName::new(&settings.name);
         if self.state.groups.contains_key(&name) {
-            return Err(Refusal::Exists);
+            return Err(CommandRefusal::Exists);
         }
         if let Some(sid) = &settings.sid
             && self.state.indexes.users_with_sid(sid).any(|other| *other != name)
         {
-            return Err(Refusal::InUse);
+            return Err(CommandRefusal::InUse);
         }
         let settings = settings.clone();
         let record = match self.state.users.get(&name) {
-            Some(_) if !replace => return Err(Refusal::Exists),
+            Some(_) if !replace => return Err(CommandRefusal::Exists),
             Some(user) => UserRecord { settings, ..user.clone() },
             None if self.state.users.len() >= limits::USERS => {
-                return Err(Refusal::InsufficientResources);
+                return Err(CommandRefusal::InsufficientResources);
             }
             None => UserRecord { rid: self.next_rid(), settings, member_of: Vec::new() },
         };

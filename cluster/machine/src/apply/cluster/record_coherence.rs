@@ -6,12 +6,12 @@ use crate::apply::*;
 use crate::command::CoherenceResult;
 use crate::state::{CoherenceRecord, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn record_coherence(
         &mut self,
         volume: VolumeId,
         result: Option<CoherenceResult>,
-    ) -> Verdict {
+    ) -> CommandResult {
         let node = self.submitter().node;
         let Some(CoherenceResult { partner, passed }) = result else {
             return self.add_coherence_record(volume, node);
@@ -21,9 +21,9 @@ impl Transition<'_> {
         let has_volume = |id| self.state.coherence_record(volume, id).is_some();
         let is_comparable = partner != node && has_volume(node) && has_volume(partner);
         if !is_comparable || !self.state.may_serve_volume(volume, partner) {
-            return Err(Refusal::NotFound);
+            return Err(CommandRefusal::NotFound);
         }
-        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
         for record in &mut cluster.coherence_records {
             if record.volume == volume && (record.node == node || passed && record.node == partner)
             {
@@ -33,14 +33,15 @@ impl Transition<'_> {
         Ok(Outcome::Done)
     }
 
-    fn add_coherence_record(&mut self, volume: VolumeId, node: NodeId) -> Verdict {
-        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+    fn add_coherence_record(&mut self, volume: VolumeId, node: NodeId) -> CommandResult {
+        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
         let records = &mut cluster.coherence_records;
-        let at = records.binary_search_by_key(&(volume, node), |known| (known.volume, known.node));
+        let at =
+            records.binary_search_by_key(&(volume, node), |record| (record.volume, record.node));
         match at {
             Ok(_) => {}
             Err(_) if records.len() >= limits::COHERENCE_RECORDS => {
-                return Err(Refusal::InsufficientResources);
+                return Err(CommandRefusal::InsufficientResources);
             }
             Err(at) => records.insert(at, CoherenceRecord { volume, node, passed: false }),
         }

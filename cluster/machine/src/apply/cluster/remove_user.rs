@@ -4,10 +4,10 @@ use holdfast_proto::types::FoldedName;
 
 use crate::apply::*;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn remove_user(&mut self, name: &str) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn remove_user(&mut self, name: &str) -> CommandResult {
         let name = FoldedName::new(name);
-        let user = self.state.users.remove(&name).ok_or(Refusal::NotFound)?;
+        let user = self.state.users.remove(&name).ok_or(CommandRefusal::NotFound)?;
         self.state.indexes.unlink_user(&name, &user);
         Ok(Outcome::Done)
     }

@@ -2,13 +2,13 @@
 
 use crate::apply::*;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn set_encryption(
         &mut self,
         required: bool,
         accept_unencrypted: bool,
-    ) -> Verdict {
-        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+    ) -> CommandResult {
+        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
         cluster.encrypt_data = required;
         cluster.accept_unencrypted = accept_unencrypted;
         Ok(Outcome::Done)

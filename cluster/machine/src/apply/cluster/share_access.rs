@@ -7,26 +7,26 @@ use crate::command::{ShareEntry, ShareSettings};
 use crate::state::limits;
 
 /// The longest SID ([MS-DTYP] 2.4.2.2).
-pub(super) const SUB_AUTHORITIES: usize = 15;
+pub(super) const SUB_AUTHORITIES_MAX: usize = 15;
 
-fn is_long(entry: &ShareEntry) -> bool {
-    entry.sid.sub_authorities.len() > SUB_AUTHORITIES
+fn has_oversized_sid(entry: &ShareEntry) -> bool {
+    entry.sid.sub_authorities.len() > SUB_AUTHORITIES_MAX
 }
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn change_share_access(
         &mut self,
         share: &str,
         entries: &[ShareEntry],
         removed: &[Sid],
-        opened: bool,
-    ) -> Verdict {
-        if entries.iter().any(is_long) {
-            return Err(Refusal::InvalidParameter);
+        allow_everyone: bool,
+    ) -> CommandResult {
+        if entries.iter().any(has_oversized_sid) {
+            return Err(CommandRefusal::InvalidParameter);
         }
         let name = FoldedName::new(share);
-        let share = self.state.shares.get(&name).ok_or(Refusal::NotFound)?;
-        let mut access = if opened { Vec::new() } else { share.access.clone() };
+        let share = self.state.shares.get(&name).ok_or(CommandRefusal::NotFound)?;
+        let mut access = if allow_everyone { Vec::new() } else { share.access.clone() };
         // Every user may use a share without entries, so that the first denial leaves the others what they had.
         if access.is_empty() && !entries.is_empty() && entries.iter().all(|entry| entry.denied) {
             access.push(ShareEntry {
@@ -42,12 +42,12 @@ impl Transition<'_> {
         // The sort is stable: entries of a kind stay in the order in which they were added.
         access.sort_by_key(|entry| !entry.denied);
         if access.len() > limits::SHARE_ENTRIES || access.is_empty() && had_entries {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
         if let Some(share) = self.state.shares.get_mut(&name) {
             share.access = access;
         }
-        self.note_access_change();
+        self.record_access_change();
         Ok(Outcome::Done)
     }
 
@@ -57,9 +57,9 @@ impl Transition<'_> {
         entries: &[ShareEntry],
         audit: u32,
         replace: bool,
-    ) -> Verdict {
-        if entries.len() > limits::SHARE_ENTRIES || entries.iter().any(is_long) {
-            return Err(Refusal::InvalidParameter);
+    ) -> CommandResult {
+        if entries.len() > limits::SHARE_ENTRIES || entries.iter().any(has_oversized_sid) {
+            return Err(CommandRefusal::InvalidParameter);
         }
         self.put_share(settings, replace)?;
         if let Some(share) = self.state.shares.get_mut(&FoldedName::new(&settings.name)) {
@@ -67,25 +67,25 @@ impl Transition<'_> {
             share.audit = audit;
             share.access.sort_by_key(|entry| !entry.denied);
         }
-        self.note_access_change();
+        self.record_access_change();
         Ok(Outcome::Done)
     }
 
-    pub(in crate::apply) fn set_audit(&mut self, share: Option<&str>, kinds: u32) -> Verdict {
+    pub(in crate::apply) fn set_audit(&mut self, share: Option<&str>, kinds: u32) -> CommandResult {
         let audit = match share {
             Some(name) => {
                 let share = self.state.shares.get_mut(&FoldedName::new(name));
-                &mut share.ok_or(Refusal::NotFound)?.audit
+                &mut share.ok_or(CommandRefusal::NotFound)?.audit
             }
-            None => &mut self.state.cluster.as_mut().ok_or(Refusal::NotFound)?.audit,
+            None => &mut self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?.audit,
         };
         *audit = kinds;
-        self.note_access_change();
+        self.record_access_change();
         Ok(Outcome::Done)
     }
 
     /// Has nodes evaluate the access of clients that are connected to shares.
-    fn note_access_change(&mut self) {
+    fn record_access_change(&mut self) {
         if let Some(cluster) = &mut self.state.cluster {
             cluster.access_changed = self.index;
         }

@@ -4,26 +4,25 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Binding, DeadlineRow, ShareMode, WaitNumber};
+use crate::state::{DeadlineAction, OpenBinding, ShareMode, WaitNumber};
 
 /// Most deadlines that one tick carries out. The opens of a lost node are due all at once. The next tick carries out
 /// the rest, because a deadline is a lower bound.
-const DUE_MAX: usize = 8_192;
+const DEADLINES_PER_TICK_MAX: usize = 8_192;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn tick(&mut self) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn tick(&mut self) -> CommandResult {
         let mut expired = Vec::new();
-        for _ in 0..DUE_MAX {
-            let Some(&(at, row)) = self.state.indexes.deadlines.get_min() else { break };
+        for _ in 0..DEADLINES_PER_TICK_MAX {
+            let Some(&(at, action)) = self.state.indexes.deadlines.get_min() else { break };
             if at > self.state.time {
                 break;
             }
-            self.state.indexes.deadlines.remove(&(at, row));
-            if let DeadlineRow::Open { open, generation } = row {
-                let due = self
-                    .state
-                    .open(open)
-                    .is_some_and(|found| found.is_disconnected() && found.generation == generation);
+            self.state.indexes.deadlines.remove(&(at, action));
+            if let DeadlineAction::Open { open, generation } = action {
+                let due = self.state.open(open).is_some_and(|open_record| {
+                    open_record.is_disconnected() && open_record.generation == generation
+                });
                 if due && self.extend_during_outage(open) {
                     continue;
                 }
@@ -34,19 +33,21 @@ impl Transition<'_> {
                 continue;
             }
             self.expire_opens(std::mem::take(&mut expired));
-            match row {
-                DeadlineRow::Open { .. } => {}
-                DeadlineRow::Break { file, lease, epoch } => {
-                    let due = self.state.lease(lease).is_some_and(|(on, found)| {
-                        on == file && found.epoch == epoch && found.breaking.is_some()
+            match action {
+                DeadlineAction::Open { .. } => {}
+                DeadlineAction::Break { file, lease, epoch } => {
+                    let due = self.state.lease(lease).is_some_and(|(lease_file, open_record)| {
+                        lease_file == file
+                            && open_record.epoch == epoch
+                            && open_record.breaking.is_some()
                     });
                     if due {
                         sometimes!("break_is_not_acknowledged_in_time");
                         self.expire_break(file, lease);
                     }
                 }
-                DeadlineRow::Wait(number) => self.give_up(number),
-                DeadlineRow::Address(address) => self.free_address(address),
+                DeadlineAction::Wait(number) => self.time_out_wait(number),
+                DeadlineAction::Address(address) => self.make_address_assignable(address),
             }
         }
         self.expire_opens(expired);
@@ -55,26 +56,26 @@ impl Transition<'_> {
 
     /// Gives a disconnected open its whole timeout again if no node reaches its volume: its client cannot reconnect.
     fn extend_during_outage(&mut self, id: OpenId) -> bool {
-        let Some((file, open)) = self.state.file_of(id).zip(self.state.open(id)) else {
+        let Some((file, open)) = self.state.file_of_open(id).zip(self.state.open(id)) else {
             return false;
         };
-        let deadline = self.deadline(open.durability);
-        let extends = deadline > self.state.time && self.state.is_unreachable(file.volume);
+        let deadline = self.reconnect_deadline(open.durability);
+        let extends = deadline > self.state.time && self.state.is_volume_unreachable(file.volume);
         if extends {
-            self.bind_open(id, Binding::Disconnected { deadline });
+            self.bind_open(id, OpenBinding::Disconnected { deadline });
         }
         extends
     }
 
     /// Closes opens whose clients did not return.
     pub(in crate::apply) fn expire_opens(&mut self, opens: Vec<OpenId>) {
-        for duty in self.close_all(opens) {
-            self.hand_over(duty);
+        for duty in self.force_close(opens) {
+            self.dispatch_duty(duty);
         }
     }
 
     /// Refuses a request that has waited long enough. The break that it waited for goes on.
-    fn give_up(&mut self, number: WaitNumber) {
+    fn time_out_wait(&mut self, number: WaitNumber) {
         let Some(wait) = self.state.waits.get(&number).cloned() else { return };
         let (terms, file, overwrites) = match &wait.command {
             Command::OpenFile { terms, file, .. } => (Some(terms), Some(*file), false),
@@ -89,7 +90,11 @@ impl Transition<'_> {
             })
             .unwrap_or(false);
         sometimes!("contender_waited_long_enough");
-        let refusal = if conflict { Refusal::SharingViolation } else { Refusal::FileNotAvailable };
-        self.settle_wait(number, Outcome::Refused(refusal));
+        let refusal = if conflict {
+            CommandRefusal::SharingViolation
+        } else {
+            CommandRefusal::FileNotAvailable
+        };
+        self.resolve_wait(number, Outcome::Refused(refusal));
     }
 }

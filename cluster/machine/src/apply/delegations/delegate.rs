@@ -1,54 +1,59 @@
 //! Delegates a directory to the node that asks for it, or gives it further ids.
 
 use crate::apply::*;
-use crate::command::Place;
+use crate::command::FileLocation;
 use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Refused while another node uses anything in the directory, or watches the tree that it belongs to.
-    pub(in crate::apply) fn delegate(&mut self, dir: FileKey, place: &Place) -> Verdict {
-        Self::check_place(place)?;
+    pub(in crate::apply) fn delegate(
+        &mut self,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> CommandResult {
+        Self::check_location(location)?;
         let holder = self.submitter();
-        if !self.state.can_delegate(holder, dir, place) {
-            return Err(Refusal::InUse);
+        if !self.state.can_delegate(holder, dir, location) {
+            return Err(CommandRefusal::InUse);
         }
-        let ids = match self.state.delegates_by_directory() {
+        let id_count = match self.state.delegates_by_directory() {
             true => limits::DELEGATED_IDS,
             false => limits::TREE_DELEGATED_IDS,
         };
         let counters = &mut self.state.counters;
-        let given_out = counters.open.max(counters.intent).max(counters.duty);
-        let last = given_out + ids;
-        if last >= limits::OPEN_ID_END {
-            return Err(Refusal::InsufficientResources);
+        let last_allocated = counters.open.max(counters.intent).max(counters.duty);
+        let last_id = last_allocated + id_count;
+        if last_id >= limits::OPEN_ID_END {
+            return Err(CommandRefusal::InsufficientResources);
         }
-        counters.open = last;
-        counters.intent = last;
-        counters.duty = last;
-        let since = self.submit.sequence;
-        let first_id = given_out + 1;
-        let delegation = Delegation { holder, place: place.clone(), since, first_id };
+        counters.open = last_id;
+        counters.intent = last_id;
+        counters.duty = last_id;
+        let request_sequence = self.submit.sequence;
+        let first_id = last_allocated + 1;
+        let delegation =
+            Delegation { holder, location: location.clone(), request_sequence, first_id };
         self.state.delegations.insert(dir, delegation);
         Ok(Outcome::Done)
     }
 
     /// Ends the delegations of a life that is cut off from their volumes. What it had decided in them ends with
     /// it: nobody was promised that it survives.
-    pub(in crate::apply) fn end_delegations(&mut self, life: NodeLife) {
+    pub(in crate::apply) fn end_delegations(&mut self, incarnation: NodeIncarnation) {
         if planted::is(PlantedBug::DelegationOutlivesFence) {
             return;
         }
         let ended = self.state.delegations();
         let ended = ended.filter(|(dir, delegation)| {
-            delegation.holder == life && self.state.is_cut_off(life, dir.volume)
+            delegation.holder == incarnation && self.state.is_fenced_on(incarnation, dir.volume)
         });
-        let ended: Vec<(FileKey, Place)> =
-            ended.map(|(dir, delegation)| (dir, delegation.place.clone())).collect();
+        let ended: Vec<(FileKey, FileLocation)> =
+            ended.map(|(dir, delegation)| (dir, delegation.location.clone())).collect();
         sometimes!("delegation_ends_with_its_holder", !ended.is_empty());
-        for (dir, place) in ended {
+        for (dir, location) in ended {
             self.state.delegations.remove(&dir);
-            self.tell_unknown_beneath(dir, &place);
+            self.report_unknown_changes_beneath(dir, &location);
         }
     }
 }

@@ -6,51 +6,52 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::RecordedFile;
-use crate::state::{Binding, FileState, Open, limits};
+use crate::state::{FileState, Open, OpenBinding, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// `returned`: a directory whose delegation ends with this entry.
     pub(in crate::apply) fn record_files(
         &mut self,
         files: &[RecordedFile],
-        returned: Option<FileKey>,
-    ) -> Verdict {
-        let life = self.submitter();
+        returned_directory: Option<FileKey>,
+    ) -> CommandResult {
+        let incarnation = self.submitter();
         if files.len() > limits::RECORDED_FILES {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        if self.state.delegates_by_directory() && files.iter().any(|it| self.collides(it)) {
+        if self.state.delegates_by_directory() && files.iter().any(|it| self.collides_with_log(it))
+        {
             sometimes!("recorded_file_is_in_the_log_already");
-            return Err(Refusal::InUse);
+            return Err(CommandRefusal::InUse);
         }
         for recorded @ RecordedFile { file, state } in files {
-            if !self.collides(recorded) && self.can_record(state) {
+            if !self.collides_with_log(recorded) && self.can_record(state) {
                 let state = FileState { waiters: OrdSet::new(), ..state.as_ref().clone() };
                 self.state.indexes.link_file(*file, &state);
                 self.state.files.insert(*file, Arc::new(state));
-                self.touch(*file);
+                self.mark_dirty(*file);
             }
         }
         let recorded = files.iter().filter_map(|recorded| self.state.file(recorded.file));
         let opens = recorded.flat_map(|state| state.opens());
-        let unserved: Vec<OpenId> =
-            opens.filter(|open| !self.is_served(open)).map(|open| open.id).collect();
-        sometimes!("recorded_open_has_lost_its_session", !unserved.is_empty());
-        for duty in self.close_all(unserved) {
-            self.hand_over(duty);
+        let sessionless: Vec<OpenId> =
+            opens.filter(|open| !self.has_valid_binding(open)).map(|open| open.id).collect();
+        sometimes!("recorded_open_has_lost_its_session", !sessionless.is_empty());
+        for duty in self.force_close(sessionless) {
+            self.dispatch_duty(duty);
         }
-        if let Some(dir) = returned
-            && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == life)
+        if let Some(dir) = returned_directory
+            && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)
         {
             self.state.delegations.remove(&dir);
-            self.report(Change::Returned { dir });
+            self.report_change(DirectoryChange::DelegationReturned { dir });
         }
         Ok(Outcome::Done)
     }
 
     /// True if the log has a state of the file already, or one of its leases. Another node may have opened the file by a
     /// name that it has just lost, and is about to close it again. Or the file has got a further name on the host.
-    fn collides(&self, RecordedFile { file, state }: &RecordedFile) -> bool {
+    fn collides_with_log(&self, RecordedFile { file, state }: &RecordedFile) -> bool {
         self.state.file(*file).is_some()
             || state.leases().any(|(lease, _)| self.state.lease(lease).is_some())
     }
@@ -58,21 +59,23 @@ impl Transition<'_> {
     /// False for a state that no holder records: it would break the invariants of the log.
     fn can_record(&self, state: &FileState) -> bool {
         let is_new = |open: &OpenId| {
-            self.state.file_of(*open).is_none() && open.0 <= self.state.counters.open
+            self.state.file_of_open(*open).is_none() && open.0 <= self.state.counters.open
         };
-        let is_others = |open: &Open| {
-            self.state.holder_at(&open.place).is_some_and(|holder| holder != self.submitter())
+        let is_in_foreign_delegation = |open: &Open| {
+            self.state
+                .delegation_holder_at(&open.location)
+                .is_some_and(|holder| holder != self.submitter())
         };
-        !state.opens().any(is_others)
+        !state.opens().any(is_in_foreign_delegation)
             && !state.is_idle()
             && state.duty().is_none()
             && state.overwriting.is_none()
             && state.opens().all(|open| is_new(&open.id))
     }
 
-    fn is_served(&self, open: &Open) -> bool {
-        let Binding::Bound { life, session } = open.binding else { return true };
+    fn has_valid_binding(&self, open: &Open) -> bool {
+        let OpenBinding::Bound { incarnation, session } = open.binding else { return true };
         let record = self.state.session(session);
-        record.is_some_and(|it| it.life == life && it.client_guid == open.client_guid)
+        record.is_some_and(|it| it.incarnation == incarnation && it.client_guid == open.client_guid)
     }
 }

@@ -6,28 +6,28 @@ use crate::apply::*;
 use crate::command::LeaseName;
 use crate::state::LeaseId;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn ack_lease_break(
         &mut self,
         client_guid: ClientGuid,
         key: LeaseKey,
         state: LeaseState,
-    ) -> Verdict {
+    ) -> CommandResult {
         let id = LeaseId { client_guid, key: LeaseName::Key(key) };
-        let (file, _) = self.state.lease(id).ok_or(Refusal::ObjectNameNotFound)?;
-        self.note_lease_use(file, id);
-        let (_, lease) = self.state.lease(id).ok_or(Refusal::ObjectNameNotFound)?;
+        let (file, _) = self.state.lease(id).ok_or(CommandRefusal::ObjectNameNotFound)?;
+        self.record_lease_opens_used(file, id);
+        let (_, lease) = self.state.lease(id).ok_or(CommandRefusal::ObjectNameNotFound)?;
         sometimes!("acknowledged_when_nothing_breaks_any_more", lease.breaking.is_none());
-        let breaking = lease.breaking.ok_or(Refusal::Unsuccessful)?;
+        let breaking = lease.breaking.ok_or(CommandRefusal::Unsuccessful)?;
         sometimes!("acknowledged_before_the_sending_was_noted", breaking.timer.is_none());
         sometimes!(
             "acknowledged_on_another_node_than_the_sender",
-            breaking.timer.is_some_and(|timer| timer.by.node != self.submit.node)
+            breaking.timer.is_some_and(|timer| timer.sent_by.node != self.submit.node)
         );
-        if !breaking.to().contains(state) {
-            return Err(Refusal::RequestNotAccepted);
+        if !breaking.target().contains(state) {
+            return Err(CommandRefusal::RequestNotAccepted);
         }
-        self.acknowledge(file, id, state);
+        self.acknowledge_break(file, id, state);
         Ok(Outcome::Done)
     }
 }

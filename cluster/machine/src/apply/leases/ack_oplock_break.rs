@@ -6,35 +6,37 @@ use crate::apply::*;
 use crate::command::OpenRef;
 use crate::state::{level_of_state, state_of_level};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn ack_oplock_break(&mut self, open: OpenRef, level: u8) -> Verdict {
-        self.note_use(open)?;
-        let found = self.own_open(open, self.submitter())?;
-        let id = found.lease_id().filter(|id| id.key.is_oplock());
-        let id = id.ok_or(Refusal::InvalidDeviceState)?;
-        let (file, oplock) = self.state.lease(id).ok_or(Refusal::InvalidDeviceState)?;
+impl StateTransition<'_> {
+    pub(in crate::apply) fn ack_oplock_break(&mut self, open: OpenRef, level: u8) -> CommandResult {
+        self.record_open_used(open)?;
+        let open_record = self.owned_open(open, self.submitter())?;
+        let id = open_record.lease_id().filter(|id| id.key.is_oplock());
+        let id = id.ok_or(CommandRefusal::InvalidDeviceState)?;
+        let (file, oplock) = self.state.lease(id).ok_or(CommandRefusal::InvalidDeviceState)?;
         let held = level_of_state(oplock.state);
         let Some(breaking) = oplock.breaking else {
             if held != OplockLevel::NONE {
-                return Err(Refusal::InvalidDeviceState);
+                return Err(CommandRefusal::InvalidDeviceState);
             }
             // A level II oplock ends without an acknowledgement. A client that sends one gets this error once.
             self.end_oplock(file, open);
-            return Err(Refusal::InvalidOplockProtocol);
+            return Err(CommandRefusal::InvalidOplockProtocol);
         };
         let level = OplockLevel(level);
         let refusal = match level {
             OplockLevel::NONE | OplockLevel::LEVEL_II => None,
             // Accepted, but leaves no oplock, because no break ever leaves this level.
             OplockLevel::EXCLUSIVE if held == OplockLevel::BATCH => None,
-            OplockLevel::LEASE => Some(Refusal::InvalidParameter),
-            _ => Some(Refusal::InvalidOplockProtocol),
+            OplockLevel::LEASE => Some(CommandRefusal::InvalidParameter),
+            _ => Some(CommandRefusal::InvalidOplockProtocol),
         };
         let kept = match level {
-            OplockLevel::LEVEL_II if refusal.is_none() => breaking.to() & state_of_level(level.0),
+            OplockLevel::LEVEL_II if refusal.is_none() => {
+                breaking.target() & state_of_level(level.0)
+            }
             _ => LeaseState::NONE,
         };
-        self.acknowledge(file, id, kept);
+        self.acknowledge_break(file, id, kept);
         if kept.is_empty() {
             self.end_oplock(file, open);
         } else if let Some(open) = self.file_mut(file).open_mut(open.open) {
@@ -45,12 +47,12 @@ impl Transition<'_> {
 
     /// Removes the oplock of an open. Its client knows that.
     fn end_oplock(&mut self, file: FileKey, open: OpenRef) {
-        let id = self.state.open(open.open).and_then(|found| found.lease_id());
+        let id = self.state.open(open.open).and_then(|open_record| open_record.lease_id());
         if let Some(id) = id {
-            self.change_lease(file, id, |state| {
-                state.take_lease(id);
+            self.update_lease(file, id, |state| {
+                state.remove_lease(id);
             });
         }
-        self.change_open(open.open, |open| open.oplock = 0);
+        self.update_open(open.open, |open| open.oplock = 0);
     }
 }

@@ -3,21 +3,26 @@
 use crate::apply::*;
 use crate::command::OpenRef;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn break_for_io(&mut self, who: SubmitId, open: OpenRef) -> Decided {
-        let own = match self.own_open(open, life_of(who)) {
-            Ok(found) => found.lease_id(),
+impl StateTransition<'_> {
+    pub(in crate::apply) fn break_for_io(
+        &mut self,
+        submit_id: SubmitId,
+        open: OpenRef,
+    ) -> CommandDecision {
+        let own = match self.owned_open(open, submitter_of(submit_id)) {
+            Ok(open_record) => open_record.lease_id(),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of(open.open) else {
-            return Refusal::StaleOpen.into();
+        let Some(file) = self.state.file_of_open(open.open) else {
+            return CommandRefusal::StaleOpen.into();
         };
-        let reachable = |lease| self.state.is_reachable(lease);
-        let met = self.state.file(file).map(|state| state.contend_io(own, &reachable));
-        if self.meet(file, met.unwrap_or_default()).waits {
-            return Decided::Wait(WaitOn::File(file));
+        let reachable = |lease| self.state.is_lease_reachable(lease);
+        let resolution =
+            self.state.file(file).map(|state| state.resolve_io_conflicts(own, &reachable));
+        if self.apply_resolution(file, resolution.unwrap_or_default()).must_wait {
+            return CommandDecision::Wait(WaitTarget::File(file));
         }
-        let leases = self.state.untold(file, own);
-        Decided::Now(Outcome::Broken { index: self.index, leases })
+        let leases = self.state.pending_read_breaks(file, own);
+        CommandDecision::Now(Outcome::LeasesBroken { index: self.index, leases })
     }
 }

@@ -4,13 +4,13 @@
 use crate::apply::*;
 use crate::command::OpenRef;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn break_listing(&mut self, open: OpenRef) -> Verdict {
-        let found = self.own_open(open, self.submitter())?;
-        let dir = found.place.listed_in();
-        let file = self.state.file_of(open.open).and_then(|file| self.state.file(file));
-        let known_to = file.and_then(|file| file.directory_lease(found));
-        self.listing_changed(dir, known_to);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn break_listing(&mut self, open: OpenRef) -> CommandResult {
+        let open_record = self.owned_open(open, self.submitter())?;
+        let dir = open_record.location.listing_directory();
+        let file = self.state.file_of_open(open.open).and_then(|file| self.state.file(file));
+        let exempt_lease = file.and_then(|file| file.parent_lease(open_record));
+        self.break_listing_leases(dir, exempt_lease);
         Ok(Outcome::Done)
     }
 }

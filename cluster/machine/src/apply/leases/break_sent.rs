@@ -7,27 +7,27 @@ use crate::command::LeaseName;
 use crate::planted::{self, PlantedBug};
 use crate::state::{BreakTimer, LeaseId};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn break_sent(
         &mut self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         client_guid: ClientGuid,
         key: LeaseName,
         epoch: u16,
-    ) -> Verdict {
-        if life != self.submitter() {
-            return Err(Refusal::InvalidParameter);
+    ) -> CommandResult {
+        if incarnation != self.submitter() {
+            return Err(CommandRefusal::InvalidParameter);
         }
         let id = LeaseId { client_guid, key };
         let Some((file, lease)) = self.state.lease(id) else { return Ok(Outcome::Done) };
         // Nothing is to be done for an older notification, nor if the timer runs already.
-        let current = lease
-            .notification()
+        let is_current = lease
+            .pending_notification()
             .is_some_and(|sent| sent.epoch == epoch || planted::is(PlantedBug::OldBreakSentCounts));
-        let timed = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
+        let is_timer_running = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
         // If the client has left that node meanwhile, another node must notify it.
-        let serves = self.state.can_tell(id, life);
-        if !current || timed || !serves {
+        let serves_client = self.state.can_send_break(id, incarnation);
+        if !is_current || is_timer_running || !serves_client {
             sometimes!("break_sent_that_nobody_waits_for");
             return Ok(Outcome::Done);
         }
@@ -37,10 +37,11 @@ impl Transition<'_> {
             true => timers.break_ack_persistent_millis,
             false => timers.break_ack_millis,
         };
-        let timer = BreakTimer { by: life, deadline: self.state.time.plus_millis(millis) };
-        self.change_lease(file, id, |state| {
+        let timer =
+            BreakTimer { sent_by: incarnation, deadline: self.state.time.plus_millis(millis) };
+        self.update_lease(file, id, |state| {
             let Some(lease) = state.lease_mut(id) else { return };
-            lease.untold = None;
+            lease.unsent_notification = None;
             if let Some(breaking) = &mut lease.breaking {
                 breaking.timer = Some(timer);
             }

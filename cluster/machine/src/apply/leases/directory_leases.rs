@@ -7,53 +7,61 @@
 use crate::apply::*;
 use crate::command::OpenTerms;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Contention, LeaseId};
+use crate::state::{ConflictResolution, LeaseId};
 
 /// The lease of the directory that a CREATE's client names as its own.
-pub(in crate::apply) fn directory_lease(terms: &OpenTerms) -> Option<LeaseId> {
+pub(in crate::apply) fn parent_lease(terms: &OpenTerms) -> Option<LeaseId> {
     let key = terms.lease?.parent_key?.into();
     Some(LeaseId { client_guid: terms.client_guid, key })
 }
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Breaks all leases on `dir` for a change that no client has made.
-    pub(in crate::apply) fn break_directory_leases(&mut self, dir: FileKey) -> Verdict {
-        self.listing_changed(dir, None);
+    pub(in crate::apply) fn break_directory_leases(&mut self, dir: FileKey) -> CommandResult {
+        self.break_listing_leases(dir, None);
         Ok(Outcome::Done)
     }
 
     /// Breaks the leases on `dir` after its entries have changed, or may have. The lease `known_to` stays, because its
     /// client made the change.
-    pub(in crate::apply) fn listing_changed(&mut self, dir: FileKey, known_to: Option<LeaseId>) {
+    pub(in crate::apply) fn break_listing_leases(
+        &mut self,
+        dir: FileKey,
+        exempt_lease: Option<LeaseId>,
+    ) {
         if planted::is(PlantedBug::ListingChangesBreakNothing) {
             return;
         }
-        if self.trace.is_some() {
-            self.foresee_listing_change(dir, known_to);
-        } else if let Some(met) = self.listing_contention(dir, known_to) {
-            self.meet(dir, met);
+        if self.write_set.is_some() {
+            self.track_listing_change(dir, exempt_lease);
+        } else if let Some(resolution) = self.resolve_listing_conflicts(dir, exempt_lease) {
+            self.apply_resolution(dir, resolution);
         }
     }
 
     /// Traces that a change in `dir` breaks a lease, if a node decides alone. Only the log can break it.
-    pub(in crate::apply) fn foresee_listing_change(
+    pub(in crate::apply) fn track_listing_change(
         &mut self,
         dir: FileKey,
-        known_to: Option<LeaseId>,
+        exempt_lease: Option<LeaseId>,
     ) {
-        let breaks = self.trace.is_some()
+        let breaks = self.write_set.is_some()
             && self
-                .listing_contention(dir, known_to)
-                .is_some_and(|met| met != Contention::default())
+                .resolve_listing_conflicts(dir, exempt_lease)
+                .is_some_and(|resolution| resolution != ConflictResolution::default())
             && !planted::is(PlantedBug::ListingChangedAlone);
-        if let (true, Some(trace)) = (breaks, &mut self.trace) {
-            trace.stale_listings.insert(dir);
+        if let (true, Some(write_set)) = (breaks, &mut self.write_set) {
+            write_set.stale_listings.insert(dir);
         }
     }
 
-    fn listing_contention(&self, dir: FileKey, known_to: Option<LeaseId>) -> Option<Contention> {
-        let reachable = |lease| self.state.is_reachable(lease);
+    fn resolve_listing_conflicts(
+        &self,
+        dir: FileKey,
+        exempt_lease: Option<LeaseId>,
+    ) -> Option<ConflictResolution> {
+        let reachable = |lease| self.state.is_lease_reachable(lease);
         let state = self.state.file(dir).filter(|state| state.is_directory())?;
-        Some(state.contend_io(known_to, &reachable))
+        Some(state.resolve_io_conflicts(exempt_lease, &reachable))
     }
 }

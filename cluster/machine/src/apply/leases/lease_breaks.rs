@@ -7,32 +7,32 @@ use crate::apply::*;
 use crate::planted::{self, PlantedBug};
 use crate::state::LeaseId;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Begins a break and has the client notified. If the client is away, the notification is kept.
     pub(in crate::apply) fn begin_break(&mut self, file: FileKey, id: LeaseId, to: LeaseState) {
-        let mut begun = None;
-        self.change_lease(file, id, |state| begun = state.begin_break(id, to));
-        if begun.is_some() {
-            self.tell(id);
+        let mut notification = None;
+        self.update_lease(file, id, |state| notification = state.begin_break(id, to));
+        if notification.is_some() {
+            self.send_break_notification(id);
         }
     }
 
     /// Has a node notify the lease's client of its break. Does nothing if no node serves the client.
-    pub(in crate::apply) fn tell(&mut self, id: LeaseId) {
-        let Some(to) = self.state.teller(id) else { return };
+    pub(in crate::apply) fn send_break_notification(&mut self, id: LeaseId) {
+        let Some(to) = self.state.break_notifier(id) else { return };
         let notification =
-            self.state.lease(id).and_then(|(_, lease)| lease.notification().copied());
+            self.state.lease(id).and_then(|(_, lease)| lease.pending_notification().copied());
         if let Some(notification) = notification {
-            self.effect(Effect::SendBreak { to, notification });
+            self.emit(Effect::SendBreak { to, notification });
         }
     }
 
     /// Stops the timer of the acknowledgement until the notification is sent again.
-    pub(in crate::apply) fn disarm(&mut self, file: FileKey, id: LeaseId) {
+    pub(in crate::apply) fn stop_break_timer(&mut self, file: FileKey, id: LeaseId) {
         if planted::is(PlantedBug::BreakTimerRunsOn) {
             return;
         }
-        self.change_lease(file, id, |state| {
+        self.update_lease(file, id, |state| {
             if let Some(breaking) = state.lease_mut(id).and_then(|lease| lease.breaking.as_mut()) {
                 breaking.timer = None;
             }
@@ -40,40 +40,45 @@ impl Transition<'_> {
     }
 
     /// Ends a break with the state that the client has acknowledged. If others need more, the next break begins.
-    pub(in crate::apply) fn acknowledge(&mut self, file: FileKey, id: LeaseId, state: LeaseState) {
-        let mut begun = None;
-        self.change_lease(file, id, |file| begun = file.acknowledge(id, state));
-        if begun.is_some() {
+    pub(in crate::apply) fn acknowledge_break(
+        &mut self,
+        file: FileKey,
+        id: LeaseId,
+        state: LeaseState,
+    ) {
+        let mut notification = None;
+        self.update_lease(file, id, |file| notification = file.acknowledge_break(id, state));
+        if notification.is_some() {
             sometimes!("break_follows_an_acknowledgement");
-            self.tell(id);
+            self.send_break_notification(id);
         }
-        self.touch(file);
+        self.mark_dirty(file);
     }
 
     /// Ends a break whose acknowledgement did not come in time. The lease loses everything, whatever the break asked
     /// for.
     pub(in crate::apply) fn expire_break(&mut self, file: FileKey, id: LeaseId) {
-        self.change_lease(file, id, |state| {
-            state.end_break(id);
+        self.update_lease(file, id, |state| {
+            state.expire_break(id);
         });
-        self.touch(file);
+        self.mark_dirty(file);
     }
 
     /// Ends leases whose clients are away and cannot be asked.
-    pub(in crate::apply) fn lapse(&mut self, file: FileKey, leases: BTreeSet<LeaseId>) {
+    pub(in crate::apply) fn revoke_leases(&mut self, file: FileKey, leases: BTreeSet<LeaseId>) {
         for id in leases {
-            self.change_lease(file, id, |state| state.lapse(id));
-            self.touch(file);
+            self.update_lease(file, id, |state| state.revoke_lease(id));
+            self.mark_dirty(file);
         }
     }
 
     /// Called when the client of an open with an oplock is away from now on. The notification of a running break is
     /// sent again when the client returns.
-    pub(in crate::apply) fn oplock_left(&mut self, file: FileKey, id: LeaseId) {
-        self.change_lease(file, id, |state| {
+    pub(in crate::apply) fn on_oplock_client_disconnected(&mut self, file: FileKey, id: LeaseId) {
+        self.update_lease(file, id, |state| {
             let Some(lease) = state.lease_mut(id) else { return };
             // The response to a reconnect reports breaks that need no acknowledgement.
-            lease.untold = None;
+            lease.unsent_notification = None;
             if let Some(breaking) = &mut lease.breaking {
                 breaking.timer = None;
             }
@@ -83,37 +88,44 @@ impl Transition<'_> {
     /// Called when sessions of the client on `life` have ended, or `life` was fenced on some volumes. Another node then
     /// notifies the client of its breaks, or they wait until it returns. Without a persistent open, the lease ends.
     /// Oplocks are handled with their opens.
-    pub(in crate::apply) fn client_left(&mut self, client: ClientGuid, life: NodeLife) {
-        let breaks: Vec<LeaseId> = self.state.client_notifications(client).collect();
+    pub(in crate::apply) fn on_client_disconnected(
+        &mut self,
+        client: ClientGuid,
+        incarnation: NodeIncarnation,
+    ) {
+        let breaks: Vec<LeaseId> = self.state.leases_with_pending_notifications(client).collect();
         for id in breaks.into_iter().filter(|id| !id.key.is_oplock()) {
             let Some((file, lease)) = self.state.lease(id) else { continue };
-            let away = !self.state.reaches(client, file);
-            let still_here =
-                self.state.sessions_about(client, file.volume).any(|(_, at)| at == life);
+            let is_unreachable = !self.state.can_reach_client(client, file);
+            let is_still_served_here = self
+                .state
+                .unfenced_client_sessions(client, file.volume)
+                .any(|(_, server)| server == incarnation);
             let timer = lease.breaking.and_then(|breaking| breaking.timer);
-            let told_here = timer.is_some_and(|timer| timer.by == life) && !still_here;
+            let sender_lost_client =
+                timer.is_some_and(|timer| timer.sent_by == incarnation) && !is_still_served_here;
             let persistent =
                 self.state.file(file).is_some_and(|state| state.is_lease_persistent(id));
-            match (away, lease.breaking.is_some()) {
+            match (is_unreachable, lease.breaking.is_some()) {
                 // The response to a reconnect reports breaks that need no acknowledgement.
-                (true, false) => self.change_lease(file, id, |state| {
+                (true, false) => self.update_lease(file, id, |state| {
                     if let Some(lease) = state.lease_mut(id) {
-                        lease.untold = None;
+                        lease.unsent_notification = None;
                     }
                 }),
                 (true, true) if persistent && !planted::is(PlantedBug::AbsentBreakEnds) => {
                     sometimes!("break_waits_for_a_client_that_left");
-                    self.disarm(file, id);
-                    if self.goes_by_name() {
+                    self.stop_break_timer(file, id);
+                    if self.uses_per_name_deletion() {
                         // A rename that replaces the file does not wait for the client.
-                        self.touch(file);
+                        self.mark_dirty(file);
                     }
                 }
                 (true, true) => self.expire_break(file, id),
-                (false, _) if told_here || timer.is_none() => {
+                (false, _) if sender_lost_client || timer.is_none() => {
                     sometimes!("break_is_told_by_another_node");
-                    self.disarm(file, id);
-                    self.tell(id);
+                    self.stop_break_timer(file, id);
+                    self.send_break_notification(id);
                 }
                 (false, _) => {}
             }

@@ -6,6 +6,6 @@ pub mod break_for_io;
 pub mod break_listing;
 pub mod break_sent;
 pub mod directory_leases;
-pub mod grant_effective;
+pub mod grant_barrier_passed;
 pub mod lease_breaks;
 pub mod withdraw_lease;

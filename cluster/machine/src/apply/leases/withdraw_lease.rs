@@ -7,38 +7,39 @@ use crate::apply::*;
 use crate::command::LeaseName;
 use crate::state::LeaseId;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn withdraw_lease(
         &mut self,
         client_guid: ClientGuid,
         key: LeaseName,
         bits: LeaseState,
-    ) -> Verdict {
+    ) -> CommandResult {
         let id = LeaseId { client_guid, key };
         let Some((file, _)) = self.state.lease(id) else { return Ok(Outcome::Done) };
         sometimes!("lease_taken_back_that_was_not_known_everywhere");
         let served = self.state.file(file).is_some_and(|state| {
-            state
-                .lease_opens(id)
-                .any(|open| open.bound_to().is_some_and(|(life, _)| life == self.submitter()))
+            state.lease_opens(id).any(|open| {
+                open.bound_to().is_some_and(|(incarnation, _)| incarnation == self.submitter())
+            })
         });
         if !served {
-            return Err(Refusal::StaleOpen);
+            return Err(CommandRefusal::StaleOpen);
         }
         let shared = self.state.file(file).is_some_and(|state| state.lease_opens(id).count() > 1);
         if shared {
             // The response to another open may have told the client of the bits. Therefore the client must be asked.
             self.begin_break(file, id, LeaseState::NONE);
-            self.touch(file);
+            self.mark_dirty(file);
             return Ok(Outcome::Done);
         }
-        self.change_lease(file, id, |state| state.withdraw_lease(id, bits));
+        self.update_lease(file, id, |state| state.withdraw_lease(id, bits));
         // The notification of a running break may have told the client of more than is left.
-        let untold = self.state.lease(id).is_some_and(|(_, lease)| lease.untold.is_some());
-        if untold {
-            self.tell(id);
+        let has_unsent_notification =
+            self.state.lease(id).is_some_and(|(_, lease)| lease.unsent_notification.is_some());
+        if has_unsent_notification {
+            self.send_break_notification(id);
         }
-        self.touch(file);
+        self.mark_dirty(file);
         Ok(Outcome::Done)
     }
 }

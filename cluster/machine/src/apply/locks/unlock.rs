@@ -4,28 +4,28 @@ use super::lock::check_ranges;
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn unlock(
         &mut self,
         open: OpenRef,
         ranges: &[LockRange],
         sequence: Option<LockSequence>,
-    ) -> Verdict {
-        let file = self.own_file(open, self.submitter())?;
+    ) -> CommandResult {
+        let file = self.file_of_owned_open(open, self.submitter())?;
         check_ranges(ranges, true, sequence)?;
-        if self.is_replayed(open, sequence) {
+        if self.is_lock_replay(open, sequence) {
             sometimes!("unlock_sent_again");
             return Ok(Outcome::Done);
         }
-        self.void_sequence(file, open, sequence);
+        self.clear_lock_sequence(file, open, sequence);
         let removed = self.file_mut(file).remove_locks(open.open, ranges);
         if removed > 0 {
-            self.touch(file);
+            self.mark_dirty(file);
         }
         if removed < ranges.len() {
-            return Err(Refusal::RangeNotLocked);
+            return Err(CommandRefusal::RangeNotLocked);
         }
-        self.note_sequence(file, open, sequence);
+        self.record_lock_sequence(file, open, sequence);
         Ok(Outcome::Done)
     }
 }

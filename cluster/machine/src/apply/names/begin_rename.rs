@@ -4,154 +4,202 @@ use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
 
 use super::directory_move::MovedOpens;
 use crate::apply::*;
-use crate::command::{DutyId, Place};
+use crate::command::{DutyId, FileLocation};
 use crate::outcome::{Duty, DutyKind};
-use crate::state::{Beneath, Contender, FileState, LeaseId, Open, ShareMode, surplus};
+use crate::state::{
+    Contender, FileState, LeaseId, Open, ShareMode, SubtreeItem, excess_path_bytes,
+};
 use crate::version::RENAME_AWAITS_DELETIONS;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn begin_rename(&mut self, who: SubmitId, command: &Command) -> Decided {
-        let Command::BeginRename { open, to, replace, aside, link, .. } = command else {
-            return Refusal::InvalidParameter.into();
+impl StateTransition<'_> {
+    pub(in crate::apply) fn begin_rename(
+        &mut self,
+        submit_id: SubmitId,
+        command: &Command,
+    ) -> CommandDecision {
+        let Command::BeginRename { open, to, replace, hidden_location, link, .. } = command else {
+            return CommandRefusal::InvalidParameter.into();
         };
         let replace = *replace;
-        let aside = aside.as_ref();
+        let hidden_location = hidden_location.as_ref();
         let link = *link;
-        let found = match self.own_open(*open, life_of(who)) {
-            Ok(found) => found.clone(),
+        let open_record = match self.owned_open(*open, submitter_of(submit_id)) {
+            Ok(open_record) => open_record.clone(),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of(open.open) else {
-            return Refusal::StaleOpen.into();
+        let Some(file) = self.state.file_of_open(open.open) else {
+            return CommandRefusal::StaleOpen.into();
         };
-        if found.place == *to {
+        if open_record.location == *to {
             // The file has that name already: an earlier sending of the request was carried out.
             sometimes!("rename_sent_again_after_it_was_done");
-            return Decided::Now(Outcome::Done);
+            return CommandDecision::Now(Outcome::Done);
         }
-        if let Err(refusal) = self.check_rename(&found, file, command) {
+        if let Err(refusal) = self.check_rename(&open_record, file, command) {
             return refusal.into();
         }
         let target = replace.filter(|target| *target != file);
-        let set_aside = target.filter(|_| aside.is_some());
-        if let Some(on) = self.names_in_use(&found.place, to, file, set_aside) {
+        let replaced_open_file = target.filter(|_| hidden_location.is_some());
+        if let Some(wait_target) =
+            self.rename_blocker(&open_record.location, to, file, replaced_open_file)
+        {
             sometimes!("rename_waits_for_a_name");
-            return Decided::Wait(on);
+            return CommandDecision::Wait(wait_target);
         }
         if !to.is_stream()
-            && let Some(decided) = self.add_to(to.parent, file)
+            && let Some(decision) = self.resolve_target_directory_conflicts(to.parent, file)
         {
-            return decided;
+            return decision;
         }
         let moved = Some(file).filter(|_| !link);
-        let moved_opens = self.moved_opens(&found, file, command);
-        if let Err(refusal) = self.check_moved_places(&moved_opens, &found, file, to) {
+        let moved_opens = self.moved_opens(&open_record, file, command);
+        if let Err(refusal) = self.check_moved_locations(&moved_opens, &open_record, file, to) {
             return refusal.into();
         }
-        if let Some(decided) = self.clear_way(&found, moved, &moved_opens, target, set_aside) {
-            return decided;
+        if let Some(decision) = self.break_handles_for_rename(
+            &open_record,
+            moved,
+            &moved_opens,
+            target,
+            replaced_open_file,
+        ) {
+            return decision;
         }
-        if let Some(decided) = set_aside.and_then(|target| self.contend_replacement(target, to)) {
-            return decided;
+        if let Some(decision) =
+            replaced_open_file.and_then(|target| self.resolve_replacement_conflicts(target, to))
+        {
+            return decision;
         }
         // A disconnected open that gave way may have been the last one of a file. Its deletion comes first.
-        if let Some(on) = self.names_in_use(&found.place, to, file, set_aside) {
-            return Decided::Wait(on);
+        if let Some(wait_target) =
+            self.rename_blocker(&open_record.location, to, file, replaced_open_file)
+        {
+            return CommandDecision::Wait(wait_target);
         }
-        let duty = self.begin_move(life_of(who), (file, found), to, target, (aside, link));
+        let duty = self.begin_rename_duty(
+            submitter_of(submit_id),
+            (file, open_record),
+            to,
+            target,
+            (hidden_location, link),
+        );
         self.begin_directory_move(&moved_opens);
-        Decided::Now(Outcome::Begun { duty })
+        CommandDecision::Now(Outcome::DutyStarted { duty })
     }
 
     /// Creates the duty that moves the file. A file that is replaced needs a place aside only if it is open.
-    fn begin_move(
+    fn begin_rename_duty(
         &mut self,
-        owner: NodeLife,
-        (file, found): (FileKey, Open),
-        to: &Place,
+        owner: NodeIncarnation,
+        (file, open_record): (FileKey, Open),
+        to: &FileLocation,
         target: Option<FileKey>,
-        (aside, link): (Option<&Place>, bool),
+        (hidden_location, link): (Option<&FileLocation>, bool),
     ) -> Duty {
         let name = NameKey::of(to);
         let replaced = target.and_then(|target| self.state.file(target));
-        let aside = aside.filter(|_| replaced.is_some_and(|state| state.is_open_by(&name)));
+        let hidden_location =
+            hidden_location.filter(|_| replaced.is_some_and(|state| state.is_open_by(&name)));
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let state = self.file_mut(file);
-        state.known_to = state.directory_lease(&found);
-        let share = found.share;
-        let from = found.place;
+        state.exempt_lease = state.parent_lease(&open_record);
+        let share = open_record.share;
+        let from = open_record.location;
         self.begin_duty(owner, file, |id| {
-            let numbered = |place: &Place| {
-                let path = format!("{}{:x}", place.path, id.0);
-                Place { path, ..place.clone() }
+            let numbered = |location: &FileLocation| {
+                let path = format!("{}{:x}", location.path, id.0);
+                FileLocation { path, ..location.clone() }
             };
             let to = to.clone();
-            let aside = aside.map(numbered);
-            let kind = DutyKind::Rename { file, from, to, replace: target, directory, aside, link };
+            let hidden_location = hidden_location.map(numbered);
+            let kind = DutyKind::Rename {
+                file,
+                from,
+                to,
+                replace: target,
+                directory,
+                hidden_location,
+                link,
+            };
             Duty { id, share, kind }
         })
     }
 
     /// What the rename has to wait for: a reservation of one of its names, or another duty about one of its files.
-    fn names_in_use(
+    fn rename_blocker(
         &self,
-        from: &Place,
-        to: &Place,
+        from: &FileLocation,
+        to: &FileLocation,
         file: FileKey,
-        set_aside: Option<FileKey>,
-    ) -> Option<WaitOn> {
+        replaced_open_file: Option<FileKey>,
+    ) -> Option<WaitTarget> {
         let is_moving =
             |file: &FileKey| self.state.file(*file).is_some_and(|state| state.duty().is_some());
-        let moving = || [Some(file), set_aside].into_iter().flatten().find(is_moving);
+        let moving = || [Some(file), replaced_open_file].into_iter().flatten().find(is_moving);
         self.state
-            .name_in_use(from)
-            .or_else(|| self.state.name_in_use(to))
-            .or_else(|| moving().map(WaitOn::File))
+            .name_blocker(from)
+            .or_else(|| self.state.name_blocker(to))
+            .or_else(|| moving().map(WaitTarget::File))
     }
 
     /// Checks the opens of the file that loses its name. They stay without a name, or prevent the rename. `None`: none
     /// prevents it.
-    fn contend_replacement(&mut self, target: FileKey, to: &Place) -> Option<Decided> {
-        let reachable = |lease| self.state.is_reachable(lease);
-        let met = self.state.file(target)?.contend_replacement(&NameKey::of(to), &reachable);
-        if let Some(refusal) = met.refusal {
+    fn resolve_replacement_conflicts(
+        &mut self,
+        target: FileKey,
+        to: &FileLocation,
+    ) -> Option<CommandDecision> {
+        let reachable = |lease| self.state.is_lease_reachable(lease);
+        let resolution =
+            self.state.file(target)?.resolve_replacement_conflicts(&NameKey::of(to), &reachable);
+        if let Some(refusal) = resolution.refusal {
             sometimes!("open_file_keeps_its_name_from_a_rename");
             return Some(refusal.into());
         }
-        let waits = self.meet(target, met).waits;
-        waits.then_some(Decided::Wait(WaitOn::File(target)))
+        let wait = self.apply_resolution(target, resolution).must_wait;
+        wait.then_some(CommandDecision::Wait(WaitTarget::File(target)))
     }
 
-    fn check_rename(&self, open: &Open, file: FileKey, command: &Command) -> Result<(), Refusal> {
-        let Command::BeginRename { to, replace, replace_if_exists, aside, link, .. } = command
+    fn check_rename(
+        &self,
+        open: &Open,
+        file: FileKey,
+        command: &Command,
+    ) -> Result<(), CommandRefusal> {
+        let Command::BeginRename { to, replace, replace_if_exists, hidden_location, link, .. } =
+            command
         else {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         };
-        Self::check_place(to)?;
-        aside.iter().try_for_each(Self::check_place)?;
+        Self::check_location(to)?;
+        hidden_location.iter().try_for_each(Self::check_location)?;
         let may_move = *link || open.access.contains(AccessMask::DELETE);
-        if !may_move || open.place.path.is_empty() {
-            return Err(Refusal::AccessDenied);
+        if !may_move || open.location.path.is_empty() {
+            return Err(CommandRefusal::AccessDenied);
         }
         if to.path.is_empty() || to.parent == file || to.ancestors.contains(&file) {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        if self.state.is_deleted_at(file, &open.place) || self.state.delete_pending(to.parent) {
-            return Err(Refusal::DeletePending);
+        if self.state.is_delete_pending_at(file, &open.location)
+            || self.state.delete_pending(to.parent)
+        {
+            return Err(CommandRefusal::DeletePending);
         }
         // All opens of the file get the new path.
         let opens = self.state.file(file).map_or(0, FileState::open_count) as u64;
-        let more = opens * surplus(to.bytes());
+        let added_bytes = opens * excess_path_bytes(to.approximate_size());
         let session = open.bound_to().map(|(_, session)| session);
-        if session.is_some_and(|session| !self.state.indexes.surplus.has_room(session, more)) {
-            return Err(Refusal::InsufficientResources);
+        if session
+            .is_some_and(|session| !self.state.indexes.path_quota.has_room(session, added_bytes))
+        {
+            return Err(CommandRefusal::InsufficientResources);
         }
         if let Some(target) = replace.filter(|target| *target != file) {
             if !*replace_if_exists {
-                return Err(Refusal::ObjectNameCollision);
+                return Err(CommandRefusal::ObjectNameCollision);
             }
-            if self.state.is_deleted_at(target, to) {
-                return Err(Refusal::DeletePending);
+            if self.state.is_delete_pending_at(target, to) {
+                return Err(CommandRefusal::DeletePending);
             }
         }
         Ok(())
@@ -159,92 +207,103 @@ impl Transition<'_> {
 
     /// Checks the directory that gets the name, as if it were opened for a moment without sharing DELETE (<185>).
     /// `None`: nothing prevents the rename.
-    fn add_to(&mut self, dir: FileKey, file: FileKey) -> Option<Decided> {
+    fn resolve_target_directory_conflicts(
+        &mut self,
+        dir: FileKey,
+        file: FileKey,
+    ) -> Option<CommandDecision> {
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let access = if directory { AccessMask::APPEND_DATA } else { AccessMask::WRITE_DATA };
         let share = ShareAccess::READ | ShareAccess::WRITE;
         let contender =
             Contender { lease: None, mode: ShareMode { access, share }, overwrites: false };
-        let reachable = |lease| self.state.is_reachable(lease);
-        let doomed = |life| self.state.is_doomed(life);
-        let met = self.state.file(dir)?.contend(&contender, &reachable, &doomed);
-        if let Some(refusal) = met.refusal {
+        let reachable = |lease| self.state.is_lease_reachable(lease);
+        let is_partially_fenced = |incarnation| self.state.is_partially_fenced(incarnation);
+        let resolution = self.state.file(dir)?.resolve_open_conflicts(
+            &contender,
+            &reachable,
+            &is_partially_fenced,
+        );
+        if let Some(refusal) = resolution.refusal {
             return Some(refusal.into());
         }
-        self.meet(dir, met).waits.then_some(Decided::Wait(WaitOn::File(dir)))
+        self.apply_resolution(dir, resolution)
+            .must_wait
+            .then_some(CommandDecision::Wait(WaitTarget::File(dir)))
     }
 
     /// Breaks the cached handles that the rename concerns. These are handles of the file that moves, of the file that
-    /// is replaced unless it is `set_aside`, and of everything beneath both except `moved_opens`. `None` once nothing
+    /// is replaced unless it is `replaced_open_file`, and of everything beneath both except `moved_opens`. `None` once nothing
     /// prevents the rename any more.
-    fn clear_way(
+    fn break_handles_for_rename(
         &mut self,
         open: &Open,
         moved: Option<FileKey>,
         moved_opens: &MovedOpens,
         target: Option<FileKey>,
-        set_aside: Option<FileKey>,
-    ) -> Option<Decided> {
-        let name = self.goes_by_name().then(|| NameKey::of(&open.place));
-        let is_by_name = |other: &Open| name.as_ref().is_none_or(|name| other.is_by(name));
+        replaced_open_file: Option<FileKey>,
+    ) -> Option<CommandDecision> {
+        let name = self.uses_per_name_deletion().then(|| NameKey::of(&open.location));
+        let is_by_name = |other: &Open| name.as_ref().is_none_or(|name| other.was_opened_by(name));
         if let Some(file) = moved
             && self.break_handles(file, open.lease_id(), &is_by_name)
         {
             sometimes!("rename_waits_for_a_handle_lease");
-            return Some(Decided::Wait(WaitOn::File(file)));
+            return Some(CommandDecision::Wait(WaitTarget::File(file)));
         }
-        let mut in_the_way: Vec<FileKey> = target.into_iter().collect();
-        in_the_way.retain(|target| Some(*target) != set_aside);
-        let beneath = |state: &State| -> Vec<Beneath> {
+        let mut blocking_files: Vec<FileKey> = target.into_iter().collect();
+        blocking_files.retain(|target| Some(*target) != replaced_open_file);
+        let beneath = |state: &ClusterState| -> Vec<SubtreeItem> {
             let both = [moved, target].into_iter().flatten();
-            let is_moved =
-                |what: &Beneath| matches!(what, Beneath::Open(id) if moved_opens.contains(id));
-            both.flat_map(|above| state.beneath(above)).filter(|what| !is_moved(what)).collect()
+            let is_moved = |item: &SubtreeItem| matches!(item, SubtreeItem::Open(id) if moved_opens.contains(id));
+            both.flat_map(|above| state.subtree_items(above))
+                .filter(|item| !is_moved(item))
+                .collect()
         };
         for beneath in beneath(self.state) {
             match beneath {
-                Beneath::Open(below) => in_the_way.extend(self.state.file_of(below)),
-                Beneath::Duty(duty) => return Some(self.meet_duty_beneath(duty)),
-                Beneath::Intent(_) => return Some(Refusal::AccessDenied.into()),
+                SubtreeItem::Open(below) => blocking_files.extend(self.state.file_of_open(below)),
+                SubtreeItem::Duty(duty) => return Some(self.decide_for_duty_beneath(duty)),
+                SubtreeItem::Intent(_) => return Some(CommandRefusal::AccessDenied.into()),
             }
         }
         // One file may have thousands of these opens.
-        let mut known = BTreeSet::new();
-        in_the_way.retain(|file| known.insert(*file));
+        let mut seen = BTreeSet::new();
+        blocking_files.retain(|file| seen.insert(*file));
         // If a lease cannot be broken, the rename is refused, and then no other lease is broken either.
         let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
-        if in_the_way.iter().any(|file| self.is_held_open(*file, &stays_behind)) {
-            return Some(Refusal::AccessDenied.into());
+        if blocking_files.iter().any(|file| self.has_unbreakable_open(*file, &stays_behind)) {
+            return Some(CommandRefusal::AccessDenied.into());
         }
-        let mut waits = None;
-        for other in in_the_way {
+        let mut wait = None;
+        for other in blocking_files {
             if self.break_handles(other, None, &stays_behind) {
-                waits = waits.or(Some(Decided::Wait(WaitOn::File(other))));
+                wait = wait.or(Some(CommandDecision::Wait(WaitTarget::File(other))));
             }
         }
-        if waits.is_none() && !beneath(self.state).is_empty() {
-            return Some(Refusal::AccessDenied.into());
+        if wait.is_none() && !beneath(self.state).is_empty() {
+            return Some(CommandRefusal::AccessDenied.into());
         }
-        waits
+        wait
     }
 
     /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already. Another
     /// storage step means that a file is open there.
-    fn meet_duty_beneath(&self, duty: DutyId) -> Decided {
+    fn decide_for_duty_beneath(&self, duty: DutyId) -> CommandDecision {
         match self.state.duty(duty).map(|record| &record.duty.kind) {
             Some(DutyKind::Delete { file, .. })
                 if self.state.version() >= RENAME_AWAITS_DELETIONS =>
             {
                 sometimes!("rename_waits_for_a_deletion_beneath");
-                Decided::Wait(WaitOn::File(*file))
+                CommandDecision::Wait(WaitTarget::File(*file))
             }
-            _ => Refusal::AccessDenied.into(),
+            _ => CommandRefusal::AccessDenied.into(),
         }
     }
 
     /// True if an open of the file stays whatever is broken: one without a handle lease, or a
     /// persistent one whose client is away. Only opens count for which `concerns` is true.
-    fn is_held_open(&self, file: FileKey, concerns: &dyn Fn(&Open) -> bool) -> bool {
+    fn has_unbreakable_open(&self, file: FileKey, concerns: &dyn Fn(&Open) -> bool) -> bool {
         self.state.file(file).is_some_and(|state| {
             state.opens().filter(|open| concerns(open)).any(|open| {
                 let cached = open
@@ -264,9 +323,9 @@ impl Transition<'_> {
         own: Option<LeaseId>,
         concerns: &dyn Fn(&Open) -> bool,
     ) -> bool {
-        let reachable = |lease| self.state.is_reachable(lease);
+        let reachable = |lease| self.state.is_lease_reachable(lease);
         let state = self.state.file(file);
-        let met = state.map(|state| state.contend_name(own, concerns, &reachable));
-        self.meet(file, met.unwrap_or_default()).waits
+        let resolution = state.map(|state| state.resolve_name_conflicts(own, concerns, &reachable));
+        self.apply_resolution(file, resolution.unwrap_or_default()).must_wait
     }
 }

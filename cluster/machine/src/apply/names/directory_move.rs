@@ -6,14 +6,14 @@
 use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
-use crate::command::Place;
-use crate::state::{FileState, Open, is_beneath, surplus};
+use crate::command::FileLocation;
+use crate::state::{FileState, Open, excess_path_bytes, is_beneath};
 use crate::version::RENAME_MOVES_OWN_OPENS;
 
 /// The opens beneath a directory that move with it, and so do not prevent its rename.
 pub(super) type MovedOpens = BTreeSet<OpenId>;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// The opens that move with `dir`, which `command` renames through `renaming`. These are the opens of the same
     /// client, user and share, unless another node serves them: the new place may be delegated to this node.
     pub(super) fn moved_opens(
@@ -27,37 +27,37 @@ impl Transition<'_> {
         if !is_requested || !self.state.file(dir).is_some_and(FileState::is_directory) {
             return MovedOpens::new();
         }
-        let life_serving = |open: &Open| open.bound_to().map(|(life, _)| life);
+        let server_of = |open: &Open| open.bound_to().map(|(incarnation, _)| incarnation);
         let is_own = |open: &Open| {
             open.client_guid == renaming.client_guid
                 && open.owner == renaming.owner
                 && open.share == renaming.share
-                && (open.is_disconnected() || life_serving(open) == life_serving(renaming))
+                && (open.is_disconnected() || server_of(open) == server_of(renaming))
         };
         let beneath = self.state.opens_beneath(dir);
         beneath.filter(|id| self.state.open(*id).is_some_and(is_own)).collect()
     }
 
     /// Refuses to move `dir` to `to` if the new places of the opens would exceed the limits of the state.
-    pub(super) fn check_moved_places(
+    pub(super) fn check_moved_locations(
         &self,
         opens: &MovedOpens,
         renaming: &Open,
         dir: FileKey,
-        to: &Place,
-    ) -> Result<(), Refusal> {
+        to: &FileLocation,
+    ) -> Result<(), CommandRefusal> {
         let mut added_bytes = 0;
         for open in opens.iter().filter_map(|id| self.state.open(*id)) {
-            let Some(place) = open.place.after_move_of(dir, to) else { continue };
-            Self::check_place(&place)?;
+            let Some(location) = open.location.after_move_of(dir, to) else { continue };
+            Self::check_location(&location)?;
             // The open keeps its present path as the former one.
-            let needed = surplus(place.bytes() + open.place.path.len());
-            added_bytes += needed.saturating_sub(open.surplus());
+            let needed = excess_path_bytes(location.approximate_size() + open.location.path.len());
+            added_bytes += needed.saturating_sub(open.excess_path_bytes());
         }
-        let quota = &self.state.indexes.surplus;
+        let quota = &self.state.indexes.path_quota;
         match renaming.bound_to() {
             Some((_, session)) if !quota.has_room(session, added_bytes) => {
-                Err(Refusal::InsufficientResources)
+                Err(CommandRefusal::InsufficientResources)
             }
             Some(_) | None => Ok(()),
         }
@@ -67,41 +67,48 @@ impl Transition<'_> {
     /// for the directory, and are not granted later with a path that is out of date.
     pub(super) fn begin_directory_move(&mut self, opens: &MovedOpens) {
         for open in opens {
-            if let Some(file) = self.state.file_of(*open) {
-                self.touch(file);
+            if let Some(file) = self.state.file_of_open(*open) {
+                self.mark_dirty(file);
             }
         }
     }
 
     /// Gives the opens and pending deletions beneath `dir` their new places, and lets the deletions begin. `to` is none
     /// if the storage has refused the rename.
-    pub(super) fn end_directory_move(&mut self, dir: FileKey, to: Option<&Place>) {
+    pub(super) fn end_directory_move(&mut self, dir: FileKey, to: Option<&FileLocation>) {
         if self.state.version() < RENAME_MOVES_OWN_OPENS {
             return;
         }
-        let new_place = |place: &Place| place.after_move_of(dir, to?);
+        let new_location = |location: &FileLocation| location.after_move_of(dir, to?);
         let opens = self.state.opens_beneath(dir).filter_map(|id| self.state.open(id));
-        let moved: Vec<(OpenId, Place)> =
-            opens.filter_map(|open| Some((open.id, new_place(&open.place)?))).collect();
-        for (open, place) in moved {
-            self.move_open(open, &place);
+        let moved: Vec<(OpenId, FileLocation)> =
+            opens.filter_map(|open| Some((open.id, new_location(&open.location)?))).collect();
+        for (open, location) in moved {
+            self.move_open(open, &location);
         }
         for file in self.files_to_delete_beneath(dir) {
-            for (_, place) in &mut self.file_mut(file).doomed {
-                if let Some(moved) = new_place(place) {
-                    *place = moved;
+            for (_, location) in &mut self.file_mut(file).queued_deletions {
+                if let Some(moved) = new_location(location) {
+                    *location = moved;
                 }
             }
-            self.touch(file);
+            self.mark_dirty(file);
         }
     }
 
     /// The files with a name beneath `dir` whose deletion is recorded and has not begun.
     fn files_to_delete_beneath(&self, dir: FileKey) -> BTreeSet<FileKey> {
         let has_name_beneath = |file: &FileKey| {
-            let mut doomed = self.state.file(*file).into_iter().flat_map(|state| &state.doomed);
-            doomed.any(|(_, place)| is_beneath(place, dir))
+            let mut queued =
+                self.state.file(*file).into_iter().flat_map(|state| &state.queued_deletions);
+            queued.any(|(_, location)| is_beneath(location, dir))
         };
-        self.state.indexes.doomed.iter().map(|(_, file)| *file).filter(has_name_beneath).collect()
+        self.state
+            .indexes
+            .queued_deletions
+            .iter()
+            .map(|(_, file)| *file)
+            .filter(has_name_beneath)
+            .collect()
     }
 }

@@ -5,22 +5,27 @@ use std::sync::Arc;
 use holdfast_proto::types::ShareId;
 
 use crate::apply::*;
-use crate::command::{DutyId, IntentId, Place, VolumeTrouble};
+use crate::command::{DutyId, FileLocation, IntentId, VolumeTrouble};
 use crate::outcome::{Duty, DutyKind};
 use crate::planted::{self, PlantedBug};
 use crate::state::{DutyRecord, NodeStatus};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Begins the deletion of a file whose last open is closed, as soon as nothing else holds
     /// the file or its name.
     pub(in crate::apply) fn begin_delete(&mut self, key: FileKey) -> Option<Duty> {
-        let doomed = self.state.file(key)?.doomed.clone();
-        doomed.into_iter().find_map(|(share, place)| self.begin_delete_at(key, share, place))
+        let queued = self.state.file(key)?.queued_deletions.clone();
+        queued.into_iter().find_map(|(share, location)| self.begin_delete_at(key, share, location))
     }
 
-    fn begin_delete_at(&mut self, key: FileKey, share: ShareId, place: Place) -> Option<Duty> {
+    fn begin_delete_at(
+        &mut self,
+        key: FileKey,
+        share: ShareId,
+        location: FileLocation,
+    ) -> Option<Duty> {
         let file = self.state.file(key)?;
-        let name = NameKey::of(&place);
+        let name = NameKey::of(&location);
         let (is_open, has_streams) = match file.delete_pending {
             true => (!file.opens.is_empty(), self.state.streams_in_use(key).next().is_some()),
             false => (file.is_open_by(&name), self.state.has_streams_in_use_by(key, &name)),
@@ -28,71 +33,82 @@ impl Transition<'_> {
         if is_open {
             // An intent has opened the file meanwhile. The deletion begins again when that open is closed.
             sometimes!("opened_before_its_deletion_began");
-            self.undoom(key, &name);
+            self.dequeue_deletion(key, &name);
             return None;
         }
-        let held = file.overwriting.is_some() || file.duty.is_some() || has_streams;
-        if held || self.state.reservation(&name).is_some() {
+        let is_busy = file.overwriting.is_some() || file.duty.is_some() || has_streams;
+        if is_busy || self.state.reservation(&name).is_some() {
             sometimes!("deletion_waits_for_the_name");
             return None;
         }
-        if self.state.moving_directory_above(&place).is_some() {
+        if self.state.moving_directory_above(&location).is_some() {
             // The storage would not find the name, and the file would stay.
             return None;
         }
         let directory = file.is_directory();
-        self.undoom(key, &name);
-        let owner = self.state.holder_at(&place).unwrap_or_else(|| self.carrier());
-        let kind = DutyKind::Delete { file: key, place, directory };
+        self.dequeue_deletion(key, &name);
+        let owner =
+            self.state.delegation_holder_at(&location).unwrap_or_else(|| self.default_duty_owner());
+        let kind = DutyKind::Delete { file: key, location, directory };
         Some(self.begin_duty(owner, key, |id| Duty { id, share, kind }))
     }
 
-    /// Records that the name at `place` is to be deleted as soon as nothing reserves it. If the whole file is to be
+    /// Records that the name at `location` is to be deleted as soon as nothing reserves it. If the whole file is to be
     /// deleted, this is its only recorded name.
-    pub(in crate::apply) fn doom(&mut self, key: FileKey, share: ShareId, place: Place) {
-        let name = NameKey::of(&place);
+    pub(in crate::apply) fn queue_deletion(
+        &mut self,
+        key: FileKey,
+        share: ShareId,
+        location: FileLocation,
+    ) {
+        let name = NameKey::of(&location);
         let file = self.file_mut(key);
         let before: Vec<NameKey> = match file.delete_pending {
-            true => file.doomed.iter().map(|(_, place)| NameKey::of(place)).collect(),
+            true => {
+                file.queued_deletions.iter().map(|(_, location)| NameKey::of(location)).collect()
+            }
             false => vec![name.clone()],
         };
         for name in before {
-            self.undoom(key, &name);
+            self.dequeue_deletion(key, &name);
         }
-        self.state.indexes.doomed.insert((name, key));
-        self.file_mut(key).doomed.push((share, place));
+        self.state.indexes.queued_deletions.insert((name, key));
+        self.file_mut(key).queued_deletions.push((share, location));
     }
 
     /// Cancels the pending removal of one name of a file, and returns what was recorded of it.
-    pub(in crate::apply) fn undoom(
+    pub(in crate::apply) fn dequeue_deletion(
         &mut self,
         key: FileKey,
         name: &NameKey,
-    ) -> Option<(ShareId, Place)> {
+    ) -> Option<(ShareId, FileLocation)> {
         let file = self.file_mut(key);
-        let at = file.doomed.iter().position(|(_, place)| NameKey::of(place) == *name)?;
-        let doomed = file.doomed.remove(at);
-        self.state.indexes.doomed.remove(&(name.clone(), key));
-        Some(doomed)
+        let at = file
+            .queued_deletions
+            .iter()
+            .position(|(_, location)| NameKey::of(location) == *name)?;
+        let removed = file.queued_deletions.remove(at);
+        self.state.indexes.queued_deletions.remove(&(name.clone(), key));
+        Some(removed)
     }
 
     /// Creates a duty and reserves its names, which the caller has found free.
     pub(in crate::apply) fn begin_duty(
         &mut self,
-        owner: NodeLife,
+        owner: NodeIncarnation,
         file: FileKey,
         make: impl FnOnce(DutyId) -> Duty,
     ) -> Duty {
         self.state.counters.duty += 1;
         let id = DutyId(self.state.counters.duty);
         let duty = make(id);
-        let known_to = self.state.file(file).and_then(|state| state.known_to);
-        for dir in duty.dirs() {
-            self.foresee_listing_change(dir, known_to);
+        let exempt_lease = self.state.file(file).and_then(|state| state.exempt_lease);
+        for dir in duty.changed_directories() {
+            self.track_listing_change(dir, exempt_lease);
         }
         let record = DutyRecord { owner, duty: duty.clone() };
         self.state.indexes.link_duty(&record);
-        for file in [Some(file), record.set_aside()].into_iter().flatten() {
+        for file in [Some(file), record.replaced_open_file()].into_iter().flatten() {
             self.file_mut(file).duty = Some(id);
         }
         self.state.duties.insert(id, Arc::new(record));
@@ -100,69 +116,71 @@ impl Transition<'_> {
     }
 
     /// Sends a duty to its owner, for duties that no outcome reports.
-    pub(in crate::apply) fn hand_over(&mut self, duty: Duty) {
+    pub(in crate::apply) fn dispatch_duty(&mut self, duty: Duty) {
         if let Some(record) = self.state.duty(duty.id) {
             let to = record.owner.node;
-            self.effect(Effect::RunDuty { to, duty });
+            self.emit(Effect::RunDuty { to, duty });
         }
     }
 
     /// The life that carries out what this entry begins: the submitter, or another one if that has ended.
-    pub(in crate::apply) fn carrier(&self) -> NodeLife {
+    pub(in crate::apply) fn default_duty_owner(&self) -> NodeIncarnation {
         let submitter = self.submitter();
-        if self.state.counts(submitter) {
+        if self.state.is_active(submitter) {
             return submitter;
         }
-        self.heir().unwrap_or(submitter)
+        self.successor().unwrap_or(submitter)
     }
 
     /// The life that takes over storage steps: the live node with the lowest id, else a suspected one. Among those, nodes
     /// that reach all of their storage come first.
-    fn heir(&self) -> Option<NodeLife> {
-        let candidates =
-            self.state.nodes().filter(|(_, record)| !record.has_ended() && !record.is_doomed());
+    fn successor(&self) -> Option<NodeIncarnation> {
+        let candidates = self
+            .state
+            .nodes()
+            .filter(|(_, record)| !record.has_ended() && !record.is_partially_fenced());
         let best = candidates.min_by_key(|(_, record)| {
             let has_outage = record.volume_troubles.iter().any(VolumeTrouble::is_outage);
             (record.status != NodeStatus::Live, has_outage)
         });
-        best.map(|(node, record)| record.life(node))
+        best.map(|(node, record)| record.node_incarnation(node))
     }
 
     /// Gives intents and duties to another life if their owner has ended or is fenced on the volume. If there is no
     /// other life, they keep their owner until a node joins.
-    pub(in crate::apply) fn inherit(&mut self) {
+    pub(in crate::apply) fn reassign_orphaned_steps(&mut self) {
         if planted::is(PlantedBug::BegunStepsDie) {
             return;
         }
-        let Some(heir) = self.heir() else { return };
+        let Some(successor) = self.successor() else { return };
         let intents: Vec<IntentId> = self
             .state
             .intents()
-            .filter(|(_, intent)| self.state.is_cut_off(intent.owner, intent.volume()))
+            .filter(|(_, intent)| self.state.is_fenced_on(intent.owner, intent.volume()))
             .map(|(id, _)| id)
             .collect();
         sometimes!("create_passes_to_another_node", !intents.is_empty());
         for id in intents {
             if let Some(intent) = self.state.intents.get_mut(&id) {
                 let intent = Arc::make_mut(intent);
-                intent.owner = heir;
+                intent.owner = successor;
                 intent.orphaned = true;
             }
-            self.effect(Effect::ResolveIntent { to: heir.node, intent: id });
+            self.emit(Effect::ResolveIntent { to: successor.node, intent: id });
         }
         let duties: Vec<DutyId> = self
             .state
             .duties()
-            .filter(|record| self.state.is_cut_off(record.owner, record.file().volume))
+            .filter(|record| self.state.is_fenced_on(record.owner, record.file().volume))
             .map(|record| record.duty.id)
             .collect();
         sometimes!("storage_step_passes_to_another_node", !duties.is_empty());
         for id in duties {
             if let Some(record) = self.state.duties.get_mut(&id) {
                 let record = Arc::make_mut(record);
-                record.owner = heir;
+                record.owner = successor;
                 let duty = record.duty.clone();
-                self.effect(Effect::RunDuty { to: heir.node, duty });
+                self.emit(Effect::RunDuty { to: successor.node, duty });
             }
         }
     }

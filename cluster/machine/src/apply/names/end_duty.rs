@@ -3,53 +3,53 @@
 use holdfast_proto::types::{OpenId, ShareId};
 
 use crate::apply::*;
-use crate::command::{DutyId, OpenTerms, Place};
+use crate::command::{DutyId, FileLocation, OpenTerms};
 use crate::outcome::DutyKind;
 use crate::planted::{self, PlantedBug};
-use crate::state::{DeletedName, GuidUse, LeaseId};
+use crate::state::{DeletePendingName, GuidUse, LeaseId};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn end_duty(&mut self, id: DutyId, done: bool) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn end_duty(&mut self, id: DutyId, done: bool) -> CommandResult {
         let record = self
             .state
             .duty(id)
             .filter(|record| record.owner == self.submitter())
-            .ok_or(Refusal::StaleOpen)?
+            .ok_or(CommandRefusal::StaleOpen)?
             .clone();
         let file = record.file();
         sometimes!("storage_step_failed", !done);
-        self.drop_duty(id, done);
+        self.remove_duty(id, done);
         // If the step failed, or was carried out only in part, the client that asked for it does not know the listing
         // either.
-        let known_to = self.file_mut(file).known_to.take().filter(|_| done);
-        for dir in record.duty.dirs() {
-            self.listing_changed(dir, known_to);
+        let exempt_lease = self.file_mut(file).exempt_lease.take().filter(|_| done);
+        for dir in record.duty.changed_directories() {
+            self.break_listing_leases(dir, exempt_lease);
         }
         if done {
-            self.tell_carried_out(&record.duty.kind);
+            self.report_completed_duty(&record.duty.kind);
         }
         if let DutyKind::Rename { to, directory: true, .. } = &record.duty.kind {
             self.end_directory_move(file, done.then_some(to));
         }
         match record.duty.kind {
-            DutyKind::Delete { place, .. } => {
+            DutyKind::Delete { location, .. } => {
                 let state = self.file_mut(file);
                 state.delete_pending = false;
-                state.set_deleted(NameKey::of(&place), false);
+                state.set_name_delete_pending(NameKey::of(&location), false);
                 if done {
-                    self.place_changed(file, None);
+                    self.refuse_stale_waiters(file, None);
                 }
             }
-            DutyKind::Rename { from, to, replace, aside, link, .. } if done => {
-                if let (Some(replaced), Some(aside)) = (replace, aside) {
-                    self.set_aside(replaced, &to, aside, record.duty.share);
+            DutyKind::Rename { from, to, replace, hidden_location, link, .. } if done => {
+                if let (Some(replaced), Some(hidden_location)) = (replace, hidden_location) {
+                    self.hide_replaced_file(replaced, &to, hidden_location, record.duty.share);
                 }
                 if !link {
                     self.move_name(file, &from, &to);
-                    self.place_changed(file, Some(file));
+                    self.refuse_stale_waiters(file, Some(file));
                 }
                 if let Some(replaced) = replace {
-                    self.place_changed(replaced, None);
+                    self.refuse_stale_waiters(replaced, None);
                 }
             }
             DutyKind::Rename { .. } => {}
@@ -59,7 +59,7 @@ impl Transition<'_> {
 
     /// Refuses waiting requests whose path is out of date: opens of the file, and renames to a place beneath `moved`.
     /// Other requests concern opens, and are decided again.
-    fn place_changed(&mut self, file: FileKey, moved: Option<FileKey>) {
+    fn refuse_stale_waiters(&mut self, file: FileKey, moved: Option<FileKey>) {
         let waiters = self.state.file(file).map(|state| state.waiters.clone());
         let stale = waiters.unwrap_or_default().into_iter().filter(|number| {
             match self.state.waits.get(number).map(|wait| &wait.command) {
@@ -74,16 +74,16 @@ impl Transition<'_> {
         });
         let stale: OrdSet<WaitNumber> = stale.collect();
         sometimes!("waits_for_a_file_that_moved", !stale.is_empty());
-        self.refuse_waiters(stale, Refusal::PlaceChanged);
-        self.touch(file);
+        self.refuse_waiters(stale, CommandRefusal::PlaceChanged);
+        self.mark_dirty(file);
     }
 
     /// True for a replayed CREATE that has an open of the file. It is given that open, wherever the file is now.
     fn has_open_of(&self, file: FileKey, terms: &OpenTerms) -> bool {
         terms.replay
             && terms.create_guid.is_some_and(|guid| {
-                self.state.create_guid_uses(guid).any(|(_, by)| match by {
-                    GuidUse::Open(open) => self.state.file_of(open) == Some(file),
+                self.state.create_guid_uses(guid).any(|(_, guid_use)| match guid_use {
+                    GuidUse::Open(open) => self.state.file_of_open(open) == Some(file),
                     GuidUse::Intent(_) | GuidUse::Wait(_) => false,
                 })
             })
@@ -91,12 +91,12 @@ impl Transition<'_> {
 
     /// Moves a name of the file from `from` to `to`, with the opens by it. Before version 4, all opens of the file
     /// moved.
-    fn move_name(&mut self, file: FileKey, from: &Place, to: &Place) {
+    fn move_name(&mut self, file: FileKey, from: &FileLocation, to: &FileLocation) {
         let name = NameKey::of(from);
-        let by_name = self.goes_by_name();
+        let by_name = self.uses_per_name_deletion();
         let state = self.state.file(file);
         let moved = state.into_iter().flat_map(|state| state.opens());
-        let moved = moved.filter(|open| !by_name || open.is_by(&name));
+        let moved = moved.filter(|open| !by_name || open.was_opened_by(&name));
         let moved: Vec<OpenId> = moved.map(|open| open.id).collect();
         for open in moved {
             self.move_open(open, to);
@@ -104,52 +104,61 @@ impl Transition<'_> {
         // A deletion that waited for the rename follows the name.
         let state = self.file_mut(file);
         if state.delete_pending {
-            if let Some((share, _)) = state.doomed.first().cloned() {
-                self.doom(file, share, to.clone());
+            if let Some((share, _)) = state.queued_deletions.first().cloned() {
+                self.queue_deletion(file, share, to.clone());
             }
             return;
         }
-        if state.is_deleted_at(from) && !planted::is(PlantedBug::DeletionNotMoved) {
-            state.set_deleted(name.clone(), false);
-            state.set_deleted(NameKey::of(to), true);
+        if state.is_delete_pending_at(from) && !planted::is(PlantedBug::DeletionNotMoved) {
+            state.set_name_delete_pending(name.clone(), false);
+            state.set_name_delete_pending(NameKey::of(to), true);
         }
-        if let Some((share, _)) = self.undoom(file, &name) {
-            self.doom(file, share, to.clone());
+        if let Some((share, _)) = self.dequeue_deletion(file, &name) {
+            self.queue_deletion(file, share, to.clone());
         }
     }
 
-    pub(super) fn move_open(&mut self, open: OpenId, to: &Place) {
+    pub(super) fn move_open(&mut self, open: OpenId, to: &FileLocation) {
         let mut name = None;
-        self.change_open(open, |open| {
-            let before = std::mem::replace(&mut open.place, to.clone());
+        self.update_open(open, |open| {
+            let before = std::mem::replace(&mut open.location, to.clone());
             name = Some(NameKey::of(&before));
             open.former_path = Some(before.path);
         });
         // The open may have had another name, for which a rename of it waits. That rename does not need the name any
         // more.
         if let Some(name) = name
-            && let Some(reserved) = self.state.indexes.names.get(&name)
+            && let Some(reserved) = self.state.indexes.reservations.get(&name)
         {
             let waiters = reserved.waiters.clone();
             self.freed_names.entry(name).or_default().extend(waiters);
         }
     }
 
-    /// Called when an open file has lost its name at `from` to another file. The file stays at `aside` for its opens,
+    /// Called when an open file has lost its name at `from` to another file. The file stays at `hidden_location` for its opens,
     /// and is deleted with the last of them.
-    fn set_aside(&mut self, file: FileKey, from: &Place, aside: Place, share: ShareId) {
+    fn hide_replaced_file(
+        &mut self,
+        file: FileKey,
+        from: &FileLocation,
+        hidden_location: FileLocation,
+        share: ShareId,
+    ) {
         sometimes!("open_file_loses_its_name");
-        self.move_name(file, from, &aside);
-        let name = NameKey::of(&aside);
+        self.move_name(file, from, &hidden_location);
+        let name = NameKey::of(&hidden_location);
         let state = self.file_mut(file);
-        state.set_deleted(name.clone(), false);
-        state.deleted.push(DeletedName { name: name.clone(), for_good: true });
+        state.set_name_delete_pending(name.clone(), false);
+        state
+            .delete_pending_names
+            .push(DeletePendingName { name: name.clone(), irrevocable: true });
         let leases = state.leases().map(|(id, _)| id);
-        let leases: Vec<LeaseId> =
-            leases.filter(|id| state.lease_opens(*id).any(|open| open.is_by(&name))).collect();
+        let leases: Vec<LeaseId> = leases
+            .filter(|id| state.lease_opens(*id).any(|open| open.was_opened_by(&name)))
+            .collect();
         for lease in leases {
             // The client may use the lease's key for the file that has the name now.
-            self.change_lease(file, lease, |state| {
+            self.update_lease(file, lease, |state| {
                 if let Some(lease) = state.lease_mut(lease) {
                     lease.file_delete_on_close = true;
                 }
@@ -157,8 +166,8 @@ impl Transition<'_> {
         }
         if !self.file_mut(file).is_open_by(&name) {
             sometimes!("nameless_file_was_closed_meanwhile");
-            self.doom(file, share, aside);
+            self.queue_deletion(file, share, hidden_location);
         }
-        self.touch(file);
+        self.mark_dirty(file);
     }
 }

@@ -3,112 +3,112 @@
 use std::sync::Arc;
 
 use crate::apply::*;
-use crate::command::{Command, DutyId, IntentId, Place};
+use crate::command::{Command, DutyId, FileLocation, IntentId};
 use crate::outcome::DutyKind;
 use crate::state::limits;
 
 /// What a name denotes once its reservation ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::apply) enum Denotes {
+pub(in crate::apply) enum NameTarget {
     /// Whatever the name denoted before.
     Unchanged,
     /// The name denotes this file, or no file.
     Now(Option<FileKey>),
 }
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Refuses a place that is out of bounds.
-    pub(in crate::apply) fn check_place(place: &Place) -> Result<(), Refusal> {
-        let fits =
-            place.ancestors.len() <= limits::ANCESTORS && place.path.len() <= limits::PATH_BYTES;
-        if fits { Ok(()) } else { Err(Refusal::InvalidParameter) }
+    pub(in crate::apply) fn check_location(location: &FileLocation) -> Result<(), CommandRefusal> {
+        let fits = location.ancestors.len() <= limits::ANCESTORS
+            && location.path.len() <= limits::PATH_BYTES;
+        if fits { Ok(()) } else { Err(CommandRefusal::InvalidParameter) }
     }
 
     /// Ends an intent, and frees its name and its file.
-    pub(in crate::apply) fn end_intent(&mut self, id: IntentId, denotes: Denotes) {
+    pub(in crate::apply) fn end_intent(&mut self, id: IntentId, name_target: NameTarget) {
         let Some(intent) = self.state.intents.remove(&id) else { return };
         let intent = Arc::unwrap_or_clone(intent);
         self.state.indexes.unlink_intent(id, &intent);
         if let Some(target) = intent.target {
             self.file_mut(target).overwriting = None;
-            self.touch(target);
+            self.mark_dirty(target);
         }
-        self.free_name(&intent.place, denotes);
+        self.free_name(&intent.location, name_target);
         // Replays are decided again: they find the open, or become new CREATEs.
-        self.freed_names.entry(NameKey::of(&intent.place)).or_default().extend(intent.waiters);
+        self.freed_names.entry(NameKey::of(&intent.location)).or_default().extend(intent.waiters);
     }
 
     /// Ends a duty, and frees its names and its file.
-    pub(in crate::apply) fn drop_duty(&mut self, id: DutyId, done: bool) {
+    pub(in crate::apply) fn remove_duty(&mut self, id: DutyId, done: bool) {
         let Some(record) = self.state.duties.remove(&id) else { return };
         self.state.indexes.unlink_duty(&record);
         let file = record.file();
-        for file in [Some(file), record.set_aside()].into_iter().flatten() {
+        for file in [Some(file), record.replaced_open_file()].into_iter().flatten() {
             self.file_mut(file).duty = None;
-            self.touch(file);
+            self.mark_dirty(file);
         }
         match &record.duty.kind {
-            DutyKind::Delete { place, .. } => {
-                let denotes = if done { Denotes::Now(None) } else { Denotes::Unchanged };
-                self.free_name(place, denotes);
+            DutyKind::Delete { location, .. } => {
+                let name_target = if done { NameTarget::Now(None) } else { NameTarget::Unchanged };
+                self.free_name(location, name_target);
             }
             DutyKind::Rename { from, to, link: true, .. } if done => {
-                self.free_name(from, Denotes::Unchanged);
-                self.free_name(to, Denotes::Now(Some(file)));
+                self.free_name(from, NameTarget::Unchanged);
+                self.free_name(to, NameTarget::Now(Some(file)));
             }
             DutyKind::Rename { from, to, .. } if done => {
                 if NameKey::of(from) != NameKey::of(to) {
-                    self.free_name(from, Denotes::Now(None));
+                    self.free_name(from, NameTarget::Now(None));
                 }
-                self.free_name(to, Denotes::Now(Some(file)));
+                self.free_name(to, NameTarget::Now(Some(file)));
             }
             DutyKind::Rename { from, to, .. } => {
-                self.free_name(from, Denotes::Unchanged);
-                self.free_name(to, Denotes::Unchanged);
+                self.free_name(from, NameTarget::Unchanged);
+                self.free_name(to, NameTarget::Unchanged);
             }
         }
     }
 
     /// Frees a name. Waiting requests that expected the name to denote something else must look it up again. The others
     /// are decided again.
-    fn free_name(&mut self, place: &Place, denotes: Denotes) {
-        let name = NameKey::of(place);
-        let Some(reserved) = self.state.indexes.names.remove(&name) else { return };
-        if place.is_stream() {
+    fn free_name(&mut self, location: &FileLocation, name_target: NameTarget) {
+        let name = NameKey::of(location);
+        let Some(reserved) = self.state.indexes.reservations.remove(&name) else { return };
+        if location.is_stream() {
             // The deletion of the stream's file may have waited for this.
-            self.touch(place.parent);
+            self.mark_dirty(location.parent);
         }
-        let mut anew = OrdSet::new();
+        let mut to_retry = OrdSet::new();
         for number in reserved.waiters {
             let Some(wait) = self.state.waits.get(&number) else { continue };
-            let changed = match (denotes, expects(&wait.command, &name)) {
-                (Denotes::Now(now), Some(expected)) => now != expected,
-                (Denotes::Unchanged, _) | (_, None) => false,
+            let changed = match (name_target, expected_target(&wait.command, &name)) {
+                (NameTarget::Now(now), Some(expected)) => now != expected,
+                (NameTarget::Unchanged, _) | (_, None) => false,
             };
             if changed {
                 sometimes!("name_denotes_something_else_by_now");
-                self.settle_wait(number, Outcome::Refused(Refusal::PlaceChanged));
+                self.resolve_wait(number, Outcome::Refused(CommandRefusal::PlaceChanged));
             } else {
-                anew.insert(number);
+                to_retry.insert(number);
             }
         }
-        self.freed_names.entry(name.clone()).or_default().extend(anew);
-        let doomed: Vec<FileKey> = self
+        self.freed_names.entry(name.clone()).or_default().extend(to_retry);
+        let queued: Vec<FileKey> = self
             .state
             .indexes
-            .doomed
+            .queued_deletions
             .range((name.clone(), FileKey::default())..)
             .take_while(|(at, _)| *at == name)
             .map(|(_, file)| *file)
             .collect();
-        for file in doomed {
-            self.touch(file);
+        for file in queued {
+            self.mark_dirty(file);
         }
     }
 }
 
 /// What a waiting command expects the name to denote; `None` if that does not matter.
-fn expects(command: &Command, name: &NameKey) -> Option<Option<FileKey>> {
+fn expected_target(command: &Command, name: &NameKey) -> Option<Option<FileKey>> {
     match command {
         Command::OpenFile { file, .. } => Some(Some(*file)),
         Command::BeginCreate { target, .. } => Some(*target),
@@ -126,34 +126,35 @@ mod tests {
 
     #[test]
     fn places_are_limited_in_depth_and_length() {
-        let place = |ancestors, bytes| Place {
+        let location = |ancestors, bytes| FileLocation {
             ancestors: vec![FileKey::default(); ancestors],
             path: "x".repeat(bytes),
-            ..Place::default()
+            ..FileLocation::default()
         };
-        let check = |ancestors, bytes| Transition::check_place(&place(ancestors, bytes));
+        let check = |ancestors, bytes| StateTransition::check_location(&location(ancestors, bytes));
         let most = limits::ANCESTORS;
         let longest = limits::PATH_BYTES;
         assert_eq!(check(most, longest), Ok(()));
-        assert_eq!(check(most + 1, 1), Err(Refusal::InvalidParameter));
-        assert_eq!(check(1, longest + 1), Err(Refusal::InvalidParameter));
+        assert_eq!(check(most + 1, 1), Err(CommandRefusal::InvalidParameter));
+        assert_eq!(check(1, longest + 1), Err(CommandRefusal::InvalidParameter));
     }
 
     #[test]
     fn a_rename_checks_only_its_new_name() {
-        let place = |path: &str| Place { path: path.to_owned(), ..Place::default() };
+        let location =
+            |path: &str| FileLocation { path: path.to_owned(), ..FileLocation::default() };
         let replace = Some(FileKey::default());
         let open = OpenRef { open: OpenId(1), generation: 1 };
         let rename = Command::BeginRename {
             open,
-            to: place("new"),
+            to: location("new"),
             replace,
             replace_if_exists: true,
-            aside: None,
+            hidden_location: None,
             link: false,
             moves_own_opens: false,
         };
-        assert_eq!(expects(&rename, &NameKey::of(&place("new"))), Some(replace));
-        assert_eq!(expects(&rename, &NameKey::of(&place("other"))), None);
+        assert_eq!(expected_target(&rename, &NameKey::of(&location("new"))), Some(replace));
+        assert_eq!(expected_target(&rename, &NameKey::of(&location("other"))), None);
     }
 }

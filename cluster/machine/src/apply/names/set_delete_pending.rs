@@ -4,71 +4,74 @@ use holdfast_proto::types::AccessMask;
 
 use crate::apply::*;
 use crate::command::OpenRef;
-use crate::outcome::Barrier;
+use crate::outcome::GrantBarrier;
 use crate::state::Open;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn set_delete_pending(
         &mut self,
-        who: SubmitId,
+        submit_id: SubmitId,
         open: OpenRef,
         pending: bool,
-    ) -> Decided {
-        let (own, place) = match self.own_open(open, life_of(who)) {
-            Ok(found) if !found.access.contains(AccessMask::DELETE) => {
-                return Refusal::AccessDenied.into();
+    ) -> CommandDecision {
+        let (own, location) = match self.owned_open(open, submitter_of(submit_id)) {
+            Ok(open_record) if !open_record.access.contains(AccessMask::DELETE) => {
+                return CommandRefusal::AccessDenied.into();
             }
-            Ok(found) if found.place.path.is_empty() => return Refusal::CannotDelete.into(),
-            Ok(found) => (found.lease_id(), found.place.clone()),
+            Ok(open_record) if open_record.location.path.is_empty() => {
+                return CommandRefusal::CannotDelete.into();
+            }
+            Ok(open_record) => (open_record.lease_id(), open_record.location.clone()),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of(open.open) else {
-            return Refusal::StaleOpen.into();
+        let Some(file) = self.state.file_of_open(open.open) else {
+            return CommandRefusal::StaleOpen.into();
         };
-        if !pending && self.state.file(file).is_some_and(|state| state.is_nameless_at(&place)) {
-            return Refusal::DeletePending.into();
+        if !pending && self.state.file(file).is_some_and(|state| state.is_replaced_at(&location)) {
+            return CommandRefusal::DeletePending.into();
         }
         if pending {
-            let reachable = |lease| self.state.is_reachable(lease);
-            let name = NameKey::of(&place);
-            let by_name = self.goes_by_name();
-            let concerns = |open: &Open| !by_name || open.is_by(&name);
+            let reachable = |lease| self.state.is_lease_reachable(lease);
+            let name = NameKey::of(&location);
+            let by_name = self.uses_per_name_deletion();
+            let concerns = |open: &Open| !by_name || open.was_opened_by(&name);
             let state = self.state.file(file);
-            let met = state.map(|state| state.contend_name(own, &concerns, &reachable));
-            if self.meet(file, met.unwrap_or_default()).waits {
+            let resolution =
+                state.map(|state| state.resolve_name_conflicts(own, &concerns, &reachable));
+            if self.apply_resolution(file, resolution.unwrap_or_default()).must_wait {
                 sometimes!("deletion_waits_for_a_handle_lease");
-                return Decided::Wait(WaitOn::File(file));
+                return CommandDecision::Wait(WaitTarget::File(file));
             }
         }
         if let Some(lease) = own {
             // The client may then use the lease's key for another file (Lease.FileDeleteOnClose).
-            self.change_lease(file, lease, |state| {
+            self.update_lease(file, lease, |state| {
                 if let Some(lease) = state.lease_mut(lease) {
                     lease.file_delete_on_close = pending;
                 }
             });
         }
         let index = self.index;
-        let changed = self.state.is_deleted_at(file, &place) != pending;
+        let changed = self.state.is_delete_pending_at(file, &location) != pending;
         let state = self.file_mut(file);
         if changed && pending {
-            let asked_by = state.open(open.open).and_then(|open| state.directory_lease(open));
-            self.mark_deleted(file, &place, asked_by);
+            let parent_lease = state.open(open.open).and_then(|open| state.parent_lease(open));
+            self.mark_delete_pending(file, &location, parent_lease);
         } else if changed {
             state.delete_pending = false;
-            state.set_deleted(NameKey::of(&place), false);
-            state.known_to = None;
+            state.set_name_delete_pending(NameKey::of(&location), false);
+            state.exempt_lease = None;
         }
         let state = self.file_mut(file);
         // Only the pending deletion limits other opens, so that their nodes must know of it.
         let barrier = match pending {
             true => state.barrier(file, open, index),
-            false => Barrier { file, index, nodes: Vec::new() },
+            false => GrantBarrier { file, index, nodes: Vec::new() },
         };
-        self.touch(file);
+        self.mark_dirty(file);
         if pending && changed {
-            self.tell_doomed(file);
+            self.report_delete_pending(file);
         }
-        Decided::Now(Outcome::DeletePendingSet { barrier, changed })
+        CommandDecision::Now(Outcome::DeletePendingSet { barrier, changed })
     }
 }

@@ -4,20 +4,23 @@ use crate::apply::*;
 use crate::planted::{self, PlantedBug};
 use crate::state::NodeStatus;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn clear_suspicion(&mut self, life: NodeLife) -> Verdict {
-        if !self.state.counts(life) {
-            return Err(Refusal::NodeGone);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn clear_suspicion(
+        &mut self,
+        incarnation: NodeIncarnation,
+    ) -> CommandResult {
+        if !self.state.is_active(incarnation) {
+            return Err(CommandRefusal::NodeGone);
         }
-        if self.state.is_being_fenced(life) && !planted::is(PlantedBug::HeardWhileCutOff) {
+        if self.state.is_being_fenced(incarnation) && !planted::is(PlantedBug::HeardWhileCutOff) {
             sometimes!("heard_of_again_while_it_is_cut_off");
-            return Err(Refusal::NodeGone);
+            return Err(CommandRefusal::NodeGone);
         }
-        if let Some(record) = self.state.nodes.get_mut(&life.node) {
+        if let Some(record) = self.state.nodes.get_mut(&incarnation.node) {
             sometimes!("suspected_and_heard_of_again", record.status != NodeStatus::Live);
             record.status = NodeStatus::Live;
         }
-        self.trust_addresses(life);
+        self.clear_holder_suspected(incarnation);
         Ok(Outcome::Done)
     }
 }

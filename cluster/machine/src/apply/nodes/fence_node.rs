@@ -2,39 +2,43 @@
 
 use holdfast_proto::types::VolumeId;
 
-use super::life_end::survivors;
+use super::incarnation_end::survival_rule;
 use crate::apply::*;
 use crate::command::FenceProof;
-use crate::state::{NodeEnd, ScopedProof, limits};
+use crate::state::{IncarnationEnd, ScopedProof, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn fence_node(
         &mut self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         proof: &FenceProof,
         volumes: &[VolumeId],
-    ) -> Verdict {
-        if self.state.has_ended(life) {
+    ) -> CommandResult {
+        if self.state.has_ended(incarnation) {
             sometimes!("proof_comes_second");
             return Ok(Outcome::Done);
         }
-        if !self.state.is_current(life) {
-            return Err(Refusal::NotFound);
+        if !self.state.is_current(incarnation) {
+            return Err(CommandRefusal::NotFound);
         }
-        if volumes.len() > limits::PROVEN_VOLUMES {
-            return Err(Refusal::InvalidParameter);
+        if volumes.len() > limits::FENCE_PROOF_VOLUMES {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let shown = ScopedProof { proof, volumes };
-        let record = self.state.node(life.node);
-        if !record.is_some_and(|record| shown.is_valid(self.state, &record.identity)) {
-            return Err(Refusal::NodeLives);
+        let scoped_proof = ScopedProof { proof, volumes };
+        let record = self.state.node(incarnation.node);
+        if !record.is_some_and(|record| scoped_proof.is_valid(self.state, &record.identity)) {
+            return Err(CommandRefusal::NodeLives);
         }
-        let left = self.state.left_after(life, shown);
-        match left.is_empty() {
+        let unfenced_volumes = self.state.unfenced_volumes_after(incarnation, scoped_proof);
+        match unfenced_volumes.is_empty() {
             true => {
-                self.end_life(life, NodeEnd::Fenced(proof.clone()), survivors(proof, false));
+                self.end_incarnation(
+                    incarnation,
+                    IncarnationEnd::Fenced(proof.clone()),
+                    survival_rule(proof, false),
+                );
             }
-            false => self.leave_only(life, left, proof),
+            false => self.fence_partially(incarnation, unfenced_volumes, proof),
         }
         Ok(Outcome::Done)
     }

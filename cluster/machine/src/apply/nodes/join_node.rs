@@ -2,68 +2,78 @@
 
 use holdfast_proto::types::{Incarnation, NodeId};
 
-use super::life_end::survivors;
+use super::incarnation_end::survival_rule;
 use crate::apply::*;
 use crate::command::{FenceProof, NodeIdentity};
 use crate::planted::{self, PlantedBug};
-use crate::state::{NodeEnd, NodeRecord, NodeStatus, ScopedProof, limits};
+use crate::state::{IncarnationEnd, NodeRecord, NodeStatus, ScopedProof, limits};
 use crate::version;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn join_node(
         &mut self,
         node: NodeId,
         identity: &NodeIdentity,
         proof: &FenceProof,
-    ) -> Verdict {
+    ) -> CommandResult {
         check_identity(identity)?;
         // Older replicas do not see the clients, and would accept the join.
-        if self.state.version() >= version::FENCE_DETAILS && !clients_fit(identity) {
-            return Err(Refusal::InvalidParameter);
+        if self.state.version() >= version::FENCE_DETAILS
+            && !storage_clients_within_limits(identity)
+        {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        if identity.known_version() < self.state.version() {
-            return Err(Refusal::OldVersion);
+        if identity.supported_version() < self.state.version() {
+            return Err(CommandRefusal::OldVersion);
         }
         if self.state.is_removed(node) {
-            return Err(Refusal::Removed);
+            return Err(CommandRefusal::Removed);
         }
-        let before = self.state.node(node).cloned();
-        if let Some(record) = &before {
+        let previous = self.state.node(node).cloned();
+        if let Some(record) = &previous {
             if record.join_sequence == self.submit.sequence {
                 sometimes!("join_sent_twice");
-                return match record.has_ended() || record.is_doomed() {
-                    false => Ok(joined(record)),
-                    true => Err(Refusal::NodeGone),
+                return match record.has_ended() || record.is_partially_fenced() {
+                    false => Ok(joined_outcome(record)),
+                    true => Err(CommandRefusal::NodeGone),
                 };
             }
-            let known = record.identity.folder;
-            let is_other = known.is_some() && known != identity.folder;
-            if is_other && !planted::is(PlantedBug::WipedNodeRejoins) {
-                return Err(Refusal::OtherFolder);
+            let previous_directory = record.identity.data_directory_id;
+            let is_other_directory =
+                previous_directory.is_some() && previous_directory != identity.data_directory_id;
+            if is_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
+                return Err(CommandRefusal::OtherDirectory);
             }
             let same_boot = record.identity.boot_id == identity.boot_id;
-            let contradicts = matches!(proof, FenceProof::HostRebooted) && same_boot;
-            let shown = ScopedProof { proof, volumes: &[] };
-            let proves = shown.is_valid(self.state, &record.identity)
-                && self.state.left_after(record.life(node), shown).is_empty();
-            if !record.has_ended() && (contradicts || !proves) {
+            let is_proof_contradicted = matches!(proof, FenceProof::HostRebooted) && same_boot;
+            let scoped_proof = ScopedProof { proof, volumes: &[] };
+            let is_proof_complete = scoped_proof.is_valid(self.state, &record.identity)
+                && self
+                    .state
+                    .unfenced_volumes_after(record.node_incarnation(node), scoped_proof)
+                    .is_empty();
+            if !record.has_ended() && (is_proof_contradicted || !is_proof_complete) {
                 sometimes!("join_waits_for_the_proof_of_an_earlier_life");
-                return Err(Refusal::NodeLives);
+                return Err(CommandRefusal::NodeLives);
             }
         } else if self.state.nodes.len() >= limits::NODES {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
-        let restarted = before.as_ref().is_some_and(|record| !record.has_ended());
-        if let Some(record) = before.filter(|record| !record.has_ended()) {
+        let restarted = previous.as_ref().is_some_and(|record| !record.has_ended());
+        if let Some(record) = previous.filter(|record| !record.has_ended()) {
             sometimes!("join_ends_an_earlier_life");
             let same_boot = record.identity.boot_id == identity.boot_id;
-            let end = NodeEnd::Fenced(proof.clone());
-            self.end_life(record.life(node), end, survivors(proof, same_boot));
+            let end = IncarnationEnd::Fenced(proof.clone());
+            self.end_incarnation(
+                record.node_incarnation(node),
+                end,
+                survival_rule(proof, same_boot),
+            );
         }
         // If no other node ended the earlier life, all nodes may have been down.
-        let alone = self.state.nodes().all(|(_, record)| record.has_ended());
-        if restarted || alone {
-            self.push_deadlines();
+        let all_ended = self.state.nodes().all(|(_, record)| record.has_ended());
+        if restarted || all_ended {
+            self.extend_reconnect_deadlines();
         }
         self.state.counters.joins += 1;
         let record = NodeRecord {
@@ -72,28 +82,29 @@ impl Transition<'_> {
             session_prefix: self.state.counters.joins,
             join_sequence: self.submit.sequence,
             status: NodeStatus::Live,
-            left: BTreeSet::new(),
+            unfenced_volumes: BTreeSet::new(),
             fencers: BTreeSet::new(),
             volume_troubles: Vec::new(),
         };
-        let outcome = joined(&record);
+        let outcome = joined_outcome(&record);
         self.state.nodes.insert(node, record);
-        self.inherit();
+        self.reassign_orphaned_steps();
         Ok(outcome)
     }
 }
 
-fn joined(record: &NodeRecord) -> Outcome {
+fn joined_outcome(record: &NodeRecord) -> Outcome {
     Outcome::Joined { incarnation: record.incarnation, session_prefix: record.session_prefix }
 }
 
-fn clients_fit(identity: &NodeIdentity) -> bool {
+fn storage_clients_within_limits(identity: &NodeIdentity) -> bool {
     let clients = &identity.storage_clients;
     let mut texts = clients.iter().flat_map(|client| [&client.file_system, &client.address]);
-    clients.len() <= limits::PROVEN_VOLUMES && texts.all(|text| text.len() <= limits::TEXT_BYTES)
+    clients.len() <= limits::FENCE_PROOF_VOLUMES
+        && texts.all(|text| text.len() <= limits::TEXT_BYTES)
 }
 
-fn check_identity(identity: &NodeIdentity) -> Result<(), Refusal> {
+fn check_identity(identity: &NodeIdentity) -> Result<(), CommandRefusal> {
     let texts = [
         &identity.name,
         &identity.smb_address,
@@ -102,9 +113,9 @@ fn check_identity(identity: &NodeIdentity) -> Result<(), Refusal> {
         &identity.lock_path,
     ];
     let fits = texts.iter().all(|text| text.len() <= limits::TEXT_BYTES)
-        && identity.volumes_by_command.len() <= limits::PROVEN_VOLUMES;
+        && identity.fence_command_volumes.len() <= limits::FENCE_PROOF_VOLUMES;
     match fits {
         true => Ok(()),
-        false => Err(Refusal::InvalidParameter),
+        false => Err(CommandRefusal::InvalidParameter),
     }
 }

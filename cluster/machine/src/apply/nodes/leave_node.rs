@@ -1,15 +1,15 @@
 //! Ends a node's life in order: the node has sealed its gate and drained its I/O.
 
-use crate::apply::opens::open_end::Survivors;
+use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::*;
-use crate::state::NodeEnd;
+use crate::state::IncarnationEnd;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn leave_node(&mut self, life: NodeLife) -> Verdict {
-        if life != self.submitter() {
-            return Err(Refusal::InvalidParameter);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn leave_node(&mut self, incarnation: NodeIncarnation) -> CommandResult {
+        if incarnation != self.submitter() {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        self.end_life(life, NodeEnd::Left, Survivors::Reclaimable);
+        self.end_incarnation(incarnation, IncarnationEnd::Left, SurvivalRule::Reclaimable);
         Ok(Outcome::Done)
     }
 }

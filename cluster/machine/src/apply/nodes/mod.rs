@@ -2,10 +2,10 @@
 
 pub mod clear_suspicion;
 pub mod fence_node;
+pub mod incarnation_end;
 pub mod join_node;
 pub mod leave_node;
-pub mod life_end;
-pub mod note_fencing;
+pub mod record_fencing;
 pub mod remove_node;
 pub mod report_volumes;
 pub mod suspect_node;

@@ -2,38 +2,39 @@
 
 use holdfast_proto::types::NodeId;
 
-use crate::apply::opens::open_end::Survivors;
+use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::*;
-use crate::state::{NodeEnd, limits};
+use crate::state::{IncarnationEnd, limits};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn remove_node(&mut self, node: NodeId) -> Verdict {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn remove_node(&mut self, node: NodeId) -> CommandResult {
         if self.state.is_removed(node) {
             return Ok(Outcome::Done);
         }
-        if self.state.removed.len() >= limits::REMOVED_NODES {
-            return Err(Refusal::InsufficientResources);
+        if self.state.removed_nodes.len() >= limits::REMOVED_NODES {
+            return Err(CommandRefusal::InsufficientResources);
         }
         if let Some(record) = self.state.node(node) {
-            let life = record.life(node);
+            let incarnation = record.node_incarnation(node);
             let ended = record.has_ended();
             // Only the node itself can report that it has sealed its gate and drained its I/O.
-            if !ended && life != self.submitter() {
-                return Err(Refusal::NodeLives);
+            if !ended && incarnation != self.submitter() {
+                return Err(CommandRefusal::NodeLives);
             }
             // Another node must be there to carry out what this one had begun.
-            let alone = self.state.nodes().all(|(id, other)| id == node || other.has_ended());
-            if alone {
-                return Err(Refusal::InUse);
+            let is_last_node =
+                self.state.nodes().all(|(id, other)| id == node || other.has_ended());
+            if is_last_node {
+                return Err(CommandRefusal::InUse);
             }
-            self.end_life(life, NodeEnd::Left, Survivors::Reclaimable);
+            self.end_incarnation(incarnation, IncarnationEnd::Left, SurvivalRule::Reclaimable);
             self.state.nodes.remove(&node);
         }
         if let Some(cluster) = &mut self.state.cluster {
             cluster.coherence_records.retain(|record| record.node != node);
         }
-        self.forget_fencer(node);
-        self.state.removed.insert(node);
+        self.remove_fencer(node);
+        self.state.removed_nodes.insert(node);
         Ok(Outcome::Done)
     }
 }

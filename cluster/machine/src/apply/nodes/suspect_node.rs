@@ -5,17 +5,21 @@ use holdfast_proto::types::NodeId;
 use crate::apply::*;
 use crate::state::NodeStatus;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn suspect_node(&mut self, life: NodeLife, fencer: NodeId) -> Verdict {
-        if !self.state.is_current(life) {
-            return Err(Refusal::NodeGone);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn suspect_node(
+        &mut self,
+        incarnation: NodeIncarnation,
+        fencer: NodeId,
+    ) -> CommandResult {
+        if !self.state.is_current(incarnation) {
+            return Err(CommandRefusal::NodeGone);
         }
-        self.state.node(fencer).ok_or(Refusal::NotFound)?;
-        if let Some(record) = self.state.nodes.get_mut(&life.node) {
+        self.state.node(fencer).ok_or(CommandRefusal::NotFound)?;
+        if let Some(record) = self.state.nodes.get_mut(&incarnation.node) {
             record.status = NodeStatus::Suspected { fencer };
         }
-        self.doubt_addresses(life);
-        self.effect(Effect::Fence { fencer, life });
+        self.record_holder_suspected(incarnation);
+        self.emit(Effect::Fence { fencer, incarnation });
         Ok(Outcome::Done)
     }
 }

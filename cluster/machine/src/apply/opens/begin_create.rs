@@ -3,61 +3,61 @@
 
 use std::sync::Arc;
 
-use crate::apply::leases::directory_leases::directory_lease;
+use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::*;
 use holdfast_proto::types::CreateDisposition;
 
-use crate::command::{IntentId, OpenTerms, Place};
+use crate::command::{FileLocation, IntentId, OpenTerms};
 use crate::planted::{self, PlantedBug};
 use crate::state::{Intent, LeaseId, limits};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn begin_create(
         &mut self,
-        who: SubmitId,
+        submit_id: SubmitId,
         terms: &OpenTerms,
-        place: &Place,
+        location: &FileLocation,
         target: Option<FileKey>,
         directory: bool,
-    ) -> Decided {
-        if let Some(decided) = self.before_open(who, terms, place, target) {
-            return decided;
+    ) -> CommandDecision {
+        if let Some(decision) = self.check_open_preconditions(submit_id, terms, location, target) {
+            return decision;
         }
         // A replay of the CREATE that made the file was answered above, unless it is forgotten.
         if target.is_some() && terms.disposition == CreateDisposition::CREATE {
-            return Refusal::ObjectNameCollision.into();
+            return CommandRefusal::ObjectNameCollision.into();
         }
-        let is_going = match place.is_stream() {
-            true => self.state.is_deleted_at(place.parent, &place.of_parent()),
-            false => self.state.delete_pending(place.parent),
+        let is_parent_delete_pending = match location.is_stream() {
+            true => self.state.is_delete_pending_at(location.parent, &location.parent_location()),
+            false => self.state.delete_pending(location.parent),
         };
-        if is_going {
-            return Refusal::DeletePending.into();
+        if is_parent_delete_pending {
+            return CommandRefusal::DeletePending.into();
         }
         if self.state.intents.len() >= limits::INTENTS {
-            return Refusal::InsufficientResources.into();
+            return CommandRefusal::InsufficientResources.into();
         }
-        if let Some(decided) = self.contend_streams(terms, place, target) {
-            return decided;
+        if let Some(decision) = self.resolve_stream_conflicts(terms, location, target) {
+            return decision;
         }
         let mut broken = Vec::new();
         if let Some(file) = target {
-            if let Some(decided) = self.contend(terms, place, file, true) {
-                return decided;
+            if let Some(decision) = self.resolve_open_conflicts(terms, location, file, true) {
+                return decision;
             }
             let own = terms
                 .lease
                 .map(|lease| LeaseId { client_guid: terms.client_guid, key: lease.key.into() });
-            broken = self.state.untold(file, own);
+            broken = self.state.pending_read_breaks(file, own);
         }
-        self.foresee_listing_change(place.listed_in(), directory_lease(terms));
+        self.track_listing_change(location.listing_directory(), parent_lease(terms));
         self.state.counters.intent += 1;
         let id = IntentId(self.state.counters.intent);
         let intent = Intent {
-            owner: life_of(who),
+            owner: submitter_of(submit_id),
             orphaned: false,
             terms: terms.clone(),
-            place: place.clone(),
+            location: location.clone(),
             target,
             directory,
             waiters: OrdSet::new(),
@@ -68,8 +68,8 @@ impl Transition<'_> {
         self.state.indexes.link_intent(id, &intent);
         self.state.intents.insert(id, Arc::new(intent));
         if planted::is(PlantedBug::ListingBrokenAtBegin) {
-            self.listing_changed(place.listed_in(), None);
+            self.break_listing_leases(location.listing_directory(), None);
         }
-        Decided::Now(Outcome::Intent { intent: id, index: self.index, broken })
+        CommandDecision::Now(Outcome::Intent { intent: id, index: self.index, broken })
     }
 }

@@ -4,10 +4,10 @@ use crate::apply::*;
 use crate::command::OpenRef;
 use crate::state::Open;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn close_disconnected(&mut self, open: OpenRef) -> Verdict {
-        if !self.state.open_at(open).is_some_and(Open::is_disconnected) {
-            return Err(Refusal::StaleOpen);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn close_disconnected(&mut self, open: OpenRef) -> CommandResult {
+        if !self.state.open_by_ref(open).is_some_and(Open::is_disconnected) {
+            return Err(CommandRefusal::StaleOpen);
         }
         self.expire_opens(vec![open.open]);
         Ok(Outcome::Done)

@@ -2,30 +2,30 @@
 
 use holdfast_proto::types::{CompletionFilter, CreateOptions};
 
-use super::open_end::ClosedBy;
+use super::open_end::CloseCause;
 use crate::apply::*;
 use crate::command::OpenRef;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn close_open(
         &mut self,
         open: OpenRef,
         abandoned: bool,
         unchanged: bool,
         changed: CompletionFilter,
-    ) -> Verdict {
-        let place = self.own_open(open, self.submitter())?.place.clone();
+    ) -> CommandResult {
+        let location = self.owned_open(open, self.submitter())?.location.clone();
         if abandoned {
             // An open that no client knows of deletes nothing.
-            self.change_open(open.open, |open| {
+            self.update_open(open.open, |open| {
                 open.create_options = open.create_options.without(CreateOptions::DELETE_ON_CLOSE);
             });
         }
-        let by = if abandoned { ClosedBy::Others } else { ClosedBy::Client { unchanged } };
-        let duty = self.close_each([open.open], by).pop();
+        let cause = if abandoned { CloseCause::Server } else { CloseCause::Client { unchanged } };
+        let duty = self.close_with_cause([open.open], cause).pop();
         // A file that is deleted is not reported as changed.
         if duty.is_none() && !changed.is_empty() {
-            self.report(Change::Modified { place, filter: changed });
+            self.report_change(DirectoryChange::Modified { location, filter: changed });
         }
         Ok(Outcome::Closed { duty })
     }

@@ -2,16 +2,16 @@
 
 use holdfast_proto::types::CreateAction;
 
-use crate::apply::names::name_reservations::Denotes;
+use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
 use crate::command::IntentId;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn end_create(&mut self, id: IntentId, file: FileKey) -> Verdict {
-        let intent = self.own_intent(id)?.clone();
-        self.tell_created(&intent.place, intent.directory, CreateAction::Created);
-        self.end_intent(id, Denotes::Now(Some(file)));
-        self.listing_changed(intent.place.listed_in(), None);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn end_create(&mut self, id: IntentId, file: FileKey) -> CommandResult {
+        let intent = self.owned_intent(id)?.clone();
+        self.report_create(&intent.location, intent.directory, CreateAction::Created);
+        self.end_intent(id, NameTarget::Now(Some(file)));
+        self.break_listing_leases(intent.location.listing_directory(), None);
         Ok(Outcome::Done)
     }
 }

@@ -1,19 +1,19 @@
 //! Ends an intent whose storage step did not happen, or about which nothing is known, and frees its name.
 
-use crate::apply::names::name_reservations::Denotes;
+use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
 use crate::command::IntentId;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn fail_create(&mut self, id: IntentId, untouched: bool) -> Verdict {
-        let place = self.own_intent(id)?.place.clone();
+impl StateTransition<'_> {
+    pub(in crate::apply) fn fail_create(&mut self, id: IntentId, untouched: bool) -> CommandResult {
+        let location = self.owned_intent(id)?.location.clone();
         // The step may have been carried out in part: a file was truncated, or a lost node had created one and told no
         // client.
         if !untouched {
-            self.tell_unknown(&place);
+            self.report_unknown_change_at(&location);
         }
-        self.end_intent(id, Denotes::Unchanged);
-        self.listing_changed(place.listed_in(), None);
+        self.end_intent(id, NameTarget::Unchanged);
+        self.break_listing_leases(location.listing_directory(), None);
         Ok(Outcome::Done)
     }
 }

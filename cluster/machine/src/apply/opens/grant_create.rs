@@ -3,74 +3,75 @@
 use holdfast_proto::types::{CreateAction, OpenId};
 
 use super::new_open::NewOpen;
-use super::open_end::Survivors;
-use crate::apply::leases::directory_leases::directory_lease;
-use crate::apply::names::name_reservations::Denotes;
+use super::open_end::SurvivalRule;
+use crate::apply::leases::directory_leases::parent_lease;
+use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
-use crate::command::{IntentId, Place};
+use crate::command::{FileLocation, IntentId};
 use crate::planted::{self, PlantedBug};
 use crate::state::{Intent, ShareMode};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn grant_create(
         &mut self,
         id: IntentId,
         file: FileKey,
         action: CreateAction,
-        place: &Place,
-    ) -> Verdict {
-        let intent = self.own_intent(id)?.clone();
-        Self::check_place(place)?;
-        if NameKey::of(place) != NameKey::of(&intent.place) {
-            return Err(Refusal::InvalidParameter);
+        location: &FileLocation,
+    ) -> CommandResult {
+        let intent = self.owned_intent(id)?.clone();
+        Self::check_location(location)?;
+        if NameKey::of(location) != NameKey::of(&intent.location) {
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let named = intent.place.clone();
+        let reserved_location = intent.location.clone();
         let directory = intent.directory;
-        self.tell_created(&named, directory, action);
+        self.report_create(&reserved_location, directory, action);
         let mode = ShareMode { access: intent.terms.access, share: intent.terms.share_access };
-        let taken = Some(file) != intent.target
+        let has_share_conflict = Some(file) != intent.target
             && self.state.file(file).is_some_and(|state| state.share_modes_conflict(mode));
-        let served = self.state.served(intent.terms.session).is_some();
-        self.end_intent(id, Denotes::Now(Some(file)));
-        let known_to = directory_lease(&intent.terms).filter(|_| served && !taken);
+        let has_session = self.state.active_session_server(intent.terms.session).is_some();
+        self.end_intent(id, NameTarget::Now(Some(file)));
+        let exempt_lease =
+            parent_lease(&intent.terms).filter(|_| has_session && !has_share_conflict);
         if !planted::is(PlantedBug::ListingBrokenAtBegin) {
-            self.listing_changed(place.listed_in(), known_to);
+            self.break_listing_leases(location.listing_directory(), exempt_lease);
         }
         // No node opens a file by a name that is reserved, but the file may have another name.
-        if taken {
-            return Err(Refusal::SharingViolation);
+        if has_share_conflict {
+            return Err(CommandRefusal::SharingViolation);
         }
         // The session may have ended meanwhile, or have been on the intent's first owner.
-        let open = self.make_open(NewOpen {
+        let open = self.create_open(NewOpen {
             terms: &intent.terms,
             file,
-            place: place.clone(),
+            location: location.clone(),
             directory: intent.directory,
             action,
         });
-        self.touch(file);
-        if served {
-            return Ok(Outcome::Granted(Box::new(self.grant(open, false))));
+        self.mark_dirty(file);
+        if has_session {
+            return Ok(Outcome::Granted(Box::new(self.build_grant(open, false))));
         }
         sometimes!("created_for_a_client_that_left");
-        Ok(self.leave_behind(open))
+        Ok(self.detach_open(open))
     }
 
     /// Called for an open without a session: it waits for its client, or is closed. The deletions that follow are sent
     /// out as effects, because no client waits for them.
-    pub(in crate::apply) fn leave_behind(&mut self, open: OpenId) -> Outcome {
-        let (detached, duties) = self.detach_or_close(vec![open], Survivors::Reclaimable);
+    pub(in crate::apply) fn detach_open(&mut self, open: OpenId) -> Outcome {
+        let (detached, duties) = self.detach_or_close(vec![open], SurvivalRule::Reclaimable);
         for duty in duties {
-            self.hand_over(duty);
+            self.dispatch_duty(duty);
         }
         if detached.is_empty() { Outcome::Closed { duty: None } } else { Outcome::Done }
     }
 
     /// The intent, if the submitter owns it.
-    pub(in crate::apply) fn own_intent(&self, id: IntentId) -> Result<&Intent, Refusal> {
+    pub(in crate::apply) fn owned_intent(&self, id: IntentId) -> Result<&Intent, CommandRefusal> {
         self.state
             .intent(id)
             .filter(|intent| intent.owner == self.submitter())
-            .ok_or(Refusal::StaleOpen)
+            .ok_or(CommandRefusal::StaleOpen)
     }
 }

@@ -2,29 +2,29 @@
 //! client may cache.
 
 use crate::apply::*;
-use crate::command::{Durability, OpenRef};
+use crate::command::{OpenDurability, OpenRef};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn make_resilient(
         &mut self,
         open: OpenRef,
         timeout_millis: u64,
-    ) -> Verdict {
-        let found = self.own_open(open, self.submitter())?;
+    ) -> CommandResult {
+        let open_record = self.owned_open(open, self.submitter())?;
         if timeout_millis == 0 {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        let durability = match found.durability {
+        let durability = match open_record.durability {
             // A persistent open survives more already. By the specification's letter, it would not be persistent any
             // more.
-            Durability::Persistent { timeout_millis: before } => {
-                Durability::Persistent { timeout_millis: before.max(timeout_millis) }
+            OpenDurability::Persistent { timeout_millis: before } => {
+                OpenDurability::Persistent { timeout_millis: before.max(timeout_millis) }
             }
-            Durability::None | Durability::Durable { .. } | Durability::Resilient { .. } => {
-                Durability::Resilient { timeout_millis }
-            }
+            OpenDurability::None
+            | OpenDurability::Durable { .. }
+            | OpenDurability::Resilient { .. } => OpenDurability::Resilient { timeout_millis },
         };
-        self.change_open(open.open, |open| open.durability = durability);
+        self.update_open(open.open, |open| open.durability = durability);
         Ok(Outcome::Done)
     }
 }

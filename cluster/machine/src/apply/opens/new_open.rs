@@ -5,77 +5,86 @@ use holdfast_proto::types::{CreateAction, LeaseState, OpenId};
 
 use super::replay::is_replay_eligible;
 use crate::apply::*;
-use crate::command::{Durability, LeaseName, LeaseRequest, OpenTerms, Place};
+use crate::command::{FileLocation, LeaseName, LeaseRequest, OpenDurability, OpenTerms};
 use crate::log_time::LogTime;
 use crate::outcome::{LeaseGrant, OpenGrant};
 use crate::state::{
-    Binding, Contender, Contention, LeaseId, Open, ShareMode, ShareRecord, level_of_state, limits,
-    state_of_level, surplus,
+    ConflictResolution, Contender, LeaseId, Open, OpenBinding, ShareMode, ShareRecord,
+    excess_path_bytes, level_of_state, limits, state_of_level,
 };
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
     pub terms: &'t OpenTerms,
     pub file: FileKey,
-    pub place: Place,
+    pub location: FileLocation,
     pub directory: bool,
     pub action: CreateAction,
 }
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// The checks that come before those of the file itself. `Some` ends the command or makes it wait.
-    pub(in crate::apply) fn before_open(
+    pub(in crate::apply) fn check_open_preconditions(
         &mut self,
-        who: SubmitId,
+        submit_id: SubmitId,
         terms: &OpenTerms,
-        place: &Place,
+        location: &FileLocation,
         target: Option<FileKey>,
-    ) -> Option<Decided> {
-        if let Err(refusal) = self.check_terms(who, terms, place) {
+    ) -> Option<CommandDecision> {
+        if let Err(refusal) = self.check_terms(submit_id, terms, location) {
             return Some(refusal.into());
         }
-        if let Some(decided) = self.earlier_sending(who, terms) {
-            return Some(decided);
+        if let Some(decision) = self.check_create_guid(submit_id, terms) {
+            return Some(decision);
         }
-        if self.lease_is_elsewhere(terms, target) {
-            return Some(Refusal::InvalidParameter.into());
+        if self.is_lease_key_on_other_file(terms, target) {
+            return Some(CommandRefusal::InvalidParameter.into());
         }
-        if let Some(on) = self.state.name_in_use(place) {
-            return Some(Decided::Wait(on));
+        if let Some(wait_target) = self.state.name_blocker(location) {
+            return Some(CommandDecision::Wait(wait_target));
         }
         // Overwriting a file removes its streams.
-        let file = place.is_stream().then_some(place.parent);
+        let file = location.is_stream().then_some(location.parent);
         let overwriting = [target, file]
             .into_iter()
             .find_map(|file| self.state.file(file?)?.overwriting)
             .and_then(|intent| self.state.intent(intent))
-            .map(|intent| NameKey::of(&intent.place));
-        overwriting.map(|name| Decided::Wait(WaitOn::Name(name)))
+            .map(|intent| NameKey::of(&intent.location));
+        overwriting.map(|name| CommandDecision::Wait(WaitTarget::Name(name)))
     }
 
-    fn check_terms(&self, who: SubmitId, terms: &OpenTerms, place: &Place) -> Result<(), Refusal> {
-        let session = self.state.session(terms.session).ok_or(Refusal::NoSession)?;
-        if session.life != life_of(who) {
-            return Err(Refusal::NoSession);
+    fn check_terms(
+        &self,
+        submit_id: SubmitId,
+        terms: &OpenTerms,
+        location: &FileLocation,
+    ) -> Result<(), CommandRefusal> {
+        let session = self.state.session(terms.session).ok_or(CommandRefusal::NoSession)?;
+        if session.incarnation != submitter_of(submit_id) {
+            return Err(CommandRefusal::NoSession);
         }
         if session.client_guid != terms.client_guid {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
-        self.state.share(terms.share).ok_or(Refusal::NotFound)?;
-        Self::check_place(place)?;
+        self.state.share(terms.share).ok_or(CommandRefusal::NotFound)?;
+        Self::check_location(location)?;
         let opens = self.state.open_count();
         // Counted only if the session can have that many.
         let session_is_full = opens >= limits::SESSION_OPENS
             && self.state.session_opens(terms.session).count() >= limits::SESSION_OPENS;
-        let has_room = self.state.indexes.surplus.has_room(terms.session, surplus(place.bytes()));
+        let has_room = self
+            .state
+            .indexes
+            .path_quota
+            .has_room(terms.session, excess_path_bytes(location.approximate_size()));
         if opens >= limits::OPENS || session_is_full || !has_room {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
         Ok(())
     }
 
     /// True if the lease key belongs to another file (3.3.5.9.8, 3.3.5.9.11), unless that file is to be deleted.
-    fn lease_is_elsewhere(&self, terms: &OpenTerms, target: Option<FileKey>) -> bool {
+    fn is_lease_key_on_other_file(&self, terms: &OpenTerms, target: Option<FileKey>) -> bool {
         let Some(request) = &terms.lease else { return false };
         let id = LeaseId { client_guid: terms.client_guid, key: request.key.into() };
         self.state
@@ -86,15 +95,15 @@ impl Transition<'_> {
     /// Checks a requested open against an existing file. Unless the open is refused, breaks are begun and disconnected
     /// opens that give way are closed. Such a close may be the file's last, so everything is checked again after one.
     /// `None`: nothing prevents the open.
-    pub(in crate::apply) fn contend(
+    pub(in crate::apply) fn resolve_open_conflicts(
         &mut self,
         terms: &OpenTerms,
-        place: &Place,
+        location: &FileLocation,
         file: FileKey,
         overwrites: bool,
-    ) -> Option<Decided> {
-        if let Some(decided) = self.follow_application(terms, place, file) {
-            return Some(decided);
+    ) -> Option<CommandDecision> {
+        if let Some(decision) = self.close_app_instance_opens(terms, location, file) {
+            return Some(decision);
         }
         let contender = Contender {
             lease: terms
@@ -104,66 +113,75 @@ impl Transition<'_> {
             overwrites,
         };
         loop {
-            if self.state.is_deleted_at(file, place) {
-                return Some(Refusal::DeletePending.into());
+            if self.state.is_delete_pending_at(file, location) {
+                return Some(CommandRefusal::DeletePending.into());
             }
-            let reachable = |lease| self.state.is_reachable(lease);
-            let doomed = |life| self.state.is_doomed(life);
-            let met = self
+            let reachable = |lease| self.state.is_lease_reachable(lease);
+            let is_partially_fenced = |incarnation| self.state.is_partially_fenced(incarnation);
+            let resolution = self
                 .state
                 .file(file)
-                .map(|state| state.contend(&contender, &reachable, &doomed))
+                .map(|state| {
+                    state.resolve_open_conflicts(&contender, &reachable, &is_partially_fenced)
+                })
                 .unwrap_or_default();
-            if let Some(refusal) = met.refusal {
+            if let Some(refusal) = resolution.refusal {
                 return Some(refusal.into());
             }
-            let changes = !met.purges.is_empty() || !met.lapses.is_empty();
-            let waits = self.meet(file, met).waits;
+            let changes =
+                !resolution.opens_to_close.is_empty() || !resolution.leases_to_revoke.is_empty();
+            let waits = self.apply_resolution(file, resolution).must_wait;
             if !changes {
-                return waits.then_some(Decided::Wait(WaitOn::File(file)));
+                return waits.then_some(CommandDecision::Wait(WaitTarget::File(file)));
             }
-            if let Some(on) = self.state.name_in_use(place) {
+            if let Some(wait_target) = self.state.name_blocker(location) {
                 sometimes!("what_gave_way_was_the_last_open");
-                return Some(Decided::Wait(on));
+                return Some(CommandDecision::Wait(wait_target));
             }
         }
     }
 
     /// Begins the breaks and closes the opens that a contention asks for.
-    pub(in crate::apply) fn meet(&mut self, file: FileKey, met: Contention) -> Contended {
-        sometimes!("absent_opens_give_way", !met.purges.is_empty());
-        for duty in self.close_all(met.purges) {
-            self.hand_over(duty);
+    pub(in crate::apply) fn apply_resolution(
+        &mut self,
+        file: FileKey,
+        resolution: ConflictResolution,
+    ) -> ResolutionStatus {
+        sometimes!("absent_opens_give_way", !resolution.opens_to_close.is_empty());
+        for duty in self.force_close(resolution.opens_to_close) {
+            self.dispatch_duty(duty);
         }
-        self.lapse(file, met.lapses);
-        for (lease, to) in met.breaks {
+        self.revoke_leases(file, resolution.leases_to_revoke);
+        for (lease, to) in resolution.breaks {
             // A break that runs already is not begun again: a file may have thousands of leases, and each break that
             // ends causes another check of all.
-            let needed = lease.breakable(to);
-            let runs = self.state.lease(lease).and_then(|(_, lease)| lease.breaking);
-            let runs = runs.is_some_and(|it| needed.contains(it.left()));
-            if !runs {
+            let needed = lease.break_target(to);
+            let is_running = self.state.lease(lease).and_then(|(_, lease)| lease.breaking);
+            let is_running =
+                is_running.is_some_and(|breaking| needed.contains(breaking.final_target()));
+            if !is_running {
                 self.begin_break(file, lease, to);
             }
         }
-        Contended { waits: met.waits }
+        ResolutionStatus { must_wait: resolution.must_wait }
     }
 
     /// Creates the open, bound to its session if that still exists. Otherwise the open waits for its client. The caller
     /// closes it if it is not durable.
-    pub(in crate::apply) fn make_open(&mut self, new: NewOpen<'_>) -> OpenId {
+    pub(in crate::apply) fn create_open(&mut self, new: NewOpen<'_>) -> OpenId {
         let terms = new.terms;
         self.state.counters.open += 1;
         let id = OpenId(self.state.counters.open);
         self.file_mut(new.file).directory = new.directory;
-        let lease = self.take_lease(&new);
-        let oplock = if lease.is_none() { self.take_oplock(&new, id) } else { LeaseState::NONE };
+        let lease = self.grant_requested_lease(&new);
+        let oplock =
+            if lease.is_none() { self.grant_requested_oplock(&new, id) } else { LeaseState::NONE };
         let caches = lease.map_or(oplock, |lease| lease.state);
-        let life = self.state.served(terms.session);
-        let durability = self.durability(&new, caches);
-        let binding = match life {
-            Some(life) => Binding::Bound { life, session: terms.session },
-            None => Binding::Disconnected { deadline: self.deadline(durability) },
+        let incarnation = self.state.active_session_server(terms.session);
+        let durability = self.granted_durability(&new, caches);
+        let binding = match incarnation {
+            Some(incarnation) => OpenBinding::Bound { incarnation, session: terms.session },
+            None => OpenBinding::Disconnected { deadline: self.reconnect_deadline(durability) },
         };
         let open = Open {
             id,
@@ -172,7 +190,7 @@ impl Transition<'_> {
             client_guid: terms.client_guid,
             owner: terms.owner.clone(),
             share: terms.share,
-            place: new.place,
+            location: new.location,
             desired_access_raw: terms.desired_access_raw,
             access: terms.access,
             share_access: terms.share_access,
@@ -189,7 +207,7 @@ impl Transition<'_> {
             action: new.action,
             lock_sequences: Default::default(),
             search: None,
-            effective: false,
+            barrier_passed: false,
             former_path: None,
             app_instance: terms.app_instance,
             position: 0,
@@ -197,13 +215,13 @@ impl Transition<'_> {
             mode: 0,
         };
         self.add_open(new.file, open);
-        self.note_application(id);
+        self.wake_app_instance_waiters(id);
         id
     }
 
     /// Grants the lease that the CREATE asks for. None if the key belongs to another file, or for a directory unless
     /// the lease is of version 2.
-    fn take_lease(&mut self, new: &NewOpen<'_>) -> Option<LeaseGrant> {
+    fn grant_requested_lease(&mut self, new: &NewOpen<'_>) -> Option<LeaseGrant> {
         let fits = |request: &LeaseRequest| !new.directory || request.version == 2;
         let request: LeaseRequest = new.terms.lease.filter(fits)?;
         let id = LeaseId { client_guid: new.terms.client_guid, key: request.key.into() };
@@ -215,59 +233,60 @@ impl Transition<'_> {
             .create_options
             .contains(holdfast_proto::types::CreateOptions::DELETE_ON_CLOSE);
         let client = new.terms.client_guid;
-        self.change_lease(new.file, id, |file| file.grant_lease(client, &request, deletes));
+        self.update_lease(new.file, id, |file| file.grant_lease(client, &request, deletes));
         let (_, lease) = self.state.lease(id)?;
-        Some(lease.grant(request.key))
+        Some(lease.to_grant(request.key))
     }
 
     /// Grants the oplock that the CREATE asks for ([MS-FSA] 2.1.5.18). Directories have none.
-    fn take_oplock(&mut self, new: &NewOpen<'_>, open: OpenId) -> LeaseState {
-        let asked = state_of_level(new.terms.oplock);
+    fn grant_requested_oplock(&mut self, new: &NewOpen<'_>, open: OpenId) -> LeaseState {
+        let requested = state_of_level(new.terms.oplock);
         let mut granted = LeaseState::NONE;
-        if !asked.is_empty() && !new.directory {
+        if !requested.is_empty() && !new.directory {
             let id = LeaseId { client_guid: new.terms.client_guid, key: LeaseName::Oplock(open) };
-            self.change_lease(new.file, id, |file| granted = file.grant_oplock(id, asked));
+            self.update_lease(new.file, id, |file| granted = file.grant_oplock(id, requested));
         }
         granted
     }
 
     /// The granted durability (3.3.5.9.6, 3.3.5.9.10) of an open whose client may cache `caches`.
-    fn durability(&self, new: &NewOpen<'_>, caches: LeaseState) -> Durability {
+    fn granted_durability(&self, new: &NewOpen<'_>, caches: LeaseState) -> OpenDurability {
         let timers = self.state.timers();
         let share: Option<&ShareRecord> = self.state.share(new.terms.share);
         let available = new.terms.continuously_available
-            && share.is_some_and(|share| self.state.is_available(&share.settings));
-        let limited = |asked: u64, default: u64| match asked {
+            && share.is_some_and(|share| self.state.is_continuously_available(&share.settings));
+        let limited = |requested: u64, default: u64| match requested {
             0 => default,
-            _ => asked.min(timers.durable_max_millis),
+            _ => requested.min(timers.durable_max_millis),
         };
         match new.terms.durability {
             // An open with an oplock does not become persistent. How it should behave is not specified: Windows drops
             // the oplock silently when the client returns, and Samba does not grant such opens either.
-            Durability::Persistent { timeout_millis } if available && new.terms.oplock == 0 => {
+            OpenDurability::Persistent { timeout_millis } if available && new.terms.oplock == 0 => {
                 let default = share
                     .map(|share| share.settings.ca_timeout_millis)
                     .filter(|millis| *millis != 0)
                     .unwrap_or(timers.persistent_millis);
-                Durability::Persistent { timeout_millis: limited(timeout_millis, default) }
+                OpenDurability::Persistent { timeout_millis: limited(timeout_millis, default) }
             }
-            Durability::Durable { timeout_millis } | Durability::Persistent { timeout_millis }
+            OpenDurability::Durable { timeout_millis }
+            | OpenDurability::Persistent { timeout_millis }
                 if !new.directory && caches.contains(LeaseState::HANDLE) =>
             {
                 let timeout_millis = limited(timeout_millis, timers.durable_millis);
-                Durability::Durable { timeout_millis }
+                OpenDurability::Durable { timeout_millis }
             }
-            _ => Durability::None,
+            _ => OpenDurability::None,
         }
     }
 
     /// When an open is closed that loses its client now.
-    pub(in crate::apply) fn deadline(&self, durability: Durability) -> LogTime {
+    pub(in crate::apply) fn reconnect_deadline(&self, durability: OpenDurability) -> LogTime {
         match durability {
-            Durability::None => self.state.time,
-            Durability::Durable { timeout_millis }
-            | Durability::Persistent { timeout_millis }
-            | Durability::Resilient { timeout_millis } => {
+            OpenDurability::None => self.state.time,
+            OpenDurability::Durable { timeout_millis }
+            | OpenDurability::Persistent { timeout_millis }
+            | OpenDurability::Resilient { timeout_millis } => {
                 self.state.time.plus_millis(timeout_millis)
             }
         }
@@ -275,25 +294,25 @@ impl Transition<'_> {
 
     /// The open as the response describes it, with the barrier that its grant needs. A lease with READ limits the plain
     /// I/O of other opens, and so do locks whose barrier may not have been passed.
-    pub(in crate::apply) fn grant(&mut self, id: OpenId, attached: bool) -> OpenGrant {
-        let file = self.state.file_of(id).expect("an open that is granted is in the index");
+    pub(in crate::apply) fn build_grant(&mut self, id: OpenId, reattached: bool) -> OpenGrant {
+        let file = self.state.file_of_open(id).expect("an open that is granted is in the index");
         let index = self.index;
         let state = self.file_mut(file);
         let barrier = state.grant_barrier(file, id, index);
         if barrier.nodes.is_empty()
             && let Some(open) = state.open_mut(id)
         {
-            open.effective = true;
+            open.barrier_passed = true;
         }
         let directory = state.is_directory();
         let open = state.open(id).expect("an open that is granted is in its file");
         let held = open.lease_id().and_then(|id| state.lease(id));
-        let lease = held.zip(open.lease_key).map(|(lease, key)| lease.grant(key));
+        let lease = held.zip(open.lease_key).map(|(lease, key)| lease.to_grant(key));
         let oplock = held.filter(|_| open.lease_key.is_none());
         OpenGrant {
             open: open.open_ref(),
             file,
-            place: open.place.clone(),
+            location: open.location.clone(),
             directory,
             share: open.share,
             action: open.action,
@@ -305,7 +324,7 @@ impl Transition<'_> {
             lease,
             oplock: oplock.map_or(0, |oplock| level_of_state(oplock.state).0),
             channel_sequence: open.channel_sequence,
-            attached,
+            reattached,
             barrier,
             search: open.search.clone(),
             position: open.position,
@@ -315,6 +334,6 @@ impl Transition<'_> {
 }
 
 /// The result of a contention that was not refused.
-pub(in crate::apply) struct Contended {
-    pub waits: bool,
+pub(in crate::apply) struct ResolutionStatus {
+    pub must_wait: bool,
 }

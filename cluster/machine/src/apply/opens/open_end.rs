@@ -3,48 +3,49 @@
 use holdfast_proto::types::{LeaseState, OpenId, ShareId};
 
 use crate::apply::*;
-use crate::command::{Durability, Place};
+use crate::command::{FileLocation, OpenDurability};
 use crate::outcome::Duty;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Binding, FileState, LeaseId, NameKey, Open};
-use crate::version::BY_NAME;
+use crate::state::{FileState, LeaseId, NameKey, Open, OpenBinding};
+use crate::version::PER_NAME_DELETION;
 
 /// Which opens survive the end of the session or node that served them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::apply) enum Survivors {
+pub(in crate::apply) enum SurvivalRule {
     /// Persistent and resilient ones, and durable ones whose handle lease is held and not breaking.
     Reclaimable,
     /// Like `Reclaimable`, if the memory of their host is lost. A durable or resilient open does not survive if data
     /// that was written through it may have been only there. Otherwise its client would flush through another node and
     /// get a success response, although the data is lost.
-    Stable,
+    ReclaimableIfStable,
     /// Every persistent, resilient or durable one.
-    Durable,
+    AllDurable,
     /// No open.
-    Nobody,
+    CloseAll,
 }
 
 /// What closes an open. Decides which leases on its directory break.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::apply) enum ClosedBy {
+pub(in crate::apply) enum CloseCause {
     /// The client. `unchanged`: the directory's listing shows no change that was not reported.
     Client { unchanged: bool },
     /// The end of its session, of its node or of its timeout, or a request that it stood in the way of.
-    Others,
+    Server,
 }
 
-impl Transition<'_> {
-    fn survives(&self, open: &Open, file: &FileState, survivors: Survivors) -> bool {
-        match (survivors, open.durability) {
-            (Survivors::Nobody, _) | (_, Durability::None) => false,
-            (_, Durability::Persistent { .. }) | (Survivors::Durable, _) => true,
-            (Survivors::Stable, _) if !open.writes_are_stable() => false,
-            (_, Durability::Resilient { .. }) => true,
-            (Survivors::Reclaimable | Survivors::Stable, Durability::Durable { .. }) => {
-                open.lease_id().and_then(|lease| file.lease(lease)).is_some_and(|lease| {
-                    lease.breaking.is_none() && lease.state.contains(LeaseState::HANDLE)
-                })
-            }
+impl StateTransition<'_> {
+    fn survives(&self, open: &Open, file: &FileState, survival: SurvivalRule) -> bool {
+        match (survival, open.durability) {
+            (SurvivalRule::CloseAll, _) | (_, OpenDurability::None) => false,
+            (_, OpenDurability::Persistent { .. }) | (SurvivalRule::AllDurable, _) => true,
+            (SurvivalRule::ReclaimableIfStable, _) if !open.writes_are_stable() => false,
+            (_, OpenDurability::Resilient { .. }) => true,
+            (
+                SurvivalRule::Reclaimable | SurvivalRule::ReclaimableIfStable,
+                OpenDurability::Durable { .. },
+            ) => open.lease_id().and_then(|lease| file.lease(lease)).is_some_and(|lease| {
+                lease.breaking.is_none() && lease.state.contains(LeaseState::HANDLE)
+            }),
         }
     }
 
@@ -55,124 +56,128 @@ impl Transition<'_> {
     pub(in crate::apply) fn detach_or_close(
         &mut self,
         opens: Vec<OpenId>,
-        survivors: Survivors,
+        survival: SurvivalRule,
     ) -> (Vec<OpenId>, Vec<Duty>) {
         let mut detached = Vec::new();
         let mut closed = Vec::new();
         for id in opens {
-            let Some(file) = self.state.file_of(id) else { continue };
+            let Some(file) = self.state.file_of_open(id) else { continue };
             let Some(open) = self.state.open(id) else { continue };
             let stays =
-                self.state.file(file).is_some_and(|state| self.survives(open, state, survivors));
+                self.state.file(file).is_some_and(|state| self.survives(open, state, survival));
             if stays {
-                let deadline = self.deadline(open.durability);
+                let deadline = self.reconnect_deadline(open.durability);
                 let oplock = open.lease_id().filter(|lease| lease.key.is_oplock());
-                self.bind_open(id, Binding::Disconnected { deadline });
+                self.bind_open(id, OpenBinding::Disconnected { deadline });
                 if let Some(oplock) = oplock {
-                    self.oplock_left(file, oplock);
+                    self.on_oplock_client_disconnected(file, oplock);
                 }
-                self.touch(file);
+                self.mark_dirty(file);
                 detached.push(id);
             } else {
                 closed.push(id);
             }
         }
-        (detached, self.close_all(closed))
+        (detached, self.force_close(closed))
     }
 
     /// Closes opens without a request of their clients. The caller hands over the duties.
-    pub(in crate::apply) fn close_all(
+    pub(in crate::apply) fn force_close(
         &mut self,
         opens: impl IntoIterator<Item = OpenId>,
     ) -> Vec<Duty> {
-        self.close_each(opens, ClosedBy::Others)
+        self.close_with_cause(opens, CloseCause::Server)
     }
 
     /// Closes opens and removes their locks. A lease ends with its last open, and a pending deletion begins with the
     /// last open of the file. Directory leases break if data may have been written through the opens.
-    pub(in crate::apply) fn close_each(
+    pub(in crate::apply) fn close_with_cause(
         &mut self,
         opens: impl IntoIterator<Item = OpenId>,
-        by: ClosedBy,
+        cause: CloseCause,
     ) -> Vec<Duty> {
-        let mut files: BTreeMap<FileKey, Closed> = BTreeMap::new();
+        let mut files: BTreeMap<FileKey, ClosedOpens> = BTreeMap::new();
         let mut listings = BTreeSet::new();
         for id in opens {
-            let Some((file, open)) = self.take_open(id) else { continue };
-            let dooms = open.deletes_on_close() && !self.state.is_deleted_at(file, &open.place);
-            let known_to = self.file_mut(file).directory_lease(&open);
-            if dooms {
-                self.mark_deleted(file, &open.place, known_to);
+            let Some((file, open)) = self.remove_open(id) else { continue };
+            let sets_delete_pending =
+                open.deletes_on_close() && !self.state.is_delete_pending_at(file, &open.location);
+            let exempt_lease = self.file_mut(file).parent_lease(&open);
+            if sets_delete_pending {
+                self.mark_delete_pending(file, &open.location, exempt_lease);
             }
-            let known_to = known_to.filter(|_| by != ClosedBy::Others);
+            let exempt_lease = exempt_lease.filter(|_| cause != CloseCause::Server);
             let directory = self.file_mut(file).directory;
-            if !directory && open.may_write() && by != (ClosedBy::Client { unchanged: true }) {
-                listings.insert((open.place.listed_in(), known_to));
+            if !directory && open.may_write() && cause != (CloseCause::Client { unchanged: true }) {
+                listings.insert((open.location.listing_directory(), exempt_lease));
             }
             let closed = files.entry(file).or_default();
-            closed.dooms |= dooms;
+            closed.sets_delete_pending |= sets_delete_pending;
             closed.opens.insert(id);
             closed.leases.extend(open.lease_id());
-            closed.known_to = known_to;
-            closed.note_place(open.share, open.place);
+            closed.exempt_lease = exempt_lease;
+            closed.add_location(open.share, open.location);
         }
-        let duties = files.into_iter().filter_map(|(file, closed)| self.close_file(file, closed));
+        let duties =
+            files.into_iter().filter_map(|(file, closed)| self.finish_closes(file, closed));
         let duties = duties.collect();
-        for (dir, known_to) in listings {
-            self.listing_changed(dir, known_to);
+        for (dir, exempt_lease) in listings {
+            self.break_listing_leases(dir, exempt_lease);
         }
         duties
     }
 
     /// Carries out what follows for a file after some of its opens were removed.
-    fn close_file(&mut self, file: FileKey, mut closed: Closed) -> Option<Duty> {
-        self.touch(file);
-        self.forget(file, &closed.opens, std::mem::take(&mut closed.leases));
-        if closed.dooms {
-            self.tell_doomed(file);
-            self.ask_to_close(file);
+    fn finish_closes(&mut self, file: FileKey, mut closed: ClosedOpens) -> Option<Duty> {
+        self.mark_dirty(file);
+        self.release_locks_and_leases(file, &closed.opens, std::mem::take(&mut closed.leases));
+        if closed.sets_delete_pending {
+            self.report_delete_pending(file);
+            self.break_handles_for_deletion(file);
         }
-        let streams_file = closed.places.last().map(|(_, place)| place);
-        let streams_file = streams_file.filter(|place| place.is_stream()).map(|place| place.parent);
+        let base_file = closed.locations.last().map(|(_, location)| location);
+        let base_file =
+            base_file.filter(|location| location.is_stream()).map(|location| location.parent);
         if self.state.delete_pending(file) {
-            self.doom_unopened(file, closed);
+            self.queue_deletions_of_closed_names(file, closed);
         }
         // The deletion of a stream's file may have waited for this.
-        self.begin_delete(file).or_else(|| self.begin_delete(streams_file?))
+        self.begin_delete(file).or_else(|| self.begin_delete(base_file?))
     }
 
     /// Records the deletion of names that are marked as deleted and by which the file is not open any more.
-    fn doom_unopened(&mut self, file: FileKey, mut closed: Closed) {
+    fn queue_deletions_of_closed_names(&mut self, file: FileKey, mut closed: ClosedOpens) {
         let state = self.file_mut(file);
         if state.delete_pending {
             // Before version 4, a file is deleted with its last open, by the name of that open.
-            let last = closed.places.pop().filter(|_| state.opens.is_empty());
-            closed.places = last.into_iter().collect();
+            let last = closed.locations.pop().filter(|_| state.opens.is_empty());
+            closed.locations = last.into_iter().collect();
         } else {
-            closed.places.retain(|(_, place)| {
-                state.is_deleted_at(place) && !state.is_open_by(&NameKey::of(place))
+            closed.locations.retain(|(_, location)| {
+                state.is_delete_pending_at(location) && !state.is_open_by(&NameKey::of(location))
             });
         }
-        if closed.places.is_empty() {
+        if closed.locations.is_empty() {
             return;
         }
         // The client that asked for the deletion does not know when it happens, unless it also closed the last open.
-        state.known_to = state.known_to.filter(|_| state.known_to == closed.known_to);
-        for (share, place) in closed.places {
-            for stream in self.open_streams_by(file, &place) {
-                self.ask_to_close(stream);
-                self.touch(stream);
+        state.exempt_lease =
+            state.exempt_lease.filter(|_| state.exempt_lease == closed.exempt_lease);
+        for (share, location) in closed.locations {
+            for stream in self.open_streams_by(file, &location) {
+                self.break_handles_for_deletion(stream);
+                self.mark_dirty(stream);
             }
-            self.doom(file, share, place);
+            self.queue_deletion(file, share, location);
         }
     }
 
     /// The open streams of a file that were opened by that name of it. Before version 4: all open streams.
-    fn open_streams_by(&self, file: FileKey, place: &Place) -> BTreeSet<FileKey> {
+    fn open_streams_by(&self, file: FileKey, location: &FileLocation) -> BTreeSet<FileKey> {
         let mut streams = self.state.open_streams(file);
-        if self.goes_by_name() && !streams.is_empty() {
-            let name = NameKey::of(place);
-            let is_by = |open: &Open| NameKey::of(&open.place.of_parent()) == name;
+        if self.uses_per_name_deletion() && !streams.is_empty() {
+            let name = NameKey::of(location);
+            let is_by = |open: &Open| NameKey::of(&open.location.parent_location()) == name;
             streams.retain(|stream| {
                 self.state.file(*stream).is_some_and(|stream| stream.opens().any(is_by))
             });
@@ -181,57 +186,64 @@ impl Transition<'_> {
     }
 
     /// True if each name of a file is deleted and moved by itself. Before version 4, the file was.
-    pub(in crate::apply) fn goes_by_name(&self) -> bool {
-        self.state.version() >= BY_NAME && !planted::is(PlantedBug::DeletionByFile)
+    pub(in crate::apply) fn uses_per_name_deletion(&self) -> bool {
+        self.state.version() >= PER_NAME_DELETION && !planted::is(PlantedBug::DeletionByFile)
     }
 
-    /// Marks the name at `place` to be deleted with the last open by it. `known_to` is the directory lease of the
+    /// Marks the name at `location` to be deleted with the last open by it. `exempt_lease` is the directory lease of the
     /// client that asks for the deletion.
-    pub(in crate::apply) fn mark_deleted(
+    pub(in crate::apply) fn mark_delete_pending(
         &mut self,
         file: FileKey,
-        place: &Place,
-        known_to: Option<LeaseId>,
+        location: &FileLocation,
+        exempt_lease: Option<LeaseId>,
     ) {
-        let by_name = self.goes_by_name();
+        let by_name = self.uses_per_name_deletion();
         let state = self.file_mut(file);
         // Another client may have asked for the deletion of another name.
-        let is_only = state.deleted.is_empty();
+        let is_only = state.delete_pending_names.is_empty();
         match by_name {
-            true => state.set_deleted(NameKey::of(place), true),
+            true => state.set_name_delete_pending(NameKey::of(location), true),
             false => state.delete_pending = true,
         }
-        state.known_to = known_to.filter(|_| state.duty.is_none() && is_only);
+        state.exempt_lease = exempt_lease.filter(|_| state.duty.is_none() && is_only);
     }
 
     /// Removes the locks of closed opens, and the leases that no open holds any more.
-    fn forget(&mut self, file: FileKey, opens: &BTreeSet<OpenId>, leases: BTreeSet<LeaseId>) {
+    fn release_locks_and_leases(
+        &mut self,
+        file: FileKey,
+        opens: &BTreeSet<OpenId>,
+        leases: BTreeSet<LeaseId>,
+    ) {
         let state = self.file_mut(file);
         state.remove_locks_of(opens);
         let ended = match planted::is(PlantedBug::LeaseEndsWithAnyClose) {
             true => leases,
-            false => state.unheld(leases),
+            false => state.leases_without_opens(leases),
         };
         for lease in ended {
-            self.change_lease(file, lease, |state| {
-                state.take_lease(lease);
+            self.update_lease(file, lease, |state| {
+                state.remove_lease(lease);
             });
         }
     }
 
     /// Breaks handle leases on a file that is deleted with its last open, so that clients close handles that they only
     /// cache.
-    fn ask_to_close(&mut self, file: FileKey) {
-        let reachable = |lease| self.state.is_reachable(lease);
+    fn break_handles_for_deletion(&mut self, file: FileKey) {
+        let reachable = |lease| self.state.is_lease_reachable(lease);
         let Some(state) = self.state.file(file) else { return };
         // A stream is not marked itself if it goes with its file.
-        let goes = |open: &Open| !state.delete_pending() || state.is_deleted_at(&open.place);
-        let met = state.contend_name(None, &goes, &reachable);
-        let purged: Vec<_> = met.purges.iter().filter_map(|open| self.take_open(*open)).collect();
+        let is_affected =
+            |open: &Open| !state.delete_pending() || state.is_delete_pending_at(&open.location);
+        let resolution = state.resolve_name_conflicts(None, &is_affected, &reachable);
+        let purged: Vec<_> =
+            resolution.opens_to_close.iter().filter_map(|open| self.remove_open(*open)).collect();
         let leases = purged.iter().filter_map(|(_, open)| open.lease_id()).collect();
-        self.forget(file, &met.purges, leases);
-        self.lapse(file, met.lapses);
-        for (lease, to) in met.breaks {
+        self.release_locks_and_leases(file, &resolution.opens_to_close, leases);
+        self.revoke_leases(file, resolution.leases_to_revoke);
+        for (lease, to) in resolution.breaks {
             self.begin_break(file, lease, to);
         }
     }
@@ -239,23 +251,23 @@ impl Transition<'_> {
 
 /// Opens of one file that are closed by one entry.
 #[derive(Default)]
-struct Closed {
+struct ClosedOpens {
     opens: BTreeSet<OpenId>,
     leases: BTreeSet<LeaseId>,
     /// One of these opens marked the file as deleted.
-    dooms: bool,
+    sets_delete_pending: bool,
     /// Where the opens were, the last one last.
-    places: Vec<(ShareId, Place)>,
+    locations: Vec<(ShareId, FileLocation)>,
     /// The directory lease of the client that closed the last open.
-    known_to: Option<LeaseId>,
+    exempt_lease: Option<LeaseId>,
 }
 
-impl Closed {
+impl ClosedOpens {
     /// Adds the place of an open. Most files have one name, so that the last place is often the same.
-    fn note_place(&mut self, share: ShareId, place: Place) {
-        if self.places.last().is_some_and(|(_, last)| *last == place) {
-            self.places.pop();
+    fn add_location(&mut self, share: ShareId, location: FileLocation) {
+        if self.locations.last().is_some_and(|(_, last)| *last == location) {
+            self.locations.pop();
         }
-        self.places.push((share, place));
+        self.locations.push((share, location));
     }
 }

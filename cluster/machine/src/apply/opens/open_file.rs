@@ -4,33 +4,35 @@ use holdfast_proto::types::CreateAction;
 
 use super::new_open::NewOpen;
 use crate::apply::*;
-use crate::command::{OpenTerms, Place};
+use crate::command::{FileLocation, OpenTerms};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn open_file(
         &mut self,
-        who: SubmitId,
+        submit_id: SubmitId,
         terms: &OpenTerms,
         file: FileKey,
-        place: &Place,
+        location: &FileLocation,
         directory: bool,
-    ) -> Decided {
-        if let Some(decided) = self.before_open(who, terms, place, Some(file)) {
-            return decided;
+    ) -> CommandDecision {
+        if let Some(decision) =
+            self.check_open_preconditions(submit_id, terms, location, Some(file))
+        {
+            return decision;
         }
-        if let Some(decided) = self.contend_streams(terms, place, Some(file)) {
-            return decided;
+        if let Some(decision) = self.resolve_stream_conflicts(terms, location, Some(file)) {
+            return decision;
         }
-        if let Some(decided) = self.contend(terms, place, file, false) {
-            return decided;
+        if let Some(decision) = self.resolve_open_conflicts(terms, location, file, false) {
+            return decision;
         }
-        let id = self.make_open(NewOpen {
+        let id = self.create_open(NewOpen {
             terms,
             file,
-            place: place.clone(),
+            location: location.clone(),
             directory,
             action: CreateAction::Opened,
         });
-        Decided::Now(Outcome::Granted(Box::new(self.grant(id, false))))
+        CommandDecision::Now(Outcome::Granted(Box::new(self.build_grant(id, false))))
     }
 }

@@ -4,35 +4,38 @@ use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Binding, DeadlineRow, LeaseId};
+use crate::state::{DeadlineAction, LeaseId, OpenBinding};
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     /// Binds the open to the session under a new generation, so that references to the old one are void, and clears the
     /// deadline. A break notification that the client may have missed is sent again, and its timer stops until then. If
     /// the lease has lapsed, the client learns that only from the response.
-    pub(in crate::apply) fn attach(
+    pub(in crate::apply) fn reattach(
         &mut self,
         id: OpenId,
         session: SessionId,
         client_guid: ClientGuid,
         channel_sequence: u16,
     ) {
-        let Some(life) = self.state.session(session).map(|session| session.life) else { return };
+        let Some(incarnation) = self.state.session(session).map(|session| session.incarnation)
+        else {
+            return;
+        };
         let before = self.state.open(id).map(|open| (open.binding, open.generation));
-        let held = self.state.open(id).and_then(|open| open.lease_id());
-        if let (Some(file), Some(lease)) = (self.state.file_of(id), held)
+        let previous_lease = self.state.open(id).and_then(|open| open.lease_id());
+        if let (Some(file), Some(lease)) = (self.state.file_of_open(id), previous_lease)
             && self.state.file(file).is_some_and(|state| state.is_lost_to_locks(lease))
         {
             sometimes!("lease_lost_to_locks_at_a_reclaim");
-            self.lapse(file, BTreeSet::from([lease]));
+            self.revoke_leases(file, BTreeSet::from([lease]));
         }
         let is_locked = |file| {
             self.state.file(file).is_some_and(|file| file.locks().iter().any(|l| l.open == id))
         };
-        sometimes!("reclaimed_with_its_locks", self.state.file_of(id).is_some_and(is_locked));
-        self.change_open(id, |open| {
+        sometimes!("reclaimed_with_its_locks", self.state.file_of_open(id).is_some_and(is_locked));
+        self.update_open(id, |open| {
             open.generation += 1;
-            open.binding = Binding::Bound { life, session };
+            open.binding = OpenBinding::Bound { incarnation, session };
             open.client_guid = client_guid;
             open.channel_sequence = channel_sequence;
             if planted::is(PlantedBug::LockSequencesLost) {
@@ -43,38 +46,41 @@ impl Transition<'_> {
             }
         });
         if planted::is(PlantedBug::LocksLostAtReclaim)
-            && let Some(file) = self.state.file_of(id)
+            && let Some(file) = self.state.file_of_open(id)
         {
             self.file_mut(file).remove_locks_of(&BTreeSet::from([id]));
-            self.touch(file);
+            self.mark_dirty(file);
         }
         if planted::is(PlantedBug::ScavengerWithoutGeneration)
-            && let Some((Binding::Disconnected { deadline }, generation)) = before
+            && let Some((OpenBinding::Disconnected { deadline }, generation)) = before
         {
-            let row = DeadlineRow::Open { open: id, generation };
+            let row = DeadlineAction::Open { open: id, generation };
             self.state.indexes.deadlines.insert((deadline, row));
         }
-        self.note_application(id);
+        self.wake_app_instance_waiters(id);
         let lease = self.state.open(id).and_then(|open| open.lease_id());
-        let file = self.state.file_of(id);
-        if let (Some(held), Some(lease), Some(file)) = (held, lease, file) {
-            self.rename_lease(file, held, lease);
+        let file = self.state.file_of_open(id);
+        if let (Some(previous_lease), Some(lease), Some(file)) = (previous_lease, lease, file) {
+            self.rename_lease(file, previous_lease, lease);
         }
         if let (true, Some(lease), Some(file)) =
             (planted::is(PlantedBug::EpochPerNode), lease, file)
         {
-            self.change_lease(file, lease, |state| {
+            self.update_lease(file, lease, |state| {
                 if let Some(lease) = state.lease_mut(lease) {
                     lease.epoch = 1;
                 }
             });
         }
         if let (Some(lease), Some(file)) = (lease, file)
-            && self.state.lease(lease).is_some_and(|(_, lease)| lease.notification().is_some())
+            && self
+                .state
+                .lease(lease)
+                .is_some_and(|(_, lease)| lease.pending_notification().is_some())
         {
             sometimes!("reclaimed_while_its_lease_breaks");
-            self.disarm(file, lease);
-            self.tell(lease);
+            self.stop_break_timer(file, lease);
+            self.send_break_notification(lease);
         }
     }
 
@@ -84,14 +90,14 @@ impl Transition<'_> {
             return;
         }
         let mut taken = None;
-        self.change_lease(file, from, |state| taken = state.take_lease(from));
+        self.update_lease(file, from, |state| taken = state.remove_lease(from));
         let Some(mut lease) = taken else { return };
         if let Some(breaking) = &mut lease.breaking {
             breaking.notification.client_guid = to.client_guid;
         }
-        if let Some(untold) = &mut lease.untold {
-            untold.client_guid = to.client_guid;
+        if let Some(unsent_notification) = &mut lease.unsent_notification {
+            unsent_notification.client_guid = to.client_guid;
         }
-        self.change_lease(file, to, |state| state.put_lease(to, lease));
+        self.update_lease(file, to, |state| state.insert_lease(to, lease));
     }
 }

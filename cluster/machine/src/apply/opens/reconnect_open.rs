@@ -3,59 +3,69 @@
 use holdfast_proto::types::{CreateAction, FoldedName, LeaseState, OpenId};
 
 use crate::apply::*;
-use crate::command::{Durability, LeaseRequest};
+use crate::command::{LeaseRequest, OpenDurability};
 use crate::outcome::DutyKind;
 use crate::planted::{self, PlantedBug};
 use crate::state::{GuidUse, NodeStatus, Open};
 use crate::version::RECLAIMED_BY_OLD_NAME;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn reconnect_open(&mut self, who: SubmitId, command: &Command) -> Decided {
-        self.reconnect(who, command).unwrap_or_else(Decided::from)
+impl StateTransition<'_> {
+    pub(in crate::apply) fn reconnect_open(
+        &mut self,
+        submit_id: SubmitId,
+        command: &Command,
+    ) -> CommandDecision {
+        self.reconnect(submit_id, command).unwrap_or_else(CommandDecision::from)
     }
 
-    fn reconnect(&mut self, who: SubmitId, command: &Command) -> Result<Decided, Refusal> {
+    fn reconnect(
+        &mut self,
+        submit_id: SubmitId,
+        command: &Command,
+    ) -> Result<CommandDecision, CommandRefusal> {
         let Command::ReconnectOpen { session, client_guid, channel_sequence, .. } = command else {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         };
-        let known = self.state.session(*session).ok_or(Refusal::NoSession)?;
-        if known.life != life_of(who) || known.client_guid != *client_guid {
-            return Err(Refusal::NoSession);
+        let session_record = self.state.session(*session).ok_or(CommandRefusal::NoSession)?;
+        if session_record.incarnation != submitter_of(submit_id)
+            || session_record.client_guid != *client_guid
+        {
+            return Err(CommandRefusal::NoSession);
         }
-        let id = self.find_for_reconnect(command).ok_or(Refusal::ObjectNameNotFound)?;
-        let open = self.state.open(id).ok_or(Refusal::ObjectNameNotFound)?;
-        if let Some(on) = self.being_renamed(id) {
+        let id = self.find_for_reconnect(command).ok_or(CommandRefusal::ObjectNameNotFound)?;
+        let open = self.state.open(id).ok_or(CommandRefusal::ObjectNameNotFound)?;
+        if let Some(wait_target) = self.rename_in_progress(id) {
             sometimes!("reclaim_waits_for_a_rename");
-            return Ok(Decided::Wait(on));
+            return Ok(CommandDecision::Wait(wait_target));
         }
         self.check_reconnect(open, command)?;
         match open.bound_to() {
             // An earlier sending of the request got the open, and its response was lost.
             Some((_, bound)) if bound == *session => sometimes!("reclaim_sent_again"),
-            Some((owner, session)) if !self.state.is_taken_early(owner) => {
+            Some((owner, session)) if !self.state.is_reclaimable_before_fence(owner) => {
                 sometimes!("reclaim_asks_who_serves_the_open");
                 let status = self.state.node(owner.node).map(|record| &record.status);
                 let suspected = matches!(status, Some(NodeStatus::Suspected { .. }));
                 sometimes!("reclaim_during_a_fence", suspected);
                 let open = open.open_ref();
-                return Ok(Decided::Now(Outcome::OwnedBy { open, owner, session }));
+                return Ok(CommandDecision::Now(Outcome::OwnedBy { open, owner, session }));
             }
-            Some(_) | None => self.attach(id, *session, *client_guid, *channel_sequence),
+            Some(_) | None => self.reattach(id, *session, *client_guid, *channel_sequence),
         }
-        let mut grant = self.grant(id, true);
+        let mut grant = self.build_grant(id, true);
         grant.action = CreateAction::Opened;
-        Ok(Decided::Now(Outcome::Granted(Box::new(grant))))
+        Ok(CommandDecision::Now(Outcome::Granted(Box::new(grant))))
     }
 
     /// The rename of the open's file, or of a directory above it, that is under way. Until it ends, the open cannot be
     /// given back: its new node would look for the file at the old path.
-    pub(in crate::apply) fn being_renamed(&self, open: OpenId) -> Option<WaitOn> {
-        if let Some(dir) = self.state.moving_directory_above(&self.state.open(open)?.place) {
-            return Some(WaitOn::File(dir));
+    pub(in crate::apply) fn rename_in_progress(&self, open: OpenId) -> Option<WaitTarget> {
+        if let Some(dir) = self.state.moving_directory_above(&self.state.open(open)?.location) {
+            return Some(WaitTarget::File(dir));
         }
-        let file = self.state.file_of(open)?;
+        let file = self.state.file_of_open(open)?;
         let duty = self.state.duty(self.state.file(file)?.duty()?)?;
-        matches!(duty.duty.kind, DutyKind::Rename { .. }).then_some(WaitOn::File(file))
+        matches!(duty.duty.kind, DutyKind::Rename { .. }).then_some(WaitTarget::File(file))
     }
 
     /// Finds the open by FileId.Persistent, and a persistent open by its CreateGuid, too.
@@ -71,7 +81,7 @@ impl Transition<'_> {
         if !persistent || !available {
             return None;
         }
-        self.state.create_guid_uses((*create_guid)?).find_map(|(_, by)| match by {
+        self.state.create_guid_uses((*create_guid)?).find_map(|(_, guid_use)| match guid_use {
             GuidUse::Open(id) if self.state.open(id).is_some_and(Open::is_persistent) => Some(id),
             GuidUse::Open(_) | GuidUse::Intent(_) | GuidUse::Wait(_) => None,
         })
@@ -79,7 +89,7 @@ impl Transition<'_> {
 
     /// The refusals of 3.3.5.9.7 and 3.3.5.9.12, in the order that Windows keeps. An open that is still served is not
     /// refused here: the caller has its owner asked.
-    fn check_reconnect(&self, open: &Open, command: &Command) -> Result<(), Refusal> {
+    fn check_reconnect(&self, open: &Open, command: &Command) -> Result<(), CommandRefusal> {
         let Command::ReconnectOpen {
             client_guid,
             owner,
@@ -91,7 +101,7 @@ impl Transition<'_> {
             ..
         } = command
         else {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         };
         if planted::is(PlantedBug::AnybodyReclaims) {
             return Ok(());
@@ -99,22 +109,24 @@ impl Transition<'_> {
         // Through another share, the client could avoid the permissions and the encryption of the open's share.
         let foreign_lease = open.lease_key.is_some() && open.client_guid != *client_guid;
         // An open without a CreateGuid has one of zeros.
-        let made_by = open.create_guid.unwrap_or_default();
-        let other_create = create_guid.is_some_and(|guid| guid != made_by);
+        let own_guid = open.create_guid.unwrap_or_default();
+        let other_create = create_guid.is_some_and(|guid| guid != own_guid);
         if other_create || open.share != *share || foreign_lease {
             sometimes!("reclaim_of_what_is_another_clients", foreign_lease);
-            return Err(Refusal::ObjectNameNotFound);
+            return Err(CommandRefusal::ObjectNameNotFound);
         }
         match (open.is_persistent(), persistent) {
-            (true, false) if create_guid.is_some() => return Err(Refusal::ObjectNameNotFound),
-            (false, true) => return Err(Refusal::InvalidParameter),
+            (true, false) if create_guid.is_some() => {
+                return Err(CommandRefusal::ObjectNameNotFound);
+            }
+            (false, true) => return Err(CommandRefusal::InvalidParameter),
             _ => {}
         }
         self.check_reconnect_lease(open, lease.as_ref())?;
         self.check_reconnect_name(open, path)?;
         if open.owner != *owner {
             sometimes!("reclaim_by_another_user");
-            return Err(Refusal::AccessDenied);
+            return Err(CommandRefusal::AccessDenied);
         }
         Ok(())
     }
@@ -125,27 +137,29 @@ impl Transition<'_> {
         &self,
         open: &Open,
         request: Option<&LeaseRequest>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandRefusal> {
         let held = open.lease_id().and_then(|id| self.state.lease(id)).map(|(_, lease)| lease);
         let version = held.filter(|_| open.lease_key.is_some()).map(|lease| lease.version);
         if open.lease_key != request.map(|request| request.key)
             || version != request.map(|request| request.version)
         {
-            return Err(Refusal::ObjectNameNotFound);
+            return Err(CommandRefusal::ObjectNameNotFound);
         }
         match open.durability {
-            Durability::Persistent { .. } | Durability::Resilient { .. } => Ok(()),
-            Durability::Durable { .. }
+            OpenDurability::Persistent { .. } | OpenDurability::Resilient { .. } => Ok(()),
+            OpenDurability::Durable { .. }
                 if held.is_some_and(|lease| lease.state.contains(LeaseState::HANDLE)) =>
             {
                 Ok(())
             }
-            Durability::Durable { .. } | Durability::None => Err(Refusal::ObjectNameNotFound),
+            OpenDurability::Durable { .. } | OpenDurability::None => {
+                Err(CommandRefusal::ObjectNameNotFound)
+            }
         }
     }
 
     /// Checks the name in the request. Only an open with a lease must be reclaimed by its name.
-    fn check_reconnect_name(&self, open: &Open, path: &str) -> Result<(), Refusal> {
+    fn check_reconnect_name(&self, open: &Open, path: &str) -> Result<(), CommandRefusal> {
         let lease = open.lease_id().filter(|_| open.lease_key.is_some());
         let held = lease.and_then(|id| self.state.lease(id)).map(|(_, lease)| lease);
         // The client uses the name that it knows: the response to its rename may be lost, or others have renamed the
@@ -153,12 +167,12 @@ impl Transition<'_> {
         if open.former_path.is_some() && self.state.version() >= RECLAIMED_BY_OLD_NAME {
             return Ok(());
         }
-        let names = [Some(&open.place.path), open.former_path.as_ref()];
-        let asked = FoldedName::new(path);
+        let names = [Some(&open.location.path), open.former_path.as_ref()];
+        let requested = FoldedName::new(path);
         if held.is_some_and(|lease| !lease.file_delete_on_close)
-            && names.into_iter().flatten().all(|name| FoldedName::new(name) != asked)
+            && names.into_iter().flatten().all(|name| FoldedName::new(name) != requested)
         {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         }
         Ok(())
     }

@@ -3,17 +3,17 @@
 use crate::apply::*;
 use crate::command::OpenRef;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn release_open(&mut self, open: OpenRef) -> Verdict {
-        match self.state.open_at(open) {
+impl StateTransition<'_> {
+    pub(in crate::apply) fn release_open(&mut self, open: OpenRef) -> CommandResult {
+        match self.state.open_by_ref(open) {
             // The open was released before, because of another request for it.
-            Some(found) if found.is_disconnected() => {
+            Some(open_record) if open_record.is_disconnected() => {
                 sometimes!("released_twice");
                 return Ok(Outcome::Done);
             }
             Some(_) | None => {}
         }
-        self.own_open(open, self.submitter())?;
-        Ok(self.leave_behind(open.open))
+        self.owned_open(open, self.submitter())?;
+        Ok(self.detach_open(open.open))
     }
 }

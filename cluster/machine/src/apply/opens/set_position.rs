@@ -3,14 +3,14 @@
 use crate::apply::*;
 use crate::command::OpenRef;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn set_position(
         &mut self,
         open: OpenRef,
         position: u64,
         mode: u32,
-    ) -> Verdict {
-        let file = self.own_file(open, self.submitter())?;
+    ) -> CommandResult {
+        let file = self.file_of_owned_open(open, self.submitter())?;
         if let Some(open) = self.file_mut(file).open_mut(open.open) {
             open.position = position;
             open.mode = mode;

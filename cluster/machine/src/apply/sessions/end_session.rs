@@ -2,22 +2,26 @@
 
 use holdfast_proto::types::SessionId;
 
-use crate::apply::opens::open_end::Survivors;
+use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::*;
-use crate::command::EndHow;
+use crate::command::SessionEndReason;
 
-impl Transition<'_> {
-    pub(in crate::apply) fn end_session(&mut self, session: SessionId, how: EndHow) -> Verdict {
-        let life = self.state.session(session).ok_or(Refusal::NoSession)?.life;
-        if life != self.submitter() {
-            return Err(Refusal::NoSession);
+impl StateTransition<'_> {
+    pub(in crate::apply) fn end_session(
+        &mut self,
+        session: SessionId,
+        reason: SessionEndReason,
+    ) -> CommandResult {
+        let incarnation = self.state.session(session).ok_or(CommandRefusal::NoSession)?.incarnation;
+        if incarnation != self.submitter() {
+            return Err(CommandRefusal::NoSession);
         }
-        let survivors = match how {
-            EndHow::ConnectionLost => Survivors::Reclaimable,
-            EndHow::LogOff => Survivors::Durable,
-            EndHow::Closed => Survivors::Nobody,
+        let survival = match reason {
+            SessionEndReason::ConnectionLost => SurvivalRule::Reclaimable,
+            SessionEndReason::LogOff => SurvivalRule::AllDurable,
+            SessionEndReason::Closed => SurvivalRule::CloseAll,
         };
-        let (detached, duties) = self.drop_session(session, survivors);
-        Ok(Outcome::Ended { detached, duties })
+        let (detached, duties) = self.drop_session(session, survival);
+        Ok(Outcome::OpensEnded { detached, duties })
     }
 }

@@ -8,24 +8,32 @@ use imbl::OrdMap;
 use crate::apply::*;
 use crate::state::{LeaseId, SessionRecord, limits};
 
-impl Transition<'_> {
-    pub(in crate::apply) fn log_on(&mut self, command: &Command) -> Verdict {
-        let Command::LogOn { life, session: id, user, client_guid, dialect, path, domain_sid } =
-            command
+impl StateTransition<'_> {
+    pub(in crate::apply) fn log_on(&mut self, command: &Command) -> CommandResult {
+        let Command::LogOn {
+            incarnation,
+            session: id,
+            user,
+            client_guid,
+            dialect,
+            path,
+            domain_sid,
+        } = command
         else {
-            return Err(Refusal::InvalidParameter);
+            return Err(CommandRefusal::InvalidParameter);
         };
         let id = *id;
         let client_guid = *client_guid;
-        let prefix = self.state.node(life.node).map(|record| record.session_prefix);
-        if *life != self.submitter() || prefix != Some(id.prefix()) {
-            return Err(Refusal::InvalidParameter);
+        let prefix = self.state.node(incarnation.node).map(|record| record.session_prefix);
+        if *incarnation != self.submitter() || prefix != Some(id.prefix()) {
+            return Err(CommandRefusal::InvalidParameter);
         }
         self.check_user(user, domain_sid.as_ref())?;
         // The connection matters only if this life holds the address.
-        let path = path.filter(|path| self.state.holder_of(path.address) == Some(*life));
+        let path =
+            path.filter(|path| self.state.address_holder(path.address) == Some(*incarnation));
         let session = SessionRecord {
-            life: *life,
+            incarnation: *incarnation,
             user: user.clone(),
             client_guid,
             dialect: *dialect,
@@ -34,52 +42,55 @@ impl Transition<'_> {
         };
         match self.state.session(id) {
             // The client logs on again within its session. The connection need not be the same.
-            Some(known) if (SessionRecord { path: known.path, ..session.clone() }) == *known => {
+            Some(existing)
+                if (SessionRecord { path: existing.path, ..session.clone() }) == *existing =>
+            {
                 return Ok(Outcome::Done);
             }
-            Some(_) => return Err(Refusal::Exists),
+            Some(_) => return Err(CommandRefusal::Exists),
             None => {}
         }
         // A client uses the same dialect on all of its connections in the cluster ([MS-SMB2] 3.3.5.4).
-        if self.state.client_dialect(client_guid).is_some_and(|spoken| spoken != *dialect) {
-            return Err(Refusal::OtherDialect);
+        if self.state.client_dialect(client_guid).is_some_and(|current| current != *dialect) {
+            return Err(CommandRefusal::OtherDialect);
         }
         if self.state.sessions.len() >= limits::SESSIONS {
-            return Err(Refusal::InsufficientResources);
+            return Err(CommandRefusal::InsufficientResources);
         }
         if let Some(sid) = domain_sid {
-            remember(&mut self.state.domain_users, limits::DOMAIN_USERS, sid, user);
+            record_domain_user(&mut self.state.domain_users, limits::DOMAIN_USERS, sid, user);
         }
-        let served = |(_, life)| self.state.counts(life);
-        let away = !self.state.client_sessions(client_guid).any(served);
+        let served = |(_, incarnation)| self.state.is_active(incarnation);
+        let was_disconnected = !self.state.client_sessions(client_guid).any(served);
         self.state.indexes.link_session(id, &session);
         self.state.sessions.insert(id, session);
-        if away {
+        if was_disconnected {
             // Notifications of breaks that began while the client was away have not been sent yet.
-            let breaks: Vec<LeaseId> = self.state.client_notifications(client_guid).collect();
+            let breaks: Vec<LeaseId> =
+                self.state.leases_with_pending_notifications(client_guid).collect();
             sometimes!("told_at_logon_what_broke_meanwhile", !breaks.is_empty());
             for lease in breaks {
-                self.tell(lease);
+                self.send_break_notification(lease);
             }
         }
         Ok(Outcome::Done)
     }
     /// A user of the cluster must exist. A user of the domain must have a name, and the cluster must be a member.
-    fn check_user(&self, user: &str, domain_sid: Option<&Sid>) -> Result<(), Refusal> {
+    fn check_user(&self, user: &str, domain_sid: Option<&Sid>) -> Result<(), CommandRefusal> {
         match domain_sid {
-            None => self.state.user_by_name(user).map(|_| ()).ok_or(Refusal::NotFound),
+            None => self.state.user_by_name(user).map(|_| ()).ok_or(CommandRefusal::NotFound),
             Some(_) if user.is_empty() || user.len() > limits::TEXT_BYTES => {
-                Err(Refusal::InvalidParameter)
+                Err(CommandRefusal::InvalidParameter)
             }
-            Some(_) => self.state.domain().map(|_| ()).ok_or(Refusal::NotFound),
+            Some(_) => self.state.domain().map(|_| ()).ok_or(CommandRefusal::NotFound),
         }
     }
 }
 
 /// Records the name of a domain user for lists. If there are too many, another name is forgotten until that user logs
 /// on again.
-fn remember(users: &mut OrdMap<Sid, String>, max: usize, sid: &Sid, name: &str) {
-    if users.get(sid).is_some_and(|known| known == name) {
+fn record_domain_user(users: &mut OrdMap<Sid, String>, max: usize, sid: &Sid, name: &str) {
+    if users.get(sid).is_some_and(|existing| existing == name) {
         return;
     }
     if !users.contains_key(sid) && users.len() >= max {
@@ -101,9 +112,9 @@ mod tests {
         let mut users = OrdMap::new();
         let sid = |number| Sid::new(5, &[21, 1, 2, 3, number]);
         for (number, name) in [(7, "a"), (5, "b"), (9, "c"), (9, "d"), (8, "e"), (10, "f")] {
-            remember(&mut users, 3, &sid(number), name);
+            record_domain_user(&mut users, 3, &sid(number), name);
         }
-        let left: Vec<&str> = users.values().map(String::as_str).collect();
-        assert_eq!(left, ["a", "e", "f"]);
+        let remaining: Vec<&str> = users.values().map(String::as_str).collect();
+        assert_eq!(remaining, ["a", "e", "f"]);
     }
 }

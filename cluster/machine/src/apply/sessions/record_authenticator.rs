@@ -2,13 +2,13 @@
 
 use crate::apply::*;
 
-impl Transition<'_> {
+impl StateTransition<'_> {
     pub(in crate::apply) fn record_authenticator(
         &mut self,
         time: u64,
         digest: [u8; 16],
         now: u64,
-    ) -> Verdict {
+    ) -> CommandResult {
         self.state.replay_cache.record(time, digest, now)?;
         Ok(Outcome::Done)
     }

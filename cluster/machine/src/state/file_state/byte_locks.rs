@@ -19,7 +19,7 @@ pub struct ByteLock {
 
 impl ByteLock {
     /// True if the two can never be held together.
-    pub fn excludes(&self, other: &ByteLock) -> bool {
+    pub fn conflicts_with(&self, other: &ByteLock) -> bool {
         self.open != other.open
             && (self.range.exclusive || other.range.exclusive)
             && overlap(&self.range, &other.range)
@@ -27,7 +27,7 @@ impl ByteLock {
 
     /// True if `open` cannot lock `range` because of this lock. An open may add a shared lock over its own exclusive
     /// one, but no exclusive lock over any lock.
-    pub(super) fn keeps_out(&self, open: OpenId, range: &LockRange) -> bool {
+    pub(super) fn blocks(&self, open: OpenId, range: &LockRange) -> bool {
         overlap(&self.range, range)
             && (range.exclusive || self.range.exclusive && self.open != open)
     }
@@ -35,18 +35,18 @@ impl ByteLock {
 
 /// True if the range ends within the 64 bits that can be addressed.
 pub fn is_addressable(range: &LockRange) -> bool {
-    end(range) <= 1 << 64
+    range_end(range) <= 1 << 64
 }
 
 /// The first byte behind the range.
-pub(super) fn end(range: &LockRange) -> u128 {
+pub(super) fn range_end(range: &LockRange) -> u128 {
     u128::from(range.offset) + u128::from(range.length)
 }
 
 /// True if the ranges overlap. A range of no length lies between two bytes: it overlaps what
 /// reaches over that point, and nothing that begins or ends there.
 pub(super) fn overlap(a: &LockRange, b: &LockRange) -> bool {
-    u128::from(a.offset) < end(b) && u128::from(b.offset) < end(a)
+    u128::from(a.offset) < range_end(b) && u128::from(b.offset) < range_end(a)
 }
 
 impl FileState {
@@ -68,7 +68,7 @@ impl FileState {
 
     /// True if `range` cannot be locked by `open` now.
     pub(crate) fn is_locked_against(&self, open: OpenId, range: &LockRange) -> bool {
-        self.locks.iter().any(|lock| lock.keeps_out(open, range))
+        self.locks.iter().any(|lock| lock.blocks(open, range))
     }
 
     /// Adds a lock. The caller has asked [`Self::is_locked_against`].
@@ -80,12 +80,12 @@ impl FileState {
     /// that is not held. Returns how many locks were removed.
     pub(crate) fn remove_locks(&mut self, open: OpenId, ranges: &[LockRange]) -> usize {
         // One pass over the locks finds all ranges, because there may be thousands of locks.
-        let asked: BTreeSet<(u64, u64)> =
+        let requested: BTreeSet<(u64, u64)> =
             ranges.iter().map(|range| (range.offset, range.length)).collect();
         let row = |(at, lock): (usize, &ByteLock)| {
             let LockRange { offset, length, exclusive } = lock.range;
-            let is_asked = lock.open == open && asked.contains(&(offset, length));
-            is_asked.then_some((offset, length, !exclusive, at))
+            let is_requested = lock.open == open && requested.contains(&(offset, length));
+            is_requested.then_some((offset, length, !exclusive, at))
         };
         let mut held: BTreeSet<_> = self.locks.iter().enumerate().filter_map(row).collect();
         let mut removed = BTreeSet::new();
@@ -137,10 +137,10 @@ mod tests {
             range: LockRange { offset: 5, length: 10, exclusive },
         };
         for (mine, theirs) in [(true, false), (false, true), (true, true)] {
-            assert!(lock(1, mine).excludes(&lock(2, theirs)));
-            assert!(!lock(1, mine).excludes(&lock(1, theirs)));
+            assert!(lock(1, mine).conflicts_with(&lock(2, theirs)));
+            assert!(!lock(1, mine).conflicts_with(&lock(1, theirs)));
         }
-        assert!(!lock(1, false).excludes(&lock(2, false)));
+        assert!(!lock(1, false).conflicts_with(&lock(2, false)));
     }
 
     #[test]
@@ -160,15 +160,15 @@ mod tests {
         for (open, range) in held {
             file.add_lock(OpenId(open), range);
         }
-        let left = |file: &FileState| -> Vec<(u64, LockRange)> {
+        let remaining = |file: &FileState| -> Vec<(u64, LockRange)> {
             file.locks().iter().map(|lock| (lock.open.0, lock.range)).collect()
         };
         // The exclusive lock goes first, and of two equal locks the older one.
         assert_eq!(file.remove_locks(OpenId(1), &[range(5, 1), range(0, 1)]), 2);
-        assert_eq!(left(&file), [held[1], held[3], held[4]]);
+        assert_eq!(remaining(&file), [held[1], held[3], held[4]]);
         assert_eq!(file.remove_locks(OpenId(1), &[range(0, 2), range(0, 1)]), 0);
-        assert_eq!(left(&file), [held[1], held[3], held[4]]);
+        assert_eq!(remaining(&file), [held[1], held[3], held[4]]);
         assert_eq!(file.remove_locks(OpenId(1), &[range(0, 1), range(0, 1), range(5, 1)]), 1);
-        assert_eq!(left(&file), [held[1], held[3]]);
+        assert_eq!(remaining(&file), [held[1], held[3]]);
     }
 }

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::{AccessMask, LeaseState, OpenId, ShareAccess};
 
 use super::lease::{Lease, LeaseId};
-use super::share_modes::{ShareMode, is_stat_only, spares_oplocks};
+use super::share_modes::{ShareMode, breaks_no_oplock, is_stat_only};
 use super::{FileState, Open};
-use crate::command::NodeLife;
-use crate::outcome::Refusal;
+use crate::command::NodeIncarnation;
+use crate::outcome::CommandRefusal;
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::wait::NameKey;
@@ -28,80 +28,83 @@ pub struct Contender {
 
 /// The conflicts of a contender.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Contention {
+pub struct ConflictResolution {
     /// The contender is refused. All other fields are void then.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<CommandRefusal>,
     /// Leases and oplocks to break, and to what.
     pub breaks: Vec<(LeaseId, LeaseState)>,
     /// Disconnected opens that are closed in favour of the contender.
-    pub purges: BTreeSet<OpenId>,
+    pub opens_to_close: BTreeSet<OpenId>,
     /// Leases whose client is away and cannot be asked. They end, and the resilient opens that hold them stay without a
     /// lease (3.3.4.7).
-    pub lapses: BTreeSet<LeaseId>,
+    pub leases_to_revoke: BTreeSet<LeaseId>,
     /// The contender has to wait: for the end of a break, or for further proofs about a doomed life.
-    pub waits: bool,
+    pub must_wait: bool,
 }
 
-impl Contention {
-    fn refused(refusal: Refusal) -> Contention {
-        Contention { refusal: Some(refusal), ..Contention::default() }
+impl ConflictResolution {
+    fn refused(refusal: CommandRefusal) -> ConflictResolution {
+        ConflictResolution { refusal: Some(refusal), ..ConflictResolution::default() }
     }
 }
 
 impl FileState {
-    /// The conflicts of `contender`. `reachable` says whether a lease's client can be notified. `doomed` says whether a
+    /// The conflicts of `contender`. `reachable` says whether a lease's client can be notified. `is_partially_fenced` says whether a
     /// life only waits for further proofs of its end, so that its opens are not in use any more.
-    pub fn contend(
+    pub fn resolve_open_conflicts(
         &self,
         contender: &Contender,
         reachable: &dyn Fn(LeaseId) -> bool,
-        doomed: &dyn Fn(NodeLife) -> bool,
-    ) -> Contention {
+        is_partially_fenced: &dyn Fn(NodeIncarnation) -> bool,
+    ) -> ConflictResolution {
         if self.delete_pending {
-            return Contention::refused(Refusal::DeletePending);
+            return ConflictResolution::refused(CommandRefusal::DeletePending);
         }
-        if let Some(refusal) = self.kept_out_by_absent(contender) {
+        if let Some(refusal) = self.refusal_by_disconnected_open(contender) {
             sometimes!("kept_out_by_a_client_that_is_away");
-            return Contention::refused(refusal);
+            return ConflictResolution::refused(refusal);
         }
-        let mut met = Contention::default();
+        let mut resolution = ConflictResolution::default();
         // Each handle lease is broken once, however many opens belong to it.
-        let mut handles = BTreeSet::new();
-        for open in self.in_conflict(contender.mode) {
+        let mut broken_handle_leases = BTreeSet::new();
+        for open in self.conflicting_opens(contender.mode) {
             let lease = self.foreign_lease(open, contender);
             if let Some((id, lease)) = lease.filter(|(_, l)| l.state.contains(LeaseState::HANDLE)) {
                 // The holder may close the file now. Further breaks are begun only if it does not.
-                if handles.insert(id) {
+                if broken_handle_leases.insert(id) {
                     let to = lease.state.without(LeaseState::HANDLE);
-                    self.meet_break(&mut met, id, lease, to, true, reachable);
+                    self.add_break(&mut resolution, id, lease, to, true, reachable);
                 }
             } else if open.is_disconnected() && open.is_persistent() {
-                return Contention::refused(Refusal::FileNotAvailable);
+                return ConflictResolution::refused(CommandRefusal::FileNotAvailable);
             } else if open.is_disconnected() && !open.is_resilient() {
-                met.purges.insert(open.id);
-            } else if open.bound_to().is_some_and(|(life, _)| doomed(life)) {
+                resolution.opens_to_close.insert(open.id);
+            } else if open
+                .bound_to()
+                .is_some_and(|(incarnation, _)| is_partially_fenced(incarnation))
+            {
                 sometimes!("waits_for_the_other_proofs_of_a_life");
-                met.waits = true;
+                resolution.must_wait = true;
             } else {
-                return Contention::refused(Refusal::SharingViolation);
+                return ConflictResolution::refused(CommandRefusal::SharingViolation);
             }
         }
-        if handles.is_empty() {
-            self.meet_caching(&mut met, contender, reachable);
+        if broken_handle_leases.is_empty() {
+            self.add_caching_breaks(&mut resolution, contender, reachable);
         }
-        met
+        resolution
     }
 
     /// The opens whose share modes exclude that of a contender.
-    fn in_conflict(&self, mode: ShareMode) -> impl Iterator<Item = &Open> {
+    fn conflicting_opens(&self, mode: ShareMode) -> impl Iterator<Item = &Open> {
         let shares_all =
             |open: &Open| planted::is(PlantedBug::AbsentOpensShareAll) && open.is_disconnected();
-        self.opens.in_conflict(mode).filter(move |open| !shares_all(open))
+        self.opens.conflicting_with(mode).filter(move |open| !shares_all(open))
     }
 
     /// True if share modes alone exclude the contender. That decides the error for a request that has waited too long.
     pub fn share_modes_conflict(&self, mode: ShareMode) -> bool {
-        self.in_conflict(mode).next().is_some()
+        self.conflicting_opens(mode).next().is_some()
     }
 
     fn foreign_lease(&self, open: &Open, contender: &Contender) -> Option<(LeaseId, &Lease)> {
@@ -112,11 +115,11 @@ impl FileState {
     /// The refusal of a contender by a persistent open whose client is away. The file stays available only under a
     /// handle lease, which can be broken when the client returns. With byte-range locks on the file, the lease needs
     /// WRITE, too. Directories are kept from no contender in this way.
-    fn kept_out_by_absent(&self, contender: &Contender) -> Option<Refusal> {
+    fn refusal_by_disconnected_open(&self, contender: &Contender) -> Option<CommandRefusal> {
         if self.directory || planted::is(PlantedBug::AbsentOpensShareAll) {
             return None;
         }
-        for open in self.opens.absent() {
+        for open in self.opens.disconnected_persistent() {
             if open.lease_id().is_some() && open.lease_id() == contender.lease {
                 continue;
             }
@@ -126,7 +129,7 @@ impl FileState {
                 .map_or(LeaseState::NONE, |lease| lease.state);
             let locked = !self.locks.is_empty() && !state.contains(LeaseState::WRITE);
             if !state.contains(LeaseState::HANDLE) || locked {
-                return Some(Refusal::FileNotAvailable);
+                return Some(CommandRefusal::FileNotAvailable);
             }
         }
         None
@@ -134,37 +137,37 @@ impl FileState {
 
     /// Adds the breaks that caching needs. An open that accesses more than attributes takes WRITE. An overwrite takes
     /// everything, but waits only for leases with WRITE.
-    fn meet_caching(
+    fn add_caching_breaks(
         &self,
-        met: &mut Contention,
+        resolution: &mut ConflictResolution,
         contender: &Contender,
         reachable: &dyn Fn(LeaseId) -> bool,
     ) {
         let access = contender.mode.access;
         for (id, lease) in self.leases().filter(|(id, _)| Some(*id) != contender.lease) {
-            let looks = match id.key.is_oplock() {
-                true => spares_oplocks(access),
+            let is_attribute_only = match id.key.is_oplock() {
+                true => breaks_no_oplock(access),
                 false => is_stat_only(access),
             };
-            if looks && !contender.overwrites {
+            if is_attribute_only && !contender.overwrites {
                 continue;
             }
             let exclusive = lease.is_exclusive();
             if contender.overwrites && !lease.state.is_empty() {
-                self.meet_break(met, id, lease, LeaseState::NONE, exclusive, reachable);
+                self.add_break(resolution, id, lease, LeaseState::NONE, exclusive, reachable);
             } else if exclusive {
                 let to = lease.state.without(LeaseState::WRITE);
                 let waits = !planted::is(PlantedBug::WriteLeaseNotAwaited);
-                self.meet_break(met, id, lease, to, waits, reachable);
+                self.add_break(resolution, id, lease, to, waits, reachable);
             }
         }
     }
 
     /// Adds the break of a lease, or what takes its place if the client cannot be notified. The contender waits if
     /// `wait` is set, or if a running break leaves bits that have to go: another break takes those.
-    fn meet_break(
+    fn add_break(
         &self,
-        met: &mut Contention,
+        resolution: &mut ConflictResolution,
         id: LeaseId,
         lease: &Lease,
         to: LeaseState,
@@ -174,77 +177,82 @@ impl FileState {
         if !reachable(id) && !self.is_lease_persistent(id) {
             for open in self.lease_opens(id) {
                 if open.is_resilient() {
-                    met.lapses.insert(id);
+                    resolution.leases_to_revoke.insert(id);
                 } else {
-                    met.purges.insert(open.id);
+                    resolution.opens_to_close.insert(open.id);
                 }
             }
             return;
         }
-        let to = id.breakable(to);
-        let leaves = lease.breaking.is_some_and(|breaking| !to.contains(breaking.to()));
-        met.waits |= wait || leaves;
-        met.breaks.push((id, to));
+        let to = id.break_target(to);
+        let needs_further_break =
+            lease.breaking.is_some_and(|breaking| !to.contains(breaking.target()));
+        resolution.must_wait |= wait || needs_further_break;
+        resolution.breaks.push((id, to));
     }
 
     /// The breaks that are needed before an I/O by the holder of `own` changes cached content. Other leases lose
     /// everything, and the I/O waits only for those with WRITE.
-    pub fn contend_io(
+    pub fn resolve_io_conflicts(
         &self,
         own: Option<LeaseId>,
         reachable: &dyn Fn(LeaseId) -> bool,
-    ) -> Contention {
-        let mut met = Contention::default();
-        for (id, lease) in self.leases().filter(|(id, lease)| id.yields_to(lease, own)) {
+    ) -> ConflictResolution {
+        let mut resolution = ConflictResolution::default();
+        for (id, lease) in self.leases().filter(|(id, lease)| id.is_broken_by_write(lease, own)) {
             if !lease.state.is_empty() {
                 let exclusive = lease.is_exclusive();
-                self.meet_break(&mut met, id, lease, LeaseState::NONE, exclusive, reachable);
+                self.add_break(&mut resolution, id, lease, LeaseState::NONE, exclusive, reachable);
             }
         }
-        met
+        resolution
     }
 
     /// The breaks that a rename or a deletion needs: HANDLE of other leases, if `concerns` is true for one of their
     /// opens.
-    pub fn contend_name(
+    pub fn resolve_name_conflicts(
         &self,
         lease: Option<LeaseId>,
         concerns: &dyn Fn(&Open) -> bool,
         reachable: &dyn Fn(LeaseId) -> bool,
-    ) -> Contention {
-        let mut met = Contention::default();
+    ) -> ConflictResolution {
+        let mut resolution = ConflictResolution::default();
         for (id, other) in self.leases().filter(|(id, _)| Some(*id) != lease) {
             if other.state.contains(LeaseState::HANDLE) && self.lease_opens(id).any(concerns) {
                 let to = other.state.without(LeaseState::HANDLE);
-                self.meet_break(&mut met, id, other, to, true, reachable);
+                self.add_break(&mut resolution, id, other, to, true, reachable);
             }
         }
-        met
+        resolution
     }
 
     /// The conflicts of a rename that gives the file's `name` to another file. An open by that name stays, but it must
     /// share DELETE or have a handle lease that can break. A client that is away is notified of the break when it
     /// returns.
-    pub(crate) fn contend_replacement(
+    pub(crate) fn resolve_replacement_conflicts(
         &self,
         name: &NameKey,
         reachable: &dyn Fn(LeaseId) -> bool,
-    ) -> Contention {
-        let deletes = ShareMode { access: AccessMask::DELETE, share: ShareAccess(7) };
-        let is_away = |id: LeaseId| !reachable(id) && self.is_lease_persistent(id);
+    ) -> ConflictResolution {
+        let delete_mode = ShareMode { access: AccessMask::DELETE, share: ShareAccess(7) };
+        let is_disconnected = |id: LeaseId| !reachable(id) && self.is_lease_persistent(id);
         let may_close = |open: &Open| {
             open.lease_id().is_some_and(|id| {
                 let lease = self.lease(id);
-                lease.is_some_and(|lease| lease.state.contains(LeaseState::HANDLE)) && !is_away(id)
+                lease.is_some_and(|lease| lease.state.contains(LeaseState::HANDLE))
+                    && !is_disconnected(id)
             })
         };
-        if self.in_conflict(deletes).any(|open| open.is_by(name) && !may_close(open)) {
-            return Contention::refused(Refusal::SharingViolation);
+        if self
+            .conflicting_opens(delete_mode)
+            .any(|open| open.was_opened_by(name) && !may_close(open))
+        {
+            return ConflictResolution::refused(CommandRefusal::SharingViolation);
         }
-        let is_asked = |id| !is_away(id);
-        let by_name = |open: &Open| open.is_by(name);
-        let mut met = self.contend_name(None, &by_name, reachable);
-        met.waits &= met.breaks.iter().any(|(id, _)| is_asked(*id));
-        met
+        let can_acknowledge = |id| !is_disconnected(id);
+        let by_name = |open: &Open| open.was_opened_by(name);
+        let mut resolution = self.resolve_name_conflicts(None, &by_name, reachable);
+        resolution.must_wait &= resolution.breaks.iter().any(|(id, _)| can_acknowledge(*id));
+        resolution
     }
 }

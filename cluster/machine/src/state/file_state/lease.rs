@@ -15,7 +15,7 @@ use holdfast_proto::types::{ClientGuid, LeaseKey, LeaseState};
 
 use super::share_modes::is_stat_only;
 use super::{FileState, Open};
-use crate::command::{LeaseName, LeaseRequest, NodeLife};
+use crate::command::{LeaseName, LeaseRequest, NodeIncarnation};
 use crate::effect::BreakNotification;
 use crate::log_time::LogTime;
 use crate::outcome::LeaseGrant;
@@ -31,34 +31,34 @@ pub struct LeaseId {
 /// The life that sent a break notification, and the deadline for the acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct BreakTimer {
-    pub by: NodeLife,
+    pub sent_by: NodeIncarnation,
     pub deadline: LogTime,
 }
 
 /// A break whose acknowledgement is outstanding (Lease.Breaking).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Breaking {
+pub struct PendingBreak {
     /// Kept until the acknowledgement, because the notification may not have arrived.
     pub notification: BreakNotification,
     /// Starts when the notification is sent, not when the conflict occurs.
     pub timer: Option<BreakTimer>,
     /// The state that others need since the break began, if the break leaves more than that. The next break follows the
     /// acknowledgement.
-    pub further: Option<LeaseState>,
+    pub next_target: Option<LeaseState>,
     /// The lease had WRITE when the first of a series of breaks began. Until the last one has ended, others wait as if
     /// the lease still had WRITE.
-    pub exclusive: bool,
+    pub was_exclusive: bool,
 }
 
-impl Breaking {
+impl PendingBreak {
     /// Lease.BreakToLeaseState.
-    pub fn to(&self) -> LeaseState {
+    pub fn target(&self) -> LeaseState {
         self.notification.new
     }
 
     /// What is left of the lease after this break and the next.
-    pub(crate) fn left(&self) -> LeaseState {
-        self.further.unwrap_or(self.to())
+    pub(crate) fn final_target(&self) -> LeaseState {
+        self.next_target.unwrap_or(self.target())
     }
 }
 
@@ -72,9 +72,9 @@ pub struct Lease {
     pub parent_key: Option<LeaseKey>,
     /// Lease.FileDeleteOnClose.
     pub file_delete_on_close: bool,
-    pub breaking: Option<Breaking>,
+    pub breaking: Option<PendingBreak>,
     /// READ was taken without an acknowledgement, and the client may not have been notified yet.
-    pub untold: Option<BreakNotification>,
+    pub unsent_notification: Option<BreakNotification>,
 }
 
 impl Lease {
@@ -86,14 +86,14 @@ impl Lease {
             parent_key: None,
             file_delete_on_close: false,
             breaking: None,
-            untold: None,
+            unsent_notification: None,
         }
     }
 
     /// The lease as the response to a CREATE describes it. Until a break is acknowledged, the response has the epoch
     /// before the break. A client ignores a break that is no newer than the epoch that it knows (3.2.5.19.2), and
     /// Linux may process a response before a break that arrived earlier.
-    pub fn grant(&self, key: LeaseKey) -> LeaseGrant {
+    pub fn to_grant(&self, key: LeaseKey) -> LeaseGrant {
         let is_early = planted::is(PlantedBug::EpochBeforeAcknowledgement);
         let epoch = match &self.breaking {
             Some(breaking) if breaking.timer.is_none() || !is_early => self.epoch.wrapping_sub(1),
@@ -113,14 +113,14 @@ impl Lease {
     /// back.
     pub fn is_exclusive(&self) -> bool {
         self.state.contains(LeaseState::WRITE)
-            || self.breaking.is_some_and(|breaking| breaking.exclusive)
+            || self.breaking.is_some_and(|breaking| breaking.was_exclusive)
     }
 
     /// True if the client loses READ and no node has reported yet that it was notified.
-    pub fn awaits_telling(&self) -> bool {
-        let told = self.breaking.is_some_and(|breaking| breaking.timer.is_some());
-        !told
-            && self.notification().is_some_and(|notification| {
+    pub fn has_unsent_read_break(&self) -> bool {
+        let is_sent = self.breaking.is_some_and(|breaking| breaking.timer.is_some());
+        !is_sent
+            && self.pending_notification().is_some_and(|notification| {
                 notification.current.contains(LeaseState::READ)
                     && !notification.new.contains(LeaseState::READ)
             })
@@ -128,8 +128,8 @@ impl Lease {
 
     /// True if the notification of `epoch` was sent, or need not be sent any more. It may still follow the
     /// acknowledgement of an earlier one.
-    pub fn was_told(&self, epoch: u16) -> bool {
-        let Some(notification) = self.notification() else { return true };
+    pub fn is_notification_sent(&self, epoch: u16) -> bool {
+        let Some(notification) = self.pending_notification() else { return true };
         match notification.epoch.wrapping_sub(epoch) {
             0 => self.breaking.is_some_and(|breaking| breaking.timer.is_some()),
             ahead => ahead <= u16::MAX / 2,
@@ -137,13 +137,16 @@ impl Lease {
     }
 
     /// The notification that may not have reached the client yet.
-    pub fn notification(&self) -> Option<&BreakNotification> {
-        self.breaking.as_ref().map(|breaking| &breaking.notification).or(self.untold.as_ref())
+    pub fn pending_notification(&self) -> Option<&BreakNotification> {
+        self.breaking
+            .as_ref()
+            .map(|breaking| &breaking.notification)
+            .or(self.unsent_notification.as_ref())
     }
 }
 
 /// The states that a client may ask for; any other is granted nothing (2.2.13.2.8).
-pub(super) fn is_valid(state: LeaseState) -> bool {
+pub(super) fn is_valid_lease_state(state: LeaseState) -> bool {
     matches!(state, LeaseState::READ | LeaseState::RH | LeaseState::RW | LeaseState::RWH)
 }
 
@@ -164,7 +167,7 @@ impl FileState {
     }
 
     /// The lease of the file's directory that an open's client named as its own (Lease.ParentLeaseKey).
-    pub(crate) fn directory_lease(&self, open: &Open) -> Option<LeaseId> {
+    pub(crate) fn parent_lease(&self, open: &Open) -> Option<LeaseId> {
         let parent = self.lease(open.lease_id()?)?.parent_key?;
         Some(LeaseId { client_guid: open.client_guid, key: parent.into() })
     }
@@ -192,8 +195,8 @@ impl FileState {
         if state.is_empty() {
             return true;
         }
-        let is_others = |open: &Open| open.lease_id() != Some(id);
-        let locked = self.locks.iter().any(|lock| self.open(lock.open).is_some_and(is_others));
+        let is_foreign = |open: &Open| open.lease_id() != Some(id);
+        let locked = self.locks.iter().any(|lock| self.open(lock.open).is_some_and(is_foreign));
         let others =
             || self.leases().filter(|(other, lease)| *other != id && !lease.state.is_empty());
         // A directory has nothing to write back (3.3.5.9.11).
@@ -205,8 +208,9 @@ impl FileState {
         if state.contains(LeaseState::WRITE) {
             // An oplock with WRITE needs the only open of the file. A lease tolerates opens that access only
             // attributes.
-            let alone = |open: &Open| !is_others(open) || !oplock && is_stat_only(open.access);
-            return others().next().is_none() && self.opens().all(alone);
+            let is_compatible =
+                |open: &Open| !is_foreign(open) || !oplock && is_stat_only(open.access);
+            return others().next().is_none() && self.opens().all(is_compatible);
         }
         // A level II oplock and a HANDLE of another lease exclude each other.
         !others().any(|(other, lease)| match oplock {
@@ -224,47 +228,47 @@ impl FileState {
         delete_on_close: bool,
     ) {
         let id = LeaseId { client_guid, key: LeaseName::Key(request.key) };
-        let asked = match is_valid(request.state) {
+        let requested = match is_valid_lease_state(request.state) {
             true if self.directory => request.state.without(LeaseState::WRITE),
             true => request.state,
             false => LeaseState::NONE,
         };
         if self.lease(id).is_none() {
-            let state = self.most_of(id, asked);
+            let state = self.best_grantable_state(id, requested);
             let lease = Lease::new(state, request.epoch.wrapping_add(1), request.version);
-            self.put_lease(id, Lease { parent_key: request.parent_key, ..lease });
+            self.insert_lease(id, Lease { parent_key: request.parent_key, ..lease });
         }
-        let fits = self.can_hold(id, asked);
+        let fits = self.can_hold(id, requested);
         let Some(lease) = self.lease_mut(id) else { return };
         lease.file_delete_on_close |= delete_on_close;
         // The lease is only promoted: it gets all of what is asked for, which must include what it has. During a break,
         // or before the client was notified of the last one, it is not: the client must first drop what it has cached.
-        let promotes = asked.contains(lease.state) && asked != lease.state;
-        if fits && promotes && lease.breaking.is_none() && lease.untold.is_none() {
-            lease.state = asked;
+        let promotes = requested.contains(lease.state) && requested != lease.state;
+        if fits && promotes && lease.breaking.is_none() && lease.unsent_notification.is_none() {
+            lease.state = requested;
             lease.epoch = lease.epoch.wrapping_add(1);
         }
     }
 
     /// Grants the oplock that a CREATE asks for, or level II. Called before the open itself is added, as
     /// [`Self::grant_lease`].
-    pub(crate) fn grant_oplock(&mut self, id: LeaseId, asked: LeaseState) -> LeaseState {
-        let state = match self.can_hold(id, asked) {
-            true => asked,
-            false if self.can_hold(id, LeaseState::READ) => asked & LeaseState::READ,
+    pub(crate) fn grant_oplock(&mut self, id: LeaseId, requested: LeaseState) -> LeaseState {
+        let state = match self.can_hold(id, requested) {
+            true => requested,
+            false if self.can_hold(id, LeaseState::READ) => requested & LeaseState::READ,
             false => LeaseState::NONE,
         };
         if !state.is_empty() {
-            self.put_lease(id, Lease::new(state, 0, 0));
+            self.insert_lease(id, Lease::new(state, 0, 0));
         }
         state
     }
 
-    /// The most of `asked` that a new lease can hold: WRITE is given up first, then HANDLE
+    /// The most of `requested` that a new lease can hold: WRITE is given up first, then HANDLE
     /// (3.3.5.9, "Oplock Acquisition").
-    fn most_of(&self, id: LeaseId, asked: LeaseState) -> LeaseState {
-        let without_write = asked.without(LeaseState::WRITE);
-        [asked, without_write, without_write.without(LeaseState::HANDLE)]
+    fn best_grantable_state(&self, id: LeaseId, requested: LeaseState) -> LeaseState {
+        let without_write = requested.without(LeaseState::WRITE);
+        [requested, without_write, without_write.without(LeaseState::HANDLE)]
             .into_iter()
             .find(|state| self.can_hold(id, *state))
             .unwrap_or(LeaseState::NONE)
@@ -275,32 +279,32 @@ impl FileState {
     }
 
     /// Of `leases`, those to which no open belongs any more.
-    pub(crate) fn unheld(&self, mut leases: BTreeSet<LeaseId>) -> BTreeSet<LeaseId> {
+    pub(crate) fn leases_without_opens(&self, mut leases: BTreeSet<LeaseId>) -> BTreeSet<LeaseId> {
         leases.retain(|id| self.lease_opens(*id).next().is_none());
         leases
     }
 
-    pub(crate) fn put_lease(&mut self, id: LeaseId, lease: Lease) {
+    pub(crate) fn insert_lease(&mut self, id: LeaseId, lease: Lease) {
         self.leases.insert(id, Arc::new(lease));
     }
 
-    pub(crate) fn take_lease(&mut self, id: LeaseId) -> Option<Lease> {
+    pub(crate) fn remove_lease(&mut self, id: LeaseId) -> Option<Lease> {
         self.leases.remove(&id).map(Arc::unwrap_or_clone)
     }
 
     /// True if a lease still allows caching that a change through `open` has to end, and no running break ends it. The
     /// content must not be changed before such a break has begun. A lease with WRITE counts until its break has ended,
     /// because its client may hold newer content.
-    pub fn foreign_read_leases(&self, open: &Open) -> bool {
+    pub fn has_read_leases_to_break(&self, open: &Open) -> bool {
         let own = open.lease_id();
         self.leases().any(|(id, lease)| {
             let caches = match &lease.breaking {
                 Some(breaking) if !lease.state.contains(LeaseState::WRITE) => {
-                    breaking.to().contains(LeaseState::READ)
+                    breaking.target().contains(LeaseState::READ)
                 }
                 _ => lease.state.contains(LeaseState::READ),
             };
-            id.yields_to(lease, own) && caches
+            id.is_broken_by_write(lease, own) && caches
         })
     }
 }
@@ -315,19 +319,19 @@ mod tests {
     fn a_notification_that_follows_another_one_was_not_sent() {
         let id = LeaseId { client_guid: Guid([1; 16]), key: LeaseName::Key(Guid([2; 16])) };
         let mut file = FileState::default();
-        file.put_lease(id, Lease::new(LeaseState::RH, u16::MAX, 2));
+        file.insert_lease(id, Lease::new(LeaseState::RH, u16::MAX, 2));
         // Epochs begin again after the highest one.
-        let told = |file: &FileState| {
+        let sent = |file: &FileState| {
             let lease = file.lease(id).expect("a lease");
-            [u16::MAX, 0, 1].map(|epoch| lease.was_told(epoch))
+            [u16::MAX, 0, 1].map(|epoch| lease.is_notification_sent(epoch))
         };
-        assert_eq!(told(&file), [true; 3], "nothing breaks");
+        assert_eq!(sent(&file), [true; 3], "nothing breaks");
         file.begin_break(id, LeaseState::READ);
-        assert_eq!(told(&file), [true, false, false]);
-        let by = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-        let timer = Some(BreakTimer { by, deadline: LogTime(1) });
+        assert_eq!(sent(&file), [true, false, false]);
+        let sent_by = NodeIncarnation { node: NodeId(1), number: Incarnation(1) };
+        let timer = Some(BreakTimer { sent_by, deadline: LogTime(1) });
         let lease = file.lease_mut(id).expect("a lease");
-        lease.breaking = lease.breaking.map(|breaking| Breaking { timer, ..breaking });
-        assert_eq!(told(&file), [true, true, false]);
+        lease.breaking = lease.breaking.map(|breaking| PendingBreak { timer, ..breaking });
+        assert_eq!(sent(&file), [true, true, false]);
     }
 }

@@ -6,14 +6,19 @@
 use holdfast_proto::types::LeaseState;
 
 use super::FileState;
-use super::lease::{Breaking, Lease, LeaseId, is_valid};
+use super::lease::{Lease, LeaseId, PendingBreak, is_valid_lease_state};
 use crate::effect::BreakNotification;
 use crate::sometimes;
 
 impl Lease {
     /// Begins a break to `new` and returns the notification. A lease that has only READ loses it at once and without an
     /// acknowledgement. Any other lease keeps its state until the acknowledgement.
-    fn lower(&mut self, id: LeaseId, new: LeaseState, exclusive: bool) -> BreakNotification {
+    fn start_break_to(
+        &mut self,
+        id: LeaseId,
+        new: LeaseState,
+        was_exclusive: bool,
+    ) -> BreakNotification {
         self.epoch = self.epoch.wrapping_add(1);
         let ack_required = self.state != LeaseState::READ;
         let notification = BreakNotification {
@@ -25,11 +30,12 @@ impl Lease {
             ack_required,
         };
         if ack_required {
-            let exclusive = exclusive || self.is_exclusive();
-            self.breaking = Some(Breaking { notification, timer: None, further: None, exclusive });
+            let was_exclusive = was_exclusive || self.is_exclusive();
+            self.breaking =
+                Some(PendingBreak { notification, timer: None, next_target: None, was_exclusive });
         } else {
             self.state = new;
-            self.untold = Some(notification);
+            self.unsent_notification = Some(notification);
         }
         notification
     }
@@ -43,22 +49,22 @@ impl FileState {
         id: LeaseId,
         new: LeaseState,
     ) -> Option<BreakNotification> {
-        let new = id.breakable(new);
+        let new = id.break_target(new);
         let lease = self.lease_mut(id)?;
         if let Some(breaking) = &mut lease.breaking {
-            let left = breaking.left();
-            if !new.contains(left) {
+            let final_target = breaking.final_target();
+            if !new.contains(final_target) {
                 sometimes!("more_is_needed_of_a_lease_that_breaks");
-                breaking.further = Some(left & new);
+                breaking.next_target = Some(final_target & new);
             }
             return None;
         }
-        (!lease.state.without(new).is_empty()).then(|| lease.lower(id, new, false))
+        (!lease.state.without(new).is_empty()).then(|| lease.start_break_to(id, new, false))
     }
 
     /// Ends a running break with `state`, which the client has acknowledged. If others need more by now, begins the
     /// next break and returns its notification. The next break is down to READ first, then to nothing, as with Windows.
-    pub(crate) fn acknowledge(
+    pub(crate) fn acknowledge_break(
         &mut self,
         id: LeaseId,
         state: LeaseState,
@@ -66,19 +72,19 @@ impl FileState {
         let lease = self.lease_mut(id)?;
         let breaking = lease.breaking.take()?;
         lease.state = state;
-        let needed = breaking.further.filter(|needed| !needed.contains(state))?;
+        let needed = breaking.next_target.filter(|needed| !needed.contains(state))?;
         let next =
             if state == LeaseState::READ { needed } else { (needed | LeaseState::READ) & state };
-        let notification = lease.lower(id, next, breaking.exclusive);
-        if let Some(again) = &mut lease.breaking {
-            again.further = Some(needed & next).filter(|needed| *needed != next);
+        let notification = lease.start_break_to(id, next, breaking.was_exclusive);
+        if let Some(next_break) = &mut lease.breaking {
+            next_break.next_target = Some(needed & next).filter(|needed| *needed != next);
         }
         Some(notification)
     }
 
     /// Ends a running break without an acknowledgement: none came in time, or the client is away. The lease loses
     /// everything, whatever the break asked for. Returns true if a break was running.
-    pub(crate) fn end_break(&mut self, id: LeaseId) -> bool {
+    pub(crate) fn expire_break(&mut self, id: LeaseId) -> bool {
         let Some(lease) = self.lease_mut(id) else { return false };
         if lease.breaking.take().is_none() {
             return false;
@@ -89,12 +95,12 @@ impl FileState {
     }
 
     /// Ends a lease without a notification. Its client learns of that when it returns.
-    pub(crate) fn lapse(&mut self, id: LeaseId) {
+    pub(crate) fn revoke_lease(&mut self, id: LeaseId) {
         if let Some(lease) = self.lease_mut(id) {
             lease.state = LeaseState::NONE;
             lease.epoch = lease.epoch.wrapping_add(1);
             lease.breaking = None;
-            lease.untold = None;
+            lease.unsent_notification = None;
         }
     }
 
@@ -102,15 +108,15 @@ impl FileState {
     /// client more than is left now, another notification follows.
     pub(crate) fn withdraw_lease(&mut self, id: LeaseId, bits: LeaseState) {
         let Some(lease) = self.lease_mut(id) else { return };
-        let valid = |state| if is_valid(state) { state } else { LeaseState::NONE };
+        let valid = |state| if is_valid_lease_state(state) { state } else { LeaseState::NONE };
         lease.state = valid(lease.state.without(bits));
         let Some(breaking) = lease.breaking.take() else { return };
-        let left = breaking.left();
-        lease.state = valid(lease.state & left);
-        if lease.state != breaking.to() {
+        let final_target = breaking.final_target();
+        lease.state = valid(lease.state & final_target);
+        if lease.state != breaking.target() {
             lease.epoch = lease.epoch.wrapping_add(1);
-            lease.untold = Some(BreakNotification {
-                current: breaking.to(),
+            lease.unsent_notification = Some(BreakNotification {
+                current: breaking.target(),
                 new: lease.state,
                 epoch: lease.epoch,
                 ack_required: false,

@@ -20,15 +20,15 @@ use imbl::{OrdMap, OrdSet};
 
 use super::limits;
 use super::wait::WaitNumber;
-use crate::command::{DutyId, IntentId, NodeLife, OpenRef, Place};
-use crate::outcome::Barrier;
+use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, OpenRef};
+use crate::outcome::GrantBarrier;
 
 pub use byte_locks::{ByteLock, is_addressable};
-pub use contention::{Contender, Contention};
-pub use lease::{BreakTimer, Breaking, Lease, LeaseId};
-pub(crate) use names::DeletedName;
-pub use open::{Binding, Open};
-use opens::Opens;
+pub use contention::{ConflictResolution, Contender};
+pub use lease::{BreakTimer, Lease, LeaseId, PendingBreak};
+pub(crate) use names::DeletePendingName;
+pub use open::{Open, OpenBinding};
+use opens::OpenTable;
 pub use oplock::{level_of_state, state_of_level};
 pub use share_modes::{ShareMode, is_stat_only};
 pub(crate) use sorted_locks::SortedLocks;
@@ -37,24 +37,24 @@ pub(crate) use sorted_locks::SortedLocks;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FileState {
     pub(crate) directory: bool,
-    pub(crate) opens: Opens,
+    pub(crate) opens: OpenTable,
     pub(crate) leases: OrdMap<LeaseId, Arc<Lease>>,
     pub(crate) locks: Vec<ByteLock>,
     pub(crate) waiters: OrdSet<WaitNumber>,
     /// The file is deleted with its last open, whatever its names. Set only before version 4 of the machine.
     pub(crate) delete_pending: bool,
     /// Names that are deleted with the last open by them.
-    pub(crate) deleted: Vec<DeletedName>,
+    pub(crate) delete_pending_names: Vec<DeletePendingName>,
     /// An intent is about to replace its content.
     pub(crate) overwriting: Option<IntentId>,
     /// A rename or deletion of it is being carried out.
     pub(crate) duty: Option<DutyId>,
     /// Names whose last open is closed, and which are deleted as soon as nothing reserves them. At most one before
     /// version 4.
-    pub(crate) doomed: Vec<(ShareId, Place)>,
+    pub(crate) queued_deletions: Vec<(ShareId, FileLocation)>,
     /// The directory lease of the client that causes the pending change of a name. Only this lease does not break by
     /// it.
-    pub(crate) known_to: Option<LeaseId>,
+    pub(crate) exempt_lease: Option<LeaseId>,
 }
 
 impl FileState {
@@ -64,7 +64,7 @@ impl FileState {
     }
 
     /// True if the file is being renamed, or is open with the access that a rename needs.
-    pub fn may_move(&self) -> bool {
+    pub fn may_be_renamed(&self) -> bool {
         self.duty.is_some() || self.opens.any_may_delete()
     }
 
@@ -74,7 +74,7 @@ impl FileState {
     }
 
     /// True while a CREATE is about to replace its content.
-    pub fn is_overwritten(&self) -> bool {
+    pub fn is_being_overwritten(&self) -> bool {
         self.overwriting.is_some()
     }
 
@@ -84,7 +84,7 @@ impl FileState {
     }
 
     /// True if no more requests may wait for the file.
-    pub fn is_crowded(&self) -> bool {
+    pub fn has_max_waiters(&self) -> bool {
         self.waiters.len() >= limits::FILE_WAITS
     }
 
@@ -103,22 +103,22 @@ impl FileState {
     }
 
     /// The lives that serve an open of the file, in order.
-    pub fn nodes(&self) -> Vec<NodeLife> {
-        self.opens.lives()
+    pub fn serving_incarnations(&self) -> Vec<NodeIncarnation> {
+        self.opens.incarnations()
     }
 
     /// The lives that must drain before a grant to `open` is answered. None if no other open is served.
-    pub(crate) fn barrier(&self, file: FileKey, open: OpenRef, index: u64) -> Barrier {
-        let others = self.opens.is_other_served(open.open);
-        let nodes = if others { self.nodes() } else { Vec::new() };
-        Barrier { file, index, nodes }
+    pub(crate) fn barrier(&self, file: FileKey, open: OpenRef, index: u64) -> GrantBarrier {
+        let has_other_opens = self.opens.has_other_bound_open(open.open);
+        let nodes = if has_other_opens { self.serving_incarnations() } else { Vec::new() };
+        GrantBarrier { file, index, nodes }
     }
 
     /// The barrier for what an open holds: a lease with READ, or byte-range locks. Empty if its barriers were passed
     /// before, and for the lease of a directory.
-    pub(crate) fn grant_barrier(&self, file: FileKey, id: OpenId, index: u64) -> Barrier {
-        let nobody = Barrier { file, index, nodes: Vec::new() };
-        let Some(open) = self.open(id).filter(|open| !open.effective) else { return nobody };
+    pub(crate) fn grant_barrier(&self, file: FileKey, id: OpenId, index: u64) -> GrantBarrier {
+        let empty = GrantBarrier { file, index, nodes: Vec::new() };
+        let Some(open) = self.open(id).filter(|open| !open.barrier_passed) else { return empty };
         let reads = !self.directory
             && open
                 .lease_id()
@@ -127,7 +127,7 @@ impl FileState {
         if reads || self.locks.iter().any(|lock| lock.open == id) {
             self.barrier(file, open.open_ref(), index)
         } else {
-            nobody
+            empty
         }
     }
 
@@ -137,6 +137,6 @@ impl FileState {
             && self.waiters.is_empty()
             && self.overwriting.is_none()
             && self.duty.is_none()
-            && self.doomed.is_empty()
+            && self.queued_deletions.is_empty()
     }
 }

@@ -5,65 +5,65 @@
 //! for that.
 
 use super::{FileState, Open};
-use crate::command::Place;
+use crate::command::FileLocation;
 use crate::state::wait::NameKey;
 
 /// A name that is deleted with the last open by it (Link.IsDeleted).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct DeletedName {
+pub(crate) struct DeletePendingName {
     pub name: NameKey,
     /// A rename gave the file's name to another file. The file stays only for its opens, and its deletion cannot be
     /// cancelled.
-    pub for_good: bool,
+    pub irrevocable: bool,
 }
 
 impl Open {
     /// True if the file was opened by that name.
-    pub(crate) fn is_by(&self, name: &NameKey) -> bool {
-        self.place.parent == name.parent && self.place.folded() == name.name
+    pub(crate) fn was_opened_by(&self, name: &NameKey) -> bool {
+        self.location.parent == name.parent && self.location.folded_name() == name.name
     }
 }
 
 impl FileState {
     /// True if one of the file's names is deleted with the last open by it. Directories and streams have only one name.
     pub fn delete_pending(&self) -> bool {
-        self.delete_pending || !self.deleted.is_empty()
+        self.delete_pending || !self.delete_pending_names.is_empty()
     }
 
     /// Number of the file's names that are about to be deleted.
-    pub fn deleted_names(&self) -> u32 {
-        let by_name = u32::try_from(self.deleted.len()).unwrap_or(u32::MAX);
+    pub fn delete_pending_name_count(&self) -> u32 {
+        let by_name = u32::try_from(self.delete_pending_names.len()).unwrap_or(u32::MAX);
         by_name.saturating_add(u32::from(self.delete_pending))
     }
 
-    /// True if the name at `place` is deleted with the last open by it.
-    pub fn is_deleted_at(&self, place: &Place) -> bool {
-        self.delete_pending || self.deleted_at(place).is_some()
+    /// True if the name at `location` is deleted with the last open by it.
+    pub fn is_delete_pending_at(&self, location: &FileLocation) -> bool {
+        self.delete_pending || self.delete_pending_name_at(location).is_some()
     }
 
-    /// True if the file has lost its name to another file by a rename, and stays at `place` only for its opens.
-    pub(crate) fn is_nameless_at(&self, place: &Place) -> bool {
-        self.deleted_at(place).is_some_and(|deleted| deleted.for_good)
+    /// True if the file has lost its name to another file by a rename, and stays at `location` only for its opens.
+    pub(crate) fn is_replaced_at(&self, location: &FileLocation) -> bool {
+        self.delete_pending_name_at(location).is_some_and(|deleted| deleted.irrevocable)
     }
 
-    fn deleted_at(&self, place: &Place) -> Option<&DeletedName> {
-        if self.deleted.is_empty() {
+    fn delete_pending_name_at(&self, location: &FileLocation) -> Option<&DeletePendingName> {
+        if self.delete_pending_names.is_empty() {
             return None;
         }
-        let name = NameKey::of(place);
-        self.deleted.iter().find(|deleted| deleted.name == name)
+        let name = NameKey::of(location);
+        self.delete_pending_names.iter().find(|deleted| deleted.name == name)
     }
 
     /// True if the file is open by that name.
     pub(crate) fn is_open_by(&self, name: &NameKey) -> bool {
-        self.opens().any(|open| open.is_by(name))
+        self.opens().any(|open| open.was_opened_by(name))
     }
 
     /// Marks a name to be deleted with the last open by it, or removes that mark.
-    pub(crate) fn set_deleted(&mut self, name: NameKey, deleted: bool) {
-        self.deleted.retain(|other| other.name != name);
-        if deleted {
-            self.deleted.push(DeletedName { name, for_good: false });
+    pub(crate) fn set_name_delete_pending(&mut self, name: NameKey, pending: bool) {
+        self.delete_pending_names.retain(|other| other.name != name);
+        if pending {
+            self.delete_pending_names.push(DeletePendingName { name, irrevocable: false });
         }
     }
 }

@@ -11,15 +11,17 @@ use imbl::OrdMap;
 
 use super::lease::LeaseId;
 use super::share_modes::ShareMode;
-use crate::command::{AppInstance, Durability, LeaseName, NodeLife, OpenRef, Place};
+use crate::command::{
+    AppInstance, FileLocation, LeaseName, NodeIncarnation, OpenDurability, OpenRef,
+};
 use crate::log_time::LogTime;
-use crate::state::path_quota::surplus;
+use crate::state::path_quota::excess_path_bytes;
 
 /// What an open belongs to now.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Binding {
+pub enum OpenBinding {
     /// A session serves the open.
-    Bound { life: NodeLife, session: SessionId },
+    Bound { incarnation: NodeIncarnation, session: SessionId },
     /// The open waits for its client until the deadline.
     Disconnected { deadline: LogTime },
 }
@@ -29,11 +31,11 @@ pub enum Binding {
 pub struct Open {
     pub id: OpenId,
     pub generation: u64,
-    pub binding: Binding,
+    pub binding: OpenBinding,
     pub client_guid: ClientGuid,
     pub owner: Sid,
     pub share: ShareId,
-    pub place: Place,
+    pub location: FileLocation,
     pub desired_access_raw: AccessMask,
     pub access: AccessMask,
     pub share_access: ShareAccess,
@@ -42,7 +44,7 @@ pub struct Open {
     pub create_options: CreateOptions,
     pub file_attributes: FileAttributes,
     /// The granted durability and its timeout.
-    pub durability: Durability,
+    pub durability: OpenDurability,
     pub create_guid: Option<CreateGuid>,
     /// Open.IsReplayEligible is FALSE. The client has used the open, so that its CREATE cannot be under way any more,
     /// or the open never was eligible.
@@ -60,7 +62,7 @@ pub struct Open {
     /// Position of a directory's listing: search pattern and last returned name.
     pub search: Option<(String, String)>,
     /// The barriers of the open's grants are known to be passed.
-    pub effective: bool,
+    pub barrier_passed: bool,
     /// The path before the last rename. The client may still use it, because the response to the rename may be lost.
     pub former_path: Option<String>,
     /// The application instance that opened the file, if its CREATE named one.
@@ -79,10 +81,10 @@ impl Open {
     }
 
     /// The life and session that serve the open; none while it waits for its client.
-    pub fn bound_to(&self) -> Option<(NodeLife, SessionId)> {
+    pub fn bound_to(&self) -> Option<(NodeIncarnation, SessionId)> {
         match self.binding {
-            Binding::Bound { life, session } => Some((life, session)),
-            Binding::Disconnected { .. } => None,
+            OpenBinding::Bound { incarnation, session } => Some((incarnation, session)),
+            OpenBinding::Disconnected { .. } => None,
         }
     }
 
@@ -93,23 +95,23 @@ impl Open {
 
     /// Open.IsPersistent.
     pub fn is_persistent(&self) -> bool {
-        matches!(self.durability, Durability::Persistent { .. })
+        matches!(self.durability, OpenDurability::Persistent { .. })
     }
 
     /// How long the open waits for its client, in milliseconds; none if it does not wait.
     pub fn timeout_millis(&self) -> Option<u64> {
         match self.durability {
-            Durability::None => None,
-            Durability::Durable { timeout_millis }
-            | Durability::Persistent { timeout_millis }
-            | Durability::Resilient { timeout_millis } => Some(timeout_millis),
+            OpenDurability::None => None,
+            OpenDurability::Durable { timeout_millis }
+            | OpenDurability::Persistent { timeout_millis }
+            | OpenDurability::Resilient { timeout_millis } => Some(timeout_millis),
         }
     }
 
     /// True if the open is resilient (Open.IsResilient) and not persistent. While its client is away, others may take
     /// what it caches, and the open stays.
     pub fn is_resilient(&self) -> bool {
-        matches!(self.durability, Durability::Resilient { .. })
+        matches!(self.durability, OpenDurability::Resilient { .. })
     }
 
     /// The open's lease, or its oplock.
@@ -135,13 +137,15 @@ impl Open {
     }
 
     /// Memory for its paths beyond the usual, in bytes.
-    pub(crate) fn surplus(&self) -> u64 {
-        surplus(self.place.bytes() + self.former_path.as_ref().map_or(0, String::len))
+    pub(crate) fn excess_path_bytes(&self) -> u64 {
+        excess_path_bytes(
+            self.location.approximate_size() + self.former_path.as_ref().map_or(0, String::len),
+        )
     }
 
     /// True if a client that never got the response to its CREATE can still find the open. Either the client can send
     /// the CREATE again ([MS-SMB2] 3.3.5.9.10), or it had the open before.
-    pub fn is_findable(&self) -> bool {
+    pub fn is_recoverable_without_response(&self) -> bool {
         let is_replayable = self.create_guid.is_some() && (!self.used || self.is_persistent());
         is_replayable || self.generation > 1
     }

@@ -9,36 +9,36 @@ use imbl::{OrdMap, OrdSet};
 
 use super::lease::LeaseId;
 use super::open::Open;
-use super::share_modes::{Part, ShareMode};
-use crate::command::NodeLife;
+use super::share_modes::{ShareMode, ShareModeClass};
+use crate::command::NodeIncarnation;
 
 /// Up to this number, lookups go through all opens. Most files have one open, and the smallest table of another order
 /// would need a third of that open's memory.
-const FEW: usize = 16;
+const LINEAR_SCAN_MAX: usize = 16;
 
 /// The opens of a file.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Opens {
+pub(crate) struct OpenTable {
     by_id: OrdMap<OpenId, Arc<Open>>,
     /// None while there are few opens.
-    orders: Option<Arc<Orders>>,
+    indexes: Option<Arc<OpenIndexes>>,
 }
 
 /// Other orders of the opens of a file that has many, so that lookups need not go through all of them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-struct Orders {
+struct OpenIndexes {
     by_lease: OrdSet<(LeaseId, OpenId)>,
-    by_part: OrdSet<(Part, OpenId)>,
+    by_share_class: OrdSet<(ShareModeClass, OpenId)>,
     /// Opens that are served.
-    by_life: OrdSet<(NodeLife, OpenId)>,
+    by_incarnation: OrdSet<(NodeIncarnation, OpenId)>,
     /// Persistent opens whose clients are away.
-    absent: OrdSet<OpenId>,
+    disconnected_persistent: OrdSet<OpenId>,
 }
 
-impl Orders {
+impl OpenIndexes {
     fn link(&mut self, open: &Open) {
         self.by_lease.extend(open.lease_id().map(|lease| (lease, open.id)));
-        self.by_part.extend(open.share_mode().part().map(|part| (part, open.id)));
+        self.by_share_class.extend(open.share_mode().class().map(|class| (class, open.id)));
         self.link_binding(open);
     }
 
@@ -46,60 +46,66 @@ impl Orders {
         if let Some(lease) = open.lease_id() {
             self.by_lease.remove(&(lease, open.id));
         }
-        if let Some(part) = open.share_mode().part() {
-            self.by_part.remove(&(part, open.id));
+        if let Some(class) = open.share_mode().class() {
+            self.by_share_class.remove(&(class, open.id));
         }
         self.unlink_binding(open);
     }
 
     fn link_binding(&mut self, open: &Open) {
         match open.bound_to() {
-            Some((life, _)) => {
-                self.by_life.insert((life, open.id));
+            Some((incarnation, _)) => {
+                self.by_incarnation.insert((incarnation, open.id));
             }
-            None => self.absent.extend(open.is_persistent().then_some(open.id)),
+            None => self.disconnected_persistent.extend(open.is_persistent().then_some(open.id)),
         }
     }
 
     fn unlink_binding(&mut self, open: &Open) {
         match open.bound_to() {
-            Some((life, _)) => {
-                self.by_life.remove(&(life, open.id));
+            Some((incarnation, _)) => {
+                self.by_incarnation.remove(&(incarnation, open.id));
             }
             None => {
-                self.absent.remove(&open.id);
+                self.disconnected_persistent.remove(&open.id);
             }
         }
     }
 
-    /// The open with the lowest id that excludes `part`.
-    fn first_conflict(&self, part: Part) -> Option<OpenId> {
-        let mut next = self.by_part.get_min();
+    /// The open with the lowest id that excludes `class`.
+    fn first_conflict(&self, class: ShareModeClass) -> Option<OpenId> {
+        let mut next = self.by_share_class.get_min();
         let mut first = None;
         while let Some(&(other, id)) = next {
-            if other.excludes(part) {
+            if other.conflicts_with(class) {
                 first = Some(first.map_or(id, |first: OpenId| first.min(id)));
             }
-            next = self.by_part.range((other, LAST)..).find(|(after, _)| *after != other);
+            next = self
+                .by_share_class
+                .range((other, OPEN_ID_MAX)..)
+                .find(|(after, _)| *after != other);
         }
         first
     }
 
-    fn lives(&self) -> Vec<NodeLife> {
-        let mut next = self.by_life.get_min();
-        let mut lives = Vec::new();
-        while let Some(&(life, _)) = next {
-            lives.push(life);
-            next = self.by_life.range((life, LAST)..).find(|(after, _)| *after != life);
+    fn incarnations(&self) -> Vec<NodeIncarnation> {
+        let mut next = self.by_incarnation.get_min();
+        let mut incarnations = Vec::new();
+        while let Some(&(incarnation, _)) = next {
+            incarnations.push(incarnation);
+            next = self
+                .by_incarnation
+                .range((incarnation, OPEN_ID_MAX)..)
+                .find(|(after, _)| *after != incarnation);
         }
-        lives
+        incarnations
     }
 }
 
 /// Above the id of every open.
-const LAST: OpenId = OpenId(u64::MAX);
+const OPEN_ID_MAX: OpenId = OpenId(u64::MAX);
 
-impl Opens {
+impl OpenTable {
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -117,93 +123,96 @@ impl Opens {
         self.by_id.get(&id).map(|open| open.as_ref())
     }
 
-    /// An open, to change what no other order depends on. Otherwise use [`Self::change`].
+    /// An open, to change what no other order depends on. Otherwise use [`Self::update`].
     pub fn get_mut(&mut self, id: OpenId) -> Option<&mut Open> {
         self.by_id.get_mut(&id).map(Arc::make_mut)
     }
 
     /// The opens of a lease, by id. Takes no longer if thousands of opens belong to other leases.
     pub fn of_lease(&self, id: LeaseId) -> impl Iterator<Item = &Open> {
-        let sorted = self.orders.iter().flat_map(move |orders| {
-            orders
+        let indexed = self.indexes.iter().flat_map(move |indexes| {
+            indexes
                 .by_lease
-                .range((id, OpenId(0))..=(id, LAST))
+                .range((id, OpenId(0))..=(id, OPEN_ID_MAX))
                 .filter_map(|(_, open)| self.get(*open))
         });
-        sorted.chain(self.looked_through().filter(move |open| open.lease_id() == Some(id)))
+        indexed.chain(self.unindexed().filter(move |open| open.lease_id() == Some(id)))
     }
 
     /// The opens whose share modes exclude `mode`, by id. Takes no time if there are none.
-    pub fn in_conflict(&self, mode: ShareMode) -> impl Iterator<Item = &Open> {
-        let first = match &self.orders {
-            Some(orders) => mode.part().and_then(|part| orders.first_conflict(part)),
+    pub fn conflicting_with(&self, mode: ShareMode) -> impl Iterator<Item = &Open> {
+        let first = match &self.indexes {
+            Some(indexes) => mode.class().and_then(|class| indexes.first_conflict(class)),
             None => Some(OpenId(0)),
         };
         let opens = first.into_iter().flat_map(|first| self.by_id.range(first..));
         let opens = opens.map(|(_, open)| open.as_ref());
-        opens.filter(move |open| open.share_mode().conflicts(mode))
+        opens.filter(move |open| open.share_mode().conflicts_with(mode))
     }
 
     /// True if an open has DELETE access. Takes no longer with many opens.
     pub fn any_may_delete(&self) -> bool {
-        let sorted = self.orders.as_ref().and_then(|orders| orders.first_conflict(Part::NO_DELETE));
-        sorted.is_some()
-            || self.looked_through().any(|open| open.access.contains(AccessMask::DELETE))
+        let indexed = self
+            .indexes
+            .as_ref()
+            .and_then(|indexes| indexes.first_conflict(ShareModeClass::NO_DELETE));
+        indexed.is_some() || self.unindexed().any(|open| open.access.contains(AccessMask::DELETE))
     }
 
     /// Persistent opens whose clients are away, by id.
-    pub fn absent(&self) -> impl Iterator<Item = &Open> {
-        let sorted = self.orders.iter().flat_map(|orders| &orders.absent);
-        let is_absent = |open: &&Open| open.is_disconnected() && open.is_persistent();
-        sorted.filter_map(|id| self.get(*id)).chain(self.looked_through().filter(is_absent))
+    pub fn disconnected_persistent(&self) -> impl Iterator<Item = &Open> {
+        let indexed = self.indexes.iter().flat_map(|indexes| &indexes.disconnected_persistent);
+        let is_match = |open: &&Open| open.is_disconnected() && open.is_persistent();
+        indexed.filter_map(|id| self.get(*id)).chain(self.unindexed().filter(is_match))
     }
 
     /// The lives that serve an open, in order.
-    pub fn lives(&self) -> Vec<NodeLife> {
-        match &self.orders {
-            Some(orders) => orders.lives(),
+    pub fn incarnations(&self) -> Vec<NodeIncarnation> {
+        match &self.indexes {
+            Some(indexes) => indexes.incarnations(),
             None => {
-                let lives: OrdSet<NodeLife> =
+                let incarnations: OrdSet<NodeIncarnation> =
                     self.iter().filter_map(|open| Some(open.bound_to()?.0)).collect();
-                lives.into_iter().collect()
+                incarnations.into_iter().collect()
             }
         }
     }
 
     /// True if an open other than `id` is served.
-    pub fn is_other_served(&self, id: OpenId) -> bool {
-        let sorted = self.orders.iter().flat_map(|orders| &orders.by_life).map(|(_, open)| *open);
-        let served = self.looked_through().filter(|open| !open.is_disconnected());
-        sorted.chain(served.map(|open| open.id)).any(|other| other != id)
+    pub fn has_other_bound_open(&self, id: OpenId) -> bool {
+        let indexed =
+            self.indexes.iter().flat_map(|indexes| &indexes.by_incarnation).map(|(_, open)| *open);
+        let served = self.unindexed().filter(|open| !open.is_disconnected());
+        indexed.chain(served.map(|open| open.id)).any(|other| other != id)
     }
 
     /// All opens if there are few. None if there are many, because lookups then use the other orders.
-    fn looked_through(&self) -> impl Iterator<Item = &Open> {
-        self.iter().take(if self.orders.is_none() { FEW } else { 0 })
+    fn unindexed(&self) -> impl Iterator<Item = &Open> {
+        self.iter().take(if self.indexes.is_none() { LINEAR_SCAN_MAX } else { 0 })
     }
 
     pub fn insert(&mut self, open: Open) {
-        if let Some(orders) = &mut self.orders {
-            Arc::make_mut(orders).link(&open);
+        if let Some(indexes) = &mut self.indexes {
+            Arc::make_mut(indexes).link(&open);
         }
         self.by_id.insert(open.id, Arc::new(open));
-        if self.orders.is_none() {
-            self.orders = self.sorted();
+        if self.indexes.is_none() {
+            self.indexes = self.build_indexes();
         }
     }
 
     pub fn remove(&mut self, id: OpenId) -> Option<Open> {
         let open = self.by_id.remove(&id)?;
-        if self.by_id.len() <= FEW {
-            self.orders = None;
-        } else if let Some(orders) = &mut self.orders {
-            Arc::make_mut(orders).unlink(&open);
+        if self.by_id.len() <= LINEAR_SCAN_MAX {
+            self.indexes = None;
+        } else if let Some(indexes) = &mut self.indexes {
+            Arc::make_mut(indexes).unlink(&open);
         }
         Some(Arc::unwrap_or_clone(open))
     }
 
     /// Changes an open in place. Returns the open before and after the change.
-    pub fn change(
+    pub fn update(
         &mut self,
         id: OpenId,
         change: impl FnOnce(&mut Open),
@@ -211,42 +220,42 @@ impl Opens {
         let open = self.by_id.get_mut(&id)?;
         let before = Arc::clone(open);
         change(Arc::make_mut(open));
-        let sorted_by = |open: &Open| {
-            (open.lease_id(), open.share_mode().part(), open.bound_to(), open.is_persistent())
+        let index_keys = |open: &Open| {
+            (open.lease_id(), open.share_mode().class(), open.bound_to(), open.is_persistent())
         };
-        if let Some(orders) = &mut self.orders
-            && sorted_by(&before) != sorted_by(open)
+        if let Some(indexes) = &mut self.indexes
+            && index_keys(&before) != index_keys(open)
         {
-            let orders = Arc::make_mut(orders);
-            orders.unlink(&before);
-            orders.link(open);
+            let indexes = Arc::make_mut(indexes);
+            indexes.unlink(&before);
+            indexes.link(open);
         }
         Some((before, open))
     }
 
     /// Changes the binding of an open, and nothing else.
-    pub fn bind(&mut self, id: OpenId, bind: impl FnOnce(&mut Open)) {
+    pub fn update_binding(&mut self, id: OpenId, bind: impl FnOnce(&mut Open)) {
         let Some(open) = self.by_id.get_mut(&id).map(Arc::make_mut) else { return };
-        let mut orders = self.orders.as_mut().map(Arc::make_mut);
-        if let Some(orders) = &mut orders {
-            orders.unlink_binding(open);
+        let mut indexes = self.indexes.as_mut().map(Arc::make_mut);
+        if let Some(indexes) = &mut indexes {
+            indexes.unlink_binding(open);
         }
         bind(open);
-        if let Some(orders) = &mut orders {
-            orders.link_binding(open);
+        if let Some(indexes) = &mut indexes {
+            indexes.link_binding(open);
         }
     }
 
     /// True if the stored orders equal those that follow from the opens.
-    pub fn is_sorted(&self) -> bool {
-        self.orders == self.sorted()
+    pub fn indexes_are_consistent(&self) -> bool {
+        self.indexes == self.build_indexes()
     }
 
-    fn sorted(&self) -> Option<Arc<Orders>> {
-        (self.by_id.len() > FEW).then(|| {
-            let mut orders = Orders::default();
-            self.iter().for_each(|open| orders.link(open));
-            Arc::new(orders)
+    fn build_indexes(&self) -> Option<Arc<OpenIndexes>> {
+        (self.by_id.len() > LINEAR_SCAN_MAX).then(|| {
+            let mut indexes = OpenIndexes::default();
+            self.iter().for_each(|open| indexes.link(open));
+            Arc::new(indexes)
         })
     }
 }
@@ -256,20 +265,20 @@ mod tests {
     use holdfast_proto::types::*;
 
     use super::*;
-    use crate::command::{Durability, Place};
+    use crate::command::{FileLocation, OpenDurability};
     use crate::log_time::LogTime;
-    use crate::state::Binding;
+    use crate::state::OpenBinding;
 
     /// An open whose lease has that key.
     fn open(id: u64, key: u8) -> Open {
         Open {
             id: OpenId(id),
             generation: 1,
-            binding: Binding::Disconnected { deadline: LogTime(0) },
+            binding: OpenBinding::Disconnected { deadline: LogTime(0) },
             client_guid: Guid::ZERO,
             owner: Sid::new(5, &[18]),
             share: ShareId(1),
-            place: Place::default(),
+            location: FileLocation::default(),
             desired_access_raw: AccessMask::READ_DATA,
             access: AccessMask::READ_DATA,
             share_access: ShareAccess::READ,
@@ -277,7 +286,7 @@ mod tests {
             create_options_raw: CreateOptions::NONE,
             create_options: CreateOptions::NONE,
             file_attributes: FileAttributes::NORMAL,
-            durability: Durability::None,
+            durability: OpenDurability::None,
             create_guid: None,
             used: false,
             lease_key: Some(Guid([key; 16])),
@@ -286,7 +295,7 @@ mod tests {
             action: CreateAction::Opened,
             lock_sequences: OrdMap::new(),
             search: None,
-            effective: false,
+            barrier_passed: false,
             former_path: None,
             app_instance: None,
             position: 0,
@@ -296,12 +305,13 @@ mod tests {
     }
 
     /// A persistent open that is served or disconnected, depending on `id`.
-    fn varied(id: u64) -> Open {
-        let life = |node| NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-        let bound = Binding::Bound { life: life(id % 2), session: SessionId::new(1, 1) };
+    fn varied_open(id: u64) -> Open {
+        let incarnation = |node| NodeIncarnation { node: NodeId(node), number: Incarnation(1) };
+        let bound =
+            OpenBinding::Bound { incarnation: incarnation(id % 2), session: SessionId::new(1, 1) };
         let open = open(id, (id % 3) as u8);
         let binding = if id.is_multiple_of(5) { open.binding } else { bound };
-        let durability = Durability::Persistent { timeout_millis: 1 };
+        let durability = OpenDurability::Persistent { timeout_millis: 1 };
         // Some opens access only attributes. Some of the others do not share WRITE.
         let access =
             [AccessMask::READ_DATA, AccessMask::READ_ATTRIBUTES][usize::from(id.is_multiple_of(4))];
@@ -310,12 +320,12 @@ mod tests {
     }
 
     /// Compares each lookup with a search through all opens.
-    fn check(opens: &Opens) {
+    fn check(opens: &OpenTable) {
         let ids = |found: &mut dyn Iterator<Item = &Open>| -> Vec<u64> {
             found.map(|open| open.id.0).collect()
         };
-        assert!(opens.is_sorted());
-        assert_eq!(opens.orders.is_none(), opens.len() <= FEW);
+        assert!(opens.indexes_are_consistent());
+        assert_eq!(opens.indexes.is_none(), opens.len() <= LINEAR_SCAN_MAX);
         for lease in 0..3 {
             let id = open(0, lease).lease_id();
             let all = &mut opens.iter().filter(|open| open.lease_id() == id);
@@ -323,43 +333,45 @@ mod tests {
         }
         for access in [AccessMask::READ_DATA, AccessMask::WRITE_DATA, AccessMask::READ_ATTRIBUTES] {
             let mode = ShareMode { access, share: ShareAccess(7) };
-            let all = &mut opens.iter().filter(|open| open.share_mode().conflicts(mode));
-            assert_eq!(ids(&mut opens.in_conflict(mode)), ids(all));
+            let all = &mut opens.iter().filter(|open| open.share_mode().conflicts_with(mode));
+            assert_eq!(ids(&mut opens.conflicting_with(mode)), ids(all));
         }
         let all = &mut opens.iter().filter(|open| open.is_disconnected() && open.is_persistent());
-        assert_eq!(ids(&mut opens.absent()), ids(all));
+        assert_eq!(ids(&mut opens.disconnected_persistent()), ids(all));
         let served = || opens.iter().filter_map(|open| Some((open.bound_to()?.0, open.id)));
-        let lives: std::collections::BTreeSet<NodeLife> = served().map(|(life, _)| life).collect();
-        assert_eq!(opens.lives(), Vec::from_iter(lives));
+        let incarnations: std::collections::BTreeSet<NodeIncarnation> =
+            served().map(|(incarnation, _)| incarnation).collect();
+        assert_eq!(opens.incarnations(), Vec::from_iter(incarnations));
         for id in opens.iter().map(|open| open.id) {
-            assert_eq!(opens.is_other_served(id), served().any(|(_, other)| other != id));
+            assert_eq!(opens.has_other_bound_open(id), served().any(|(_, other)| other != id));
         }
     }
 
     #[test]
     fn opens_are_found_in_small_and_large_tables() {
-        const MOST: u64 = 2 * FEW as u64;
-        let mut opens = Opens::default();
+        const MOST: u64 = 2 * LINEAR_SCAN_MAX as u64;
+        let mut opens = OpenTable::default();
         for id in 0..MOST {
             check(&opens);
-            opens.insert(varied(id));
+            opens.insert(varied_open(id));
         }
-        // `is_sorted` notices a change that bypasses the orders. `change` and `bind` update the orders.
+        // `indexes_are_consistent` notices a change that bypasses the orders. `update` and `update_binding` update the orders.
         let changes: [fn(&mut Open); 4] = [
             |open| open.lease_key = None,
             |open| open.share_access = ShareAccess::NONE,
-            |open| open.binding = Binding::Disconnected { deadline: LogTime(0) },
-            |open| *open = varied(6),
+            |open| open.binding = OpenBinding::Disconnected { deadline: LogTime(0) },
+            |open| *open = varied_open(6),
         ];
         for change in changes {
             let mut unsorted = opens.clone();
             change(unsorted.get_mut(OpenId(6)).unwrap());
-            assert!(!unsorted.is_sorted());
-            opens.change(OpenId(6), change);
+            assert!(!unsorted.indexes_are_consistent());
+            opens.update(OpenId(6), change);
             check(&opens);
         }
-        for binding in [Binding::Disconnected { deadline: LogTime(0) }, varied(6).binding] {
-            opens.bind(OpenId(6), |open| open.binding = binding);
+        for binding in [OpenBinding::Disconnected { deadline: LogTime(0) }, varied_open(6).binding]
+        {
+            opens.update_binding(OpenId(6), |open| open.binding = binding);
             check(&opens);
         }
         for id in 0..MOST {

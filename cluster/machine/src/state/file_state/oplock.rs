@@ -27,13 +27,13 @@ pub fn level_of_state(state: LeaseState) -> OplockLevel {
 
 impl LeaseId {
     /// The state that a break to `to` leaves: an oplock breaks to level II or to nothing.
-    pub(crate) fn breakable(self, to: LeaseState) -> LeaseState {
+    pub(crate) fn break_target(self, to: LeaseState) -> LeaseState {
         if self.key.is_oplock() { to & LeaseState::READ } else { to }
     }
 
     /// True if the lease breaks when the holder of `own` changes the content. Its own lease does not, unless that is a
     /// level II oplock ([MS-FSA] 2.1.4.12).
-    pub(crate) fn yields_to(self, lease: &Lease, own: Option<LeaseId>) -> bool {
+    pub(crate) fn is_broken_by_write(self, lease: &Lease, own: Option<LeaseId>) -> bool {
         Some(self) != own || self.key.is_oplock() && !lease.is_exclusive()
     }
 }

@@ -13,23 +13,23 @@ pub fn is_stat_only(access: AccessMask) -> bool {
 }
 
 /// Access that breaks no oplock. Reading the security descriptor does, in contrast to leases ([MS-FSA] 2.1.4.12).
-pub fn spares_oplocks(access: AccessMask) -> bool {
+pub fn breaks_no_oplock(access: AccessMask) -> bool {
     is_stat_only(access) && !access.contains(AccessMask::READ_CONTROL)
 }
 
 /// What other opens must share to allow this access.
-fn needs(access: AccessMask) -> ShareAccess {
-    let mut needs = ShareAccess::NONE;
+fn required_sharing(access: AccessMask) -> ShareAccess {
+    let mut required_sharing = ShareAccess::NONE;
     if access.intersects(AccessMask::READ_DATA | AccessMask::EXECUTE) {
-        needs |= ShareAccess::READ;
+        required_sharing |= ShareAccess::READ;
     }
     if access.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA) {
-        needs |= ShareAccess::WRITE;
+        required_sharing |= ShareAccess::WRITE;
     }
     if access.contains(AccessMask::DELETE) {
-        needs |= ShareAccess::DELETE;
+        required_sharing |= ShareAccess::DELETE;
     }
-    needs
+    required_sharing
 }
 
 /// The access of an open, and what it shares with others.
@@ -48,37 +48,41 @@ impl ShareMode {
     }
 
     /// True if the two cannot be open together. An open that neither reads, writes nor deletes conflicts with no other.
-    pub fn conflicts(self, other: ShareMode) -> bool {
-        self.part().zip(other.part()).is_some_and(|(mine, theirs)| mine.excludes(theirs))
+    pub fn conflicts_with(self, other: ShareMode) -> bool {
+        self.class().zip(other.class()).is_some_and(|(mine, theirs)| mine.conflicts_with(theirs))
     }
 
     /// What matters for conflicts; none if there can be no conflict.
-    pub(super) fn part(self) -> Option<Part> {
-        let needs = needs(self.access);
-        (!needs.is_empty()).then_some(Part { needs, lets: self.share & ALL })
+    pub(super) fn class(self) -> Option<ShareModeClass> {
+        let needs = required_sharing(self.access);
+        (!needs.is_empty()).then_some(ShareModeClass {
+            required_sharing: needs,
+            granted_sharing: self.share & SHARE_ALL,
+        })
     }
 }
 
 /// All access that can be shared.
-const ALL: ShareAccess =
+const SHARE_ALL: ShareAccess =
     ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0 | ShareAccess::DELETE.0);
 
 /// What matters of a share mode for conflicts. There are few different values, however many opens there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct Part {
-    needs: ShareAccess,
-    lets: ShareAccess,
+pub(super) struct ShareModeClass {
+    required_sharing: ShareAccess,
+    granted_sharing: ShareAccess,
 }
 
-impl Part {
+impl ShareModeClass {
     /// Excludes exactly the opens with DELETE access.
-    pub const NO_DELETE: Part = Part {
-        needs: ShareAccess::NONE,
-        lets: ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0),
+    pub const NO_DELETE: ShareModeClass = ShareModeClass {
+        required_sharing: ShareAccess::NONE,
+        granted_sharing: ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0),
     };
 
-    pub fn excludes(self, other: Part) -> bool {
-        !other.lets.contains(self.needs) || !self.lets.contains(other.needs)
+    pub fn conflicts_with(self, other: ShareModeClass) -> bool {
+        !other.granted_sharing.contains(self.required_sharing)
+            || !self.granted_sharing.contains(other.required_sharing)
     }
 }
 
@@ -91,17 +95,17 @@ mod tests {
     #[test]
     fn a_writer_conflicts_with_opens_that_do_not_share_write() {
         let writer = ShareMode { access: AccessMask::WRITE_DATA, share: ShareAccess(7) };
-        assert!(READER.conflicts(writer));
-        assert!(writer.conflicts(READER));
+        assert!(READER.conflicts_with(writer));
+        assert!(writer.conflicts_with(READER));
         let lenient = ShareMode { share: ShareAccess(7), ..READER };
-        assert!(!lenient.conflicts(writer));
+        assert!(!lenient.conflicts_with(writer));
     }
 
     #[test]
     fn opens_that_only_read_attributes_never_conflict() {
         let stat = ShareMode { access: AccessMask::READ_ATTRIBUTES, share: ShareAccess::NONE };
-        let alone = ShareMode { access: AccessMask::FILE_ALL, share: ShareAccess::NONE };
-        assert!(!stat.conflicts(alone));
+        let exclusive = ShareMode { access: AccessMask::FILE_ALL, share: ShareAccess::NONE };
+        assert!(!stat.conflicts_with(exclusive));
         assert!(is_stat_only(stat.access));
         assert!(!is_stat_only(READER.access));
     }

@@ -5,47 +5,47 @@
 
 use holdfast_proto::types::OpenId;
 
-use super::byte_locks::{ByteLock, end, overlap};
+use super::byte_locks::{ByteLock, overlap, range_end};
 use crate::command::LockRange;
 
 /// Locks of one file.
 pub(crate) struct SortedLocks {
-    rows: Vec<Row>,
+    rows: Vec<PrefixMaximum>,
     /// Locks that were granted after the others were sorted.
-    newer: Vec<ByteLock>,
+    added_since_sort: Vec<ByteLock>,
 }
 
 /// The offset of a lock, and the highest ends of the locks up to this one in the order.
-struct Row {
+struct PrefixMaximum {
     offset: u64,
     /// The highest end of all locks.
-    any: u128,
-    exclusive: Ends,
+    max_end: u128,
+    exclusive: ExclusiveEnds,
 }
 
 /// The highest end of exclusive locks, the open that has this lock, and the highest end among other opens.
 #[derive(Clone, Copy)]
-struct Ends {
-    last: u128,
+struct ExclusiveEnds {
+    max_end: u128,
     open: OpenId,
-    others: u128,
+    max_end_of_others: u128,
 }
 
-impl Ends {
-    fn with(self, lock: &ByteLock) -> Ends {
-        let end = end(&lock.range);
+impl ExclusiveEnds {
+    fn with(self, lock: &ByteLock) -> ExclusiveEnds {
+        let end = range_end(&lock.range);
         if lock.open == self.open {
-            Ends { last: self.last.max(end), ..self }
-        } else if end > self.last {
-            Ends { last: end, open: lock.open, others: self.last }
+            ExclusiveEnds { max_end: self.max_end.max(end), ..self }
+        } else if end > self.max_end {
+            ExclusiveEnds { max_end: end, open: lock.open, max_end_of_others: self.max_end }
         } else {
-            Ends { others: self.others.max(end), ..self }
+            ExclusiveEnds { max_end_of_others: self.max_end_of_others.max(end), ..self }
         }
     }
 
     /// The highest end among opens other than `open`.
-    fn against(self, open: OpenId) -> u128 {
-        if open == self.open { self.others } else { self.last }
+    fn max_end_excluding(self, open: OpenId) -> u128 {
+        if open == self.open { self.max_end_of_others } else { self.max_end }
     }
 }
 
@@ -53,40 +53,41 @@ impl SortedLocks {
     pub fn new(locks: &[ByteLock]) -> SortedLocks {
         let mut sorted: Vec<&ByteLock> = locks.iter().collect();
         sorted.sort_unstable_by_key(|lock| lock.range.offset);
-        let mut any = 0;
-        let mut exclusive = Ends { last: 0, open: OpenId(0), others: 0 };
+        let mut max_end = 0;
+        let mut exclusive = ExclusiveEnds { max_end: 0, open: OpenId(0), max_end_of_others: 0 };
         let row = |lock: &ByteLock| {
-            any = end(&lock.range).max(any);
+            max_end = range_end(&lock.range).max(max_end);
             if lock.range.exclusive {
                 exclusive = exclusive.with(lock);
             }
-            Row { offset: lock.range.offset, any, exclusive }
+            PrefixMaximum { offset: lock.range.offset, max_end, exclusive }
         };
-        SortedLocks { rows: sorted.into_iter().map(row).collect(), newer: Vec::new() }
+        SortedLocks { rows: sorted.into_iter().map(row).collect(), added_since_sort: Vec::new() }
     }
 
     /// Number of locks. If the file has a different number, a lock was removed since, and this order is out of date.
     pub fn len(&self) -> usize {
-        self.rows.len() + self.newer.len()
+        self.rows.len() + self.added_since_sort.len()
     }
 
     /// Adds a lock that was granted.
     pub fn add(&mut self, lock: ByteLock) {
-        self.newer.push(lock);
+        self.added_since_sort.push(lock);
     }
 
     /// True if `open` cannot lock `range` now, as [`super::FileState::is_locked_against`].
     pub fn is_locked_against(&self, open: OpenId, range: &LockRange) -> bool {
-        let before = self.rows.partition_point(|row| u128::from(row.offset) < end(range));
-        let reaches = self.rows[..before].last().is_some_and(|row| {
-            let last = if range.exclusive { row.any } else { row.exclusive.against(open) };
+        let before = self.rows.partition_point(|row| u128::from(row.offset) < range_end(range));
+        let overlaps = self.rows[..before].last().is_some_and(|row| {
+            let last =
+                if range.exclusive { row.max_end } else { row.exclusive.max_end_excluding(open) };
             last > u128::from(range.offset)
         });
-        reaches || self.newer.iter().any(|lock| lock.keeps_out(open, range))
+        overlaps || self.added_since_sort.iter().any(|lock| lock.blocks(open, range))
     }
 
     /// True if `open` can lock every range, each after those before it.
-    pub fn leave_room_for(&self, open: OpenId, ranges: &[LockRange]) -> bool {
+    pub fn can_lock_all(&self, open: OpenId, ranges: &[LockRange]) -> bool {
         let hits_earlier = |at: usize, range: &LockRange| {
             range.exclusive && ranges[..at].iter().any(|earlier| overlap(earlier, range))
         };
@@ -140,10 +141,10 @@ mod tests {
                     open: OpenId(3),
                     range: LockRange { offset: 9, length: 1, exclusive: true },
                 };
-                assert!(sorted.leave_room_for(OpenId(1), &[third.range]));
+                assert!(sorted.can_lock_all(OpenId(1), &[third.range]));
                 sorted.add(third);
                 assert_eq!(sorted.len(), 3);
-                assert!(!sorted.leave_room_for(OpenId(1), &[third.range]));
+                assert!(!sorted.can_lock_all(OpenId(1), &[third.range]));
             }
         }
     }
@@ -160,7 +161,7 @@ mod tests {
         ];
         for (ranges, fit) in cases {
             let none = SortedLocks::new(&[]);
-            assert_eq!(none.leave_room_for(OpenId(1), &ranges), fit, "{ranges:?}");
+            assert_eq!(none.can_lock_all(OpenId(1), &ranges), fit, "{ranges:?}");
         }
     }
 }

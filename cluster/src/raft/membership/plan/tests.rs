@@ -4,19 +4,19 @@ use holdfast_proto::types::{Guid, Incarnation, SessionId};
 
 use super::*;
 use crate::command::{Command, FenceProof, NodeIdentity, SubmitId, UserSettings};
-use crate::state::Entry;
+use crate::state::CommandEntry;
 
 fn address(node: u64) -> String {
     format!("127.0.0.{node}:7000")
 }
 
-fn member(node: u64, votes: bool) -> Member {
-    Member { node: NodeId(node), address: address(node), votes, arbiter: false }
+fn member(node: u64, is_voter: bool) -> MemberInfo {
+    MemberInfo { node: NodeId(node), address: address(node), is_voter, is_arbiter: false }
 }
 
 /// A state in which these nodes joined one after the other, at the indexes 1, 2, 3...
-fn joined(nodes: &[u64]) -> State {
-    let mut state = State::default();
+fn joined(nodes: &[u64]) -> ClusterState {
+    let mut state = ClusterState::default();
     for node in nodes {
         let proof = FenceProof::Rejoined;
         let identity = NodeIdentity::default();
@@ -25,34 +25,35 @@ fn joined(nodes: &[u64]) -> State {
     state
 }
 
-fn apply(state: &mut State, node: u64, command: Command) {
+fn apply(state: &mut ClusterState, node: u64, command: Command) {
     let index = state.nodes().map(|(_, record)| record.incarnation.0).max().unwrap_or(0) + 1;
     let incarnation = match command {
-        Command::LeaveNode { life } | Command::LogOn { life, .. } => life.incarnation,
+        Command::LeaveNode { incarnation: node_incarnation }
+        | Command::LogOn { incarnation: node_incarnation, .. } => node_incarnation.number,
         _ => Incarnation(0),
     };
     let submit = SubmitId { node: NodeId(node), incarnation, sequence: index };
-    let outcome = state.apply(index, &Entry { elapsed_nanos: 0, submit, command }).outcome;
+    let outcome = state.apply(index, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome;
     assert!(!matches!(outcome, crate::outcome::Outcome::Refused(_)), "{outcome:?}");
 }
 
-fn life(state: &State, node: u64) -> NodeLife {
-    state.node(NodeId(node)).expect("it joined").life(NodeId(node))
+fn incarnation_of(state: &ClusterState, node: u64) -> NodeIncarnation {
+    state.node(NodeId(node)).expect("it joined").node_incarnation(NodeId(node))
 }
 
-fn leave(state: &mut State, node: u64) {
-    let life = life(state, node);
-    apply(state, node, Command::LeaveNode { life });
+fn leave(state: &mut ClusterState, node: u64) {
+    let incarnation = incarnation_of(state, node);
+    apply(state, node, Command::LeaveNode { incarnation });
 }
 
 /// Node 1 leads nodes 1 to 3, all of them live.
-fn view() -> View {
-    View {
-        me: NodeId(1),
+fn view() -> MembershipView {
+    MembershipView {
+        own_id: NodeId(1),
         members: (1..=3).map(|node| member(node, true)).collect(),
         is_joint: false,
         state: Arc::new(joined(&[1, 2, 3])),
-        heard: BTreeSet::new(),
+        responsive: BTreeSet::new(),
         lag: None,
     }
 }
@@ -70,17 +71,21 @@ fn replace(old: u64, new: u64) -> MemberChange {
 }
 
 #[track_caller]
-fn refused(view: &View, change: &MemberChange, what: &str) {
+fn assert_refused(view: &MembershipView, change: &MemberChange, what: &str) {
     match view.plan(change) {
-        Plan::Say(ChangeStep::Refused(why)) => assert!(why.contains(what), "{why}"),
+        MembershipAction::Report(MemberChangeStatus::Refused(reason)) => {
+            assert!(reason.contains(what), "{reason}")
+        }
         other => panic!("not refused: {other:?}"),
     }
 }
 
 #[track_caller]
-fn says(view: &View, change: &MemberChange, what: &str) {
+fn assert_reports(view: &MembershipView, change: &MemberChange, what: &str) {
     match view.plan(change) {
-        Plan::Say(ChangeStep::Done(text) | ChangeStep::UnderWay(text)) => {
+        MembershipAction::Report(
+            MemberChangeStatus::Done(text) | MemberChangeStatus::InProgress(text),
+        ) => {
             assert!(text.contains(what), "{text}");
         }
         other => panic!("it says nothing: {other:?}"),
@@ -91,70 +96,70 @@ fn says(view: &View, change: &MemberChange, what: &str) {
 fn a_new_node_learns_then_votes_then_joins() {
     let mut view = view();
     let plan = view.plan(&add(4));
-    assert_eq!(plan, Plan::Admit { node: NodeId(4), address: address(4) });
+    assert_eq!(plan, MembershipAction::AddLearner { node: NodeId(4), address: address(4) });
     view.members.push(member(4, false));
-    says(&view, &add(4), "not received any log entries");
-    view.lag = Some(CAUGHT_UP + 1);
-    says(&view, &add(4), "entries are left");
-    view.lag = Some(CAUGHT_UP);
-    assert_eq!(view.plan(&add(4)), Plan::Promote { node: NodeId(4) });
-    view.members[3].votes = true;
-    says(&view, &add(4), "about to join");
+    assert_reports(&view, &add(4), "not received any log entries");
+    view.lag = Some(PROMOTION_LAG_MAX + 1);
+    assert_reports(&view, &add(4), "entries are left");
+    view.lag = Some(PROMOTION_LAG_MAX);
+    assert_eq!(view.plan(&add(4)), MembershipAction::Promote { node: NodeId(4) });
+    view.members[3].is_voter = true;
+    assert_reports(&view, &add(4), "about to join");
     view.state = Arc::new(joined(&[1, 2, 3, 4]));
-    assert!(matches!(view.plan(&add(4)), Plan::Say(ChangeStep::Done(_))));
+    assert!(matches!(view.plan(&add(4)), MembershipAction::Report(MemberChangeStatus::Done(_))));
 }
 
 #[test]
 fn only_voters_that_serve_can_take_over_leadership() {
     // Node 3 has joined and does not vote yet. Node 4 is an arbiter, which has no life.
-    let arbiter = Member { arbiter: true, ..member(4, true) };
+    let arbiter = MemberInfo { is_arbiter: true, ..member(4, true) };
     let members = [member(1, true), member(2, true), member(3, false), arbiter];
     let mut state = joined(&[1, 2, 3]);
-    assert_eq!(heirs(&members, &state, NodeId(1)), [life(&state, 2)]);
-    assert_eq!(heirs(&members, &state, NodeId(2)), [life(&state, 1)]);
+    assert_eq!(leadership_successors(&members, &state, NodeId(1)), [incarnation_of(&state, 2)]);
+    assert_eq!(leadership_successors(&members, &state, NodeId(2)), [incarnation_of(&state, 1)]);
     leave(&mut state, 2);
-    assert!(heirs(&members, &state, NodeId(1)).is_empty());
+    assert!(leadership_successors(&members, &state, NodeId(1)).is_empty());
 }
 
 #[test]
 fn refused_additions_name_the_reason() {
     let mut view = view();
-    refused(&view, &add(0), "not a valid node id");
-    refused(&view, &add(70_000), "not a valid node id");
+    assert_refused(&view, &add(0), "not a valid node id");
+    assert_refused(&view, &add(70_000), "not a valid node id");
     let moved = MemberChange::Add { node: NodeId(2), address: address(9) };
-    refused(&view, &moved, "a member already");
+    assert_refused(&view, &moved, "a member already");
     let taken = MemberChange::Add { node: NodeId(4), address: address(2) };
-    refused(&view, &taken, "the address of node 2");
+    assert_refused(&view, &taken, "the address of node 2");
     view.members.push(member(5, false));
-    refused(&view, &add(4), "node 5 is being added");
+    assert_refused(&view, &add(4), "node 5 is being added");
     view.members = (1..=9).map(|node| member(node, true)).collect();
-    refused(&view, &add(10), "at most 9");
+    assert_refused(&view, &add(10), "at most 9");
     view.members.truncate(3);
     let mut state = joined(&[1, 2, 3]);
     apply(&mut state, 1, Command::RemoveNode { node: NodeId(4) });
     view.state = Arc::new(state);
-    refused(&view, &add(4), "was removed");
+    assert_refused(&view, &add(4), "was removed");
 }
 
 #[test]
 fn a_node_is_removed_only_if_a_quorum_remains() {
     let mut view = view();
-    assert_eq!(view.plan(&remove(2)), Plan::Retire { old: NodeId(2), new: None });
-    assert_eq!(view.plan(&remove(1)), Plan::HandOver);
-    refused(&view, &remove(7), "the members are 1, 2, 3");
+    assert_eq!(view.plan(&remove(2)), MembershipAction::Retire { old: NodeId(2), new: None });
+    assert_eq!(view.plan(&remove(1)), MembershipAction::TransferLeadership);
+    assert_refused(&view, &remove(7), "the members are 1, 2, 3");
     let mut state = joined(&[1, 2, 3]);
     leave(&mut state, 3);
     view.state = Arc::new(state);
-    assert_eq!(view.plan(&remove(3)), Plan::Retire { old: NodeId(3), new: None });
-    refused(&view, &remove(2), "1 of 2 nodes would be live");
+    assert_eq!(view.plan(&remove(3)), MembershipAction::Retire { old: NodeId(3), new: None });
+    assert_refused(&view, &remove(2), "1 of 2 nodes would be live");
     view.members = vec![member(1, true)];
-    refused(&view, &remove(1), "the only node");
+    assert_refused(&view, &remove(1), "the only node");
     let mut state = joined(&[1]);
     apply(&mut state, 1, Command::RemoveNode { node: NodeId(2) });
     view.state = Arc::new(state);
-    assert!(matches!(view.plan(&remove(2)), Plan::Say(ChangeStep::Done(_))));
+    assert!(matches!(view.plan(&remove(2)), MembershipAction::Report(MemberChangeStatus::Done(_))));
     view.is_joint = true;
-    assert_eq!(view.plan(&remove(2)), Plan::Settle);
+    assert_eq!(view.plan(&remove(2)), MembershipAction::FinishJointConfig);
 }
 
 #[test]
@@ -162,57 +167,60 @@ fn a_node_without_which_nobody_can_decide_loses_its_vote_before_it_ends() {
     let mut view = view();
     view.members.truncate(2);
     view.state = Arc::new(joined(&[1, 2]));
-    assert_eq!(view.plan(&remove(2)), Plan::Demote { node: NodeId(2) });
-    view.members[1].votes = false;
-    assert_eq!(view.plan(&remove(2)), Plan::Retire { old: NodeId(2), new: None });
+    assert_eq!(view.plan(&remove(2)), MembershipAction::Demote { node: NodeId(2) });
+    view.members[1].is_voter = false;
+    assert_eq!(view.plan(&remove(2)), MembershipAction::Retire { old: NodeId(2), new: None });
 
     // A replacement votes beside the old node first.
     view.members = vec![member(1, true), member(2, true), member(3, false)];
     view.state = Arc::new(joined(&[1, 2, 3]));
     view.lag = Some(0);
-    assert_eq!(view.plan(&replace(2, 3)), Plan::Promote { node: NodeId(3) });
-    view.members[2].votes = true;
-    assert_eq!(view.plan(&replace(2, 3)), Plan::Retire { old: NodeId(2), new: None });
+    assert_eq!(view.plan(&replace(2, 3)), MembershipAction::Promote { node: NodeId(3) });
+    view.members[2].is_voter = true;
+    assert_eq!(view.plan(&replace(2, 3)), MembershipAction::Retire { old: NodeId(2), new: None });
 
     // Two of four live nodes are no quorum.
     view.members = (1..=4).map(|node| member(node, true)).collect();
     let mut state = joined(&[1, 2, 3, 4]);
     leave(&mut state, 4);
     view.state = Arc::new(state);
-    assert_eq!(view.plan(&remove(3)), Plan::Demote { node: NodeId(3) });
-    assert_eq!(view.plan(&remove(4)), Plan::Retire { old: NodeId(4), new: None });
+    assert_eq!(view.plan(&remove(3)), MembershipAction::Demote { node: NodeId(3) });
+    assert_eq!(view.plan(&remove(4)), MembershipAction::Retire { old: NodeId(4), new: None });
 }
 
 #[test]
 fn the_addition_of_a_node_can_be_cancelled() {
     let mut view = view();
     view.members.push(member(4, false));
-    assert_eq!(view.plan(&remove(4)), Plan::Retire { old: NodeId(4), new: None });
+    assert_eq!(view.plan(&remove(4)), MembershipAction::Retire { old: NodeId(4), new: None });
 }
 
 #[test]
 fn a_node_is_replaced_in_one_step() {
     let mut view = view();
-    refused(&view, &replace(2, 2), "another id");
-    let admit = Plan::Admit { node: NodeId(4), address: address(4) };
+    assert_refused(&view, &replace(2, 2), "another id");
+    let admit = MembershipAction::AddLearner { node: NodeId(4), address: address(4) };
     assert_eq!(view.plan(&replace(2, 4)), admit);
     view.members.push(member(4, false));
-    says(&view, &replace(2, 4), "not received any log entries");
+    assert_reports(&view, &replace(2, 4), "not received any log entries");
     view.lag = Some(0);
-    refused(&view, &replace(8, 4), "no node 8");
+    assert_refused(&view, &replace(8, 4), "no node 8");
     view.state = Arc::new(joined(&[1, 2, 3, 4]));
-    let swap = Plan::Retire { old: NodeId(2), new: Some(NodeId(4)) };
+    let swap = MembershipAction::Retire { old: NodeId(2), new: Some(NodeId(4)) };
     assert_eq!(view.plan(&replace(2, 4)), swap);
-    assert_eq!(view.plan(&replace(1, 4)), Plan::HandOver);
-    view.members[3].votes = true;
-    assert_eq!(view.plan(&replace(2, 4)), Plan::Retire { old: NodeId(2), new: None });
+    assert_eq!(view.plan(&replace(1, 4)), MembershipAction::TransferLeadership);
+    view.members[3].is_voter = true;
+    assert_eq!(view.plan(&replace(2, 4)), MembershipAction::Retire { old: NodeId(2), new: None });
     view.members.remove(1);
     let mut state = joined(&[1, 2, 3, 4]);
     leave(&mut state, 2);
     apply(&mut state, 1, Command::RemoveNode { node: NodeId(2) });
     view.state = Arc::new(state);
-    assert!(matches!(view.plan(&replace(2, 4)), Plan::Say(ChangeStep::Done(_))));
-    refused(&view, &replace(2, 5), "add node 5 instead");
+    assert!(matches!(
+        view.plan(&replace(2, 4)),
+        MembershipAction::Report(MemberChangeStatus::Done(_))
+    ));
+    assert_refused(&view, &replace(2, 5), "add node 5 instead");
 }
 
 #[test]
@@ -225,16 +233,16 @@ fn a_node_that_serves_is_not_replaced() {
         disabled: false,
         ..UserSettings::default()
     };
-    let entry = |command| Entry {
+    let entry = |command| CommandEntry {
         elapsed_nanos: 0,
         submit: SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: 90 },
         command,
     };
     state.apply(90, &entry(Command::PutUser { settings, replace: false }));
-    let serving = life(&state, 2);
+    let serving = incarnation_of(&state, 2);
     let prefix = state.node(NodeId(2)).expect("it joined").session_prefix;
     let log_on = Command::LogOn {
-        life: serving,
+        incarnation: serving,
         session: SessionId(u64::from(prefix) << 32 | 1),
         user: "jane".to_owned(),
         client_guid: Guid([7; 16]),
@@ -244,18 +252,18 @@ fn a_node_that_serves_is_not_replaced() {
     };
     apply(&mut state, 2, log_on);
     view.state = Arc::new(state);
-    refused(&view, &replace(2, 4), "1 sessions, 0 opens");
-    refused(&view, &remove(2), "node drain 2");
+    assert_refused(&view, &replace(2, 4), "1 sessions, 0 opens");
+    assert_refused(&view, &remove(2), "node drain 2");
 }
 
 #[test]
 fn an_arbiter_counts_while_it_answers_and_never_joins() {
     let mut view = view();
-    view.members[2].arbiter = true;
+    view.members[2].is_arbiter = true;
     view.state = Arc::new(joined(&[1, 2]));
-    refused(&view, &remove(2), "1 of 2 nodes would be live");
-    view.heard.insert(NodeId(3));
-    assert_eq!(view.plan(&remove(2)), Plan::Retire { old: NodeId(2), new: None });
-    says(&view, &add(3), "an arbiter");
-    assert_eq!(view.plan(&remove(3)), Plan::Retire { old: NodeId(3), new: None });
+    assert_refused(&view, &remove(2), "1 of 2 nodes would be live");
+    view.responsive.insert(NodeId(3));
+    assert_eq!(view.plan(&remove(2)), MembershipAction::Retire { old: NodeId(2), new: None });
+    assert_reports(&view, &add(3), "an arbiter");
+    assert_eq!(view.plan(&remove(3)), MembershipAction::Retire { old: NodeId(3), new: None });
 }

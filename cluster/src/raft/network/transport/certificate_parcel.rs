@@ -4,7 +4,7 @@
 //! parcel can neither read nor change it, and it needs no protection on its way. A parcel is on one node, which deletes
 //! it before handing it out. It is therefore handed out at most once.
 //!
-//! The new node sends [`GREETING`] and the parcel's id. The reply is a length (four bytes, big endian) and the parcel.
+//! The new node sends [`PARCEL_REQUEST_MAGIC`] and the parcel's id. The reply is a length (four bytes, big endian) and the parcel.
 //! The length is 0 if there is no such parcel, or none any more.
 
 use std::io;
@@ -16,17 +16,17 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The first bytes that a new node sends. TLS and HTTP/2 begin with other bytes.
-pub const GREETING: &[u8; 16] = b"HOLDFAST-PARCEL\n";
+pub const PARCEL_REQUEST_MAGIC: &[u8; 16] = b"HOLDFAST-PARCEL\n";
 /// Size of the largest parcel, in bytes.
 const PARCEL_MAX: u32 = 64 * 1024;
 /// How long a new node waits for a parcel.
-const FETCH_MAX: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The id of a parcel. Reveals nothing about the key.
 pub type ParcelId = [u8; 16];
 
 /// The parcels that a node keeps.
-pub trait Parcels: Send + Sync {
+pub trait ParcelStore: Send + Sync {
     /// Deletes the parcel with that id, and returns it. None if there never was one, or if it was handed out or has
     /// expired.
     ///
@@ -36,10 +36,13 @@ pub trait Parcels: Send + Sync {
 }
 
 /// Serves a connection that begins like a request for a parcel. Returns true if one was handed out.
-pub(super) async fn hand_out(mut stream: TcpStream, parcels: &dyn Parcels) -> io::Result<bool> {
-    let mut greeting = [0; GREETING.len()];
-    stream.read_exact(&mut greeting).await?;
-    if greeting != *GREETING {
+pub(super) async fn serve_parcel_request(
+    mut stream: TcpStream,
+    parcels: &dyn ParcelStore,
+) -> io::Result<bool> {
+    let mut magic = [0; PARCEL_REQUEST_MAGIC.len()];
+    stream.read_exact(&mut magic).await?;
+    if magic != *PARCEL_REQUEST_MAGIC {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it does not speak TLS"));
     }
     let mut id = ParcelId::default();
@@ -60,7 +63,7 @@ pub(super) async fn hand_out(mut stream: TcpStream, parcels: &dyn Parcels) -> io
 pub async fn fetch_parcel(address: SocketAddr, id: &ParcelId) -> io::Result<Option<Vec<u8>>> {
     let fetched = async {
         let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(GREETING).await?;
+        stream.write_all(PARCEL_REQUEST_MAGIC).await?;
         stream.write_all(id).await?;
         let length = stream.read_u32().await?;
         if length > PARCEL_MAX {
@@ -70,5 +73,5 @@ pub async fn fetch_parcel(address: SocketAddr, id: &ParcelId) -> io::Result<Opti
         stream.read_exact(&mut content).await?;
         Ok((length > 0).then_some(content))
     };
-    timeout(FETCH_MAX, fetched).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(FETCH_TIMEOUT, fetched).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -17,10 +17,10 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, Error as Tls, RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
-use super::{Parcels, peer_name, tls_error};
+use super::{ParcelStore, peer_name, tls_error};
 
 /// The name of HTTP/2 in TLS.
-const PROTOCOL: &[u8] = b"h2";
+const ALPN_HTTP2: &[u8] = b"h2";
 
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -30,11 +30,11 @@ pub enum CredentialsError {
     #[error("the node's file holds no private key (BEGIN PRIVATE KEY)")]
     NoKey,
     #[error("the authorities' file holds no certificate (BEGIN CERTIFICATE)")]
-    NoAuthority,
+    NoCa,
     #[error("the {what} cannot be read: {error}")]
     Pem { what: &'static str, error: pem::Error },
-    #[error("the certificate is not for this node: it must contain the name {expected}; {why}")]
-    OtherNode { expected: String, why: String },
+    #[error("the certificate is not for this node: it must contain the name {expected}; {reason}")]
+    OtherNode { expected: String, reason: String },
     #[error("the node's own authorities do not accept its certificate: {0}")]
     NotTrusted(String),
     #[error("certificate and key do not belong together, or their type is not supported: {0}")]
@@ -45,18 +45,18 @@ pub enum CredentialsError {
 pub struct PeerCredentials {
     cluster_id: Guid,
     node: u64,
-    current: watch::Sender<Arc<Current>>,
-    parcels: Option<Arc<dyn Parcels>>,
+    current: watch::Sender<Arc<TlsConfigs>>,
+    parcels: Option<Arc<dyn ParcelStore>>,
 }
 
 /// The certificates and authorities in use.
-pub struct Current {
+pub struct TlsConfigs {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
     verifier: Arc<dyn ClientCertVerifier>,
     /// The node's own certificate, in DER.
-    own: CertificateDer<'static>,
-    authorities: Vec<CertificateDer<'static>>,
+    own_certificate: CertificateDer<'static>,
+    ca_certificates: Vec<CertificateDer<'static>>,
 }
 
 impl fmt::Debug for PeerCredentials {
@@ -67,7 +67,7 @@ impl fmt::Debug for PeerCredentials {
 
 impl PeerCredentials {
     /// From PEM: `identity` holds the node's private key and certificate, with those between it and
-    /// an authority if there are any; `authorities` every certificate that is trusted.
+    /// an authority if there are any; `ca_certificates` every certificate that is trusted.
     ///
     /// # Errors
     /// The certificates are not for this node, or cannot be used.
@@ -75,20 +75,20 @@ impl PeerCredentials {
         cluster_id: Guid,
         node: u64,
         identity: &[u8],
-        authorities: &[u8],
+        ca_certificates: &[u8],
     ) -> Result<PeerCredentials, CredentialsError> {
-        let current = load(cluster_id, node, identity, authorities)?;
+        let current = load(cluster_id, node, identity, ca_certificates)?;
         let current = watch::Sender::new(Arc::new(current));
         Ok(PeerCredentials { cluster_id, node, current, parcels: None })
     }
 
     /// Adds the parcels that this node keeps for new nodes.
-    pub fn with_parcels(self, parcels: Arc<dyn Parcels>) -> PeerCredentials {
+    pub fn with_parcels(self, parcels: Arc<dyn ParcelStore>) -> PeerCredentials {
         PeerCredentials { parcels: Some(parcels), ..self }
     }
 
     /// The parcels that this node keeps for new nodes.
-    pub(super) fn parcels(&self) -> Option<&dyn Parcels> {
+    pub(super) fn parcels(&self) -> Option<&dyn ParcelStore> {
         self.parcels.as_deref()
     }
 
@@ -96,31 +96,32 @@ impl PeerCredentials {
     ///
     /// # Errors
     /// The new ones are not for this node, or cannot be used. Those in use stay.
-    pub fn replace(&self, identity: &[u8], authorities: &[u8]) -> Result<(), CredentialsError> {
-        let current = load(self.cluster_id, self.node, identity, authorities)?;
+    pub fn replace(&self, identity: &[u8], ca_certificates: &[u8]) -> Result<(), CredentialsError> {
+        let current = load(self.cluster_id, self.node, identity, ca_certificates)?;
         self.current.send_replace(Arc::new(current));
         Ok(())
     }
 
     /// The node's certificate and those of the authorities that it trusts, as they are in use, in DER.
-    pub fn in_use(&self) -> (Vec<u8>, Vec<Vec<u8>>) {
+    pub fn certificates_in_use(&self) -> (Vec<u8>, Vec<Vec<u8>>) {
         let current = self.current();
-        let authorities = current.authorities.iter().map(|authority| authority.to_vec());
-        (current.own.to_vec(), authorities.collect())
+        let ca_certificates =
+            current.ca_certificates.iter().map(|ca_certificate| ca_certificate.to_vec());
+        (current.own_certificate.to_vec(), ca_certificates.collect())
     }
 
     /// The certificates and authorities in use now.
-    pub(super) fn current(&self) -> Arc<Current> {
+    pub(super) fn current(&self) -> Arc<TlsConfigs> {
         self.current.borrow().clone()
     }
 
     /// Whether the credentials were replaced since `earlier` was in use.
-    pub(super) fn is_since(&self, earlier: &Arc<Current>) -> bool {
+    pub(super) fn was_replaced_since(&self, earlier: &Arc<TlsConfigs>) -> bool {
         !Arc::ptr_eq(&self.current.borrow(), earlier)
     }
 
     /// Reports replacements.
-    pub(super) fn changes(&self) -> watch::Receiver<Arc<Current>> {
+    pub(super) fn changes(&self) -> watch::Receiver<Arc<TlsConfigs>> {
         self.current.subscribe()
     }
 
@@ -130,12 +131,12 @@ impl PeerCredentials {
     }
 
     /// Whether the chain's first certificate bears the node's name.
-    pub(super) fn bears_name(&self, chain: &[CertificateDer<'_>], node: u64) -> Result<(), Tls> {
-        bears_name(chain, &self.name_of(node)?)
+    pub(super) fn verify_name(&self, chain: &[CertificateDer<'_>], node: u64) -> Result<(), Tls> {
+        verify_name(chain, &self.name_of(node)?)
     }
 
     /// Whether the authorities in use now vouch for the chain.
-    pub(super) fn trusts(&self, chain: &[CertificateDer<'_>]) -> Result<(), Tls> {
+    pub(super) fn verify_chain(&self, chain: &[CertificateDer<'_>]) -> Result<(), Tls> {
         let (first, rest) = chain.split_first().ok_or(Tls::NoCertificatesPresented)?;
         let verifier = &self.current().verifier;
         verifier.verify_client_cert(first, rest, UnixTime::now()).map(drop)
@@ -147,7 +148,7 @@ fn server_name(cluster_id: Guid, node: u64) -> Result<ServerName<'static>, Tls> 
         .map_err(|invalid| Tls::General(invalid.to_string()))
 }
 
-fn bears_name(chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Result<(), Tls> {
+fn verify_name(chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Result<(), Tls> {
     let first = chain.first().ok_or(Tls::NoCertificatesPresented)?;
     verify_server_name(&ParsedCertificate::try_from(first)?, name)
 }
@@ -156,8 +157,8 @@ fn load(
     cluster_id: Guid,
     node: u64,
     identity: &[u8],
-    authorities: &[u8],
-) -> Result<Current, CredentialsError> {
+    ca_certificates: &[u8],
+) -> Result<TlsConfigs, CredentialsError> {
     let chain = certificates(identity, "node's certificate")?;
     if chain.is_empty() {
         return Err(CredentialsError::NoCertificate);
@@ -166,9 +167,9 @@ fn load(
         pem::Error::NoItemsFound => CredentialsError::NoKey,
         error => CredentialsError::Pem { what: "node's key", error },
     })?;
-    let own = chain[0].clone();
-    let authorities = certificates(authorities, "authorities' file")?;
-    let roots = roots(&authorities)?;
+    let own_certificate = chain[0].clone();
+    let ca_certificates = certificates(ca_certificates, "authorities' file")?;
+    let roots = roots(&ca_certificates)?;
     let provider = Arc::new(ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         // Unknown clients are not told which authorities are trusted.
@@ -176,15 +177,21 @@ fn load(
         .build()
         .map_err(|error| CredentialsError::NotTrusted(error.to_string()))?;
     let name = server_name(cluster_id, node).map_err(CredentialsError::Unusable)?;
-    bears_name(&chain, &name).map_err(|error| CredentialsError::OtherNode {
+    verify_name(&chain, &name).map_err(|error| CredentialsError::OtherNode {
         expected: peer_name(cluster_id, node),
-        why: tls_error::tls(&error),
+        reason: tls_error::explain_tls_error(&error),
     })?;
-    check_own(&chain, &roots, verifier.as_ref(), &provider)
-        .map_err(|error| CredentialsError::NotTrusted(tls_error::tls(&error)))?;
+    verify_own_certificate(&chain, &roots, verifier.as_ref(), &provider)
+        .map_err(|error| CredentialsError::NotTrusted(tls_error::explain_tls_error(&error)))?;
     let (server, client) = configure(chain, key, roots, verifier.clone(), provider)
         .map_err(CredentialsError::Unusable)?;
-    Ok(Current { server: Arc::new(server), client: Arc::new(client), verifier, own, authorities })
+    Ok(TlsConfigs {
+        server: Arc::new(server),
+        client: Arc::new(client),
+        verifier,
+        own_certificate,
+        ca_certificates,
+    })
 }
 
 fn certificates(
@@ -196,19 +203,19 @@ fn certificates(
         .map_err(|error| CredentialsError::Pem { what, error })
 }
 
-fn roots(authorities: &[CertificateDer<'_>]) -> Result<Arc<RootCertStore>, CredentialsError> {
+fn roots(ca_certificates: &[CertificateDer<'_>]) -> Result<Arc<RootCertStore>, CredentialsError> {
     let mut roots = RootCertStore::empty();
-    for authority in authorities {
-        roots.add(authority.clone().into_owned()).map_err(CredentialsError::Unusable)?;
+    for ca_certificate in ca_certificates {
+        roots.add(ca_certificate.clone().into_owned()).map_err(CredentialsError::Unusable)?;
     }
     if roots.is_empty() {
-        return Err(CredentialsError::NoAuthority);
+        return Err(CredentialsError::NoCa);
     }
     Ok(Arc::new(roots))
 }
 
 /// Checks this node's own certificate as the other nodes would: as a client's and as a server's.
-fn check_own(
+fn verify_own_certificate(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
     verifier: &dyn ClientCertVerifier,
@@ -233,7 +240,7 @@ fn configure(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain.clone(), key.clone_key())?;
-    server.alpn_protocols = vec![PROTOCOL.to_vec()];
+    server.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     // A resumed session would rely on certificates that were checked some time ago.
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
@@ -241,7 +248,7 @@ fn configure(
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)?;
-    client.alpn_protocols = vec![PROTOCOL.to_vec()];
+    client.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     client.resumption = Resumption::disabled();
     // The address says which node is meant; the name would travel in plain text.
     client.enable_sni = false;

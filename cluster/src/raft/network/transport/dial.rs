@@ -14,24 +14,24 @@ use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
+use super::connection::PeerConnection;
 use super::credentials::PeerCredentials;
 use super::log_throttle::LogThrottle;
-use super::remote::Remote;
-use super::wire::Wire;
-use super::{PeerSecurity, describe, peer_uid, tls_error};
+use super::remote::RemotePeer;
+use super::{PeerSecurity, format_error_chain, peer_uid, tls_error};
 
 /// Opens the connections to one other node.
-pub struct Dialer {
+pub struct PeerDialer {
     peer: u64,
     address: String,
     security: PeerSecurity,
-    complaints: LogThrottle<()>,
+    log_throttle: LogThrottle<()>,
 }
 
-impl Dialer {
+impl PeerDialer {
     /// Dials node `peer` at that address.
-    pub fn new(peer: u64, address: String, security: PeerSecurity) -> Dialer {
-        Dialer { peer, address, security, complaints: LogThrottle::default() }
+    pub fn new(peer: u64, address: String, security: PeerSecurity) -> PeerDialer {
+        PeerDialer { peer, address, security, log_throttle: LogThrottle::default() }
     }
 
     /// Opens a new connection. With certificates, the other end has proved that it is the node meant. Whether it
@@ -39,60 +39,64 @@ impl Dialer {
     ///
     /// # Errors
     /// Why there is none. The caller bounds the time.
-    pub async fn dial(&self) -> Result<(Channel, Remote), String> {
+    pub async fn dial(&self) -> Result<(Channel, RemotePeer), String> {
         let stream = TcpStream::connect(&self.address).await.map_err(|e| e.to_string())?;
         stream.set_nodelay(true).map_err(|e| e.to_string())?;
-        let wire = match &self.security {
+        let connection = match &self.security {
             PeerSecurity::Loopback => {
-                peer_uid::check_listener(&stream).await.inspect_err(|why| self.complain(why))?;
-                Wire::bare(stream)
+                peer_uid::check_listener(&stream)
+                    .await
+                    .inspect_err(|reason| self.log_failure(reason))?;
+                PeerConnection::plain(stream)
             }
-            PeerSecurity::Certificates(credentials) => {
-                self.seal(stream, credentials).await.inspect_err(|why| self.complain(why))?
-            }
+            PeerSecurity::Certificates(credentials) => self
+                .connect_tls(stream, credentials)
+                .await
+                .inspect_err(|reason| self.log_failure(reason))?,
         };
-        let remote = wire.remote().clone();
+        let remote = connection.remote().clone();
         let channel = endpoint(&self.address)?
-            .connect_with_connector(Once(Some(wire)))
+            .connect_with_connector(SingleUseConnector(Some(connection)))
             .await
-            .map_err(|error| describe(&error))?;
+            .map_err(|error| format_error_chain(&error))?;
         Ok((channel, remote))
     }
 
-    async fn seal(
+    async fn connect_tls(
         &self,
         stream: TcpStream,
         credentials: &Arc<PeerCredentials>,
-    ) -> Result<Wire, String> {
-        let name = credentials.name_of(self.peer).map_err(|error| tls_error::tls(&error))?;
+    ) -> Result<PeerConnection, String> {
+        let name =
+            credentials.name_of(self.peer).map_err(|error| tls_error::explain_tls_error(&error))?;
         let current = credentials.current();
         let stream = TlsConnector::from(current.client.clone())
             .connect(name, stream)
             .await
-            .map_err(|error| tls_error::handshake(&error))?;
+            .map_err(|error| tls_error::explain_handshake_error(&error))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let remote = Remote::proven(chain, credentials.clone(), current);
-        Ok(Wire::sealed(TlsStream::Client(stream), remote))
+        let remote = RemotePeer::authenticated(chain, credentials.clone(), current);
+        Ok(PeerConnection::tls(TlsStream::Client(stream), remote))
     }
 
     /// Explains the failure of a call on a new connection.
     pub fn explain(&self, status: &Status) -> String {
-        match tls_error::within(status) {
-            Some(why) => {
-                self.complain(&why);
-                why
+        match tls_error::find_and_explain(status) {
+            Some(reason) => {
+                self.log_failure(&reason);
+                reason
             }
-            None => describe(status),
+            None => format_error_chain(status),
         }
     }
 
     /// Logs why there is no connection, but not for each attempt.
-    fn complain(&self, why: &str) {
-        if self.complaints.is_due((), why) {
+    fn log_failure(&self, reason: &str) {
+        if self.log_throttle.is_due((), reason) {
             tracing::warn!(
                 peer = self.peer,
                 address = self.address,
-                why,
+                why = reason,
                 "cannot connect to a node"
             );
         }
@@ -109,19 +113,19 @@ fn endpoint(address: &str) -> Result<Endpoint, String> {
 }
 
 /// Hands out an existing connection, once. For a new one, the caller must dial again.
-struct Once(Option<Wire>);
+struct SingleUseConnector(Option<PeerConnection>);
 
-impl Service<Uri> for Once {
-    type Response = TokioIo<Wire>;
+impl Service<Uri> for SingleUseConnector {
+    type Response = TokioIo<PeerConnection>;
     type Error = io::Error;
-    type Future = Ready<Result<TokioIo<Wire>, io::Error>>;
+    type Future = Ready<Result<TokioIo<PeerConnection>, io::Error>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let wire = self.0.take().map(TokioIo::new);
-        ready(wire.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
+        let connection = self.0.take().map(TokioIo::new);
+        ready(connection.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
     }
 }

@@ -6,9 +6,9 @@ use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 /// How long an equal line about the same end is not repeated.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// The most ends that are remembered.
-const ENDS_MAX: usize = 256;
+const KEYS_MAX: usize = 256;
 
 /// The last line that was logged about each end.
 pub struct LogThrottle<K>(Mutex<BTreeMap<K, (String, Instant)>>);
@@ -21,16 +21,17 @@ impl<K: Ord> Default for LogThrottle<K> {
 
 impl<K: Ord> LogThrottle<K> {
     /// True if the line about that end is due. It then counts as logged.
-    pub fn is_due(&self, end: K, why: &str) -> bool {
-        let mut said = self.0.lock();
+    pub fn is_due(&self, key: K, reason: &str) -> bool {
+        let mut logged = self.0.lock();
         let now = Instant::now();
-        if said.get(&end).is_some_and(|(last, at)| last == why && now - *at < AGAIN_AFTER) {
+        if logged.get(&key).is_some_and(|(last, at)| last == reason && now - *at < REPEAT_INTERVAL)
+        {
             return false;
         }
-        if said.len() >= ENDS_MAX {
-            said.clear();
+        if logged.len() >= KEYS_MAX {
+            logged.clear();
         }
-        said.insert(end, (why.to_owned(), now));
+        logged.insert(key, (reason.to_owned(), now));
         true
     }
 }
@@ -41,11 +42,11 @@ mod tests {
 
     #[test]
     fn repeated_messages_are_suppressed() {
-        let complaints = LogThrottle::default();
-        assert!(complaints.is_due(1, "expired"));
-        assert!(!complaints.is_due(1, "expired"));
-        assert!(complaints.is_due(2, "expired"));
-        assert!(complaints.is_due(1, "unknown"));
-        assert!(complaints.is_due(1, "expired"));
+        let throttle = LogThrottle::default();
+        assert!(throttle.is_due(1, "expired"));
+        assert!(!throttle.is_due(1, "expired"));
+        assert!(throttle.is_due(2, "expired"));
+        assert!(throttle.is_due(1, "unknown"));
+        assert!(throttle.is_due(1, "expired"));
     }
 }

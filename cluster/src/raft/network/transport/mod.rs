@@ -10,6 +10,8 @@
 #[cfg(not(madsim))]
 mod certificate_parcel;
 #[cfg(not(madsim))]
+mod connection;
+#[cfg(not(madsim))]
 mod credentials;
 #[cfg(not(madsim))]
 mod dial;
@@ -27,23 +29,21 @@ mod simulated;
 mod tests;
 #[cfg(not(madsim))]
 mod tls_error;
-#[cfg(not(madsim))]
-mod wire;
 
 use holdfast_proto::types::Guid;
 
 #[cfg(not(madsim))]
-pub use certificate_parcel::{ParcelId, Parcels, fetch_parcel};
+pub use certificate_parcel::{ParcelId, ParcelStore, fetch_parcel};
 #[cfg(not(madsim))]
 pub use credentials::{CredentialsError, PeerCredentials};
 #[cfg(not(madsim))]
-pub use dial::Dialer;
+pub use dial::PeerDialer;
 #[cfg(not(madsim))]
-pub use listen::Listener;
+pub use listen::PeerListener;
 #[cfg(not(madsim))]
-pub use remote::Remote;
+pub use remote::RemotePeer;
 #[cfg(madsim)]
-pub use simulated::{Dialer, Listener, Remote};
+pub use simulated::{PeerDialer, PeerListener, RemotePeer};
 
 /// How the nodes of a cluster authenticate each other and protect their traffic.
 #[derive(Clone, Debug)]
@@ -80,7 +80,7 @@ pub fn peer_name(cluster_id: Guid, node: u64) -> String {
 }
 
 /// An error with its causes, because the transport's own text says too little.
-pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn format_error_chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

@@ -12,12 +12,12 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// The state of a listening socket in the table.
-const LISTENS: &str = "0A";
+const STATE_LISTEN: &str = "0A";
 /// How often the table is read. It changes meanwhile, so that a row can be missed.
-const READS: u32 = 3;
+const READ_ATTEMPTS: u32 = 3;
 
 /// Identifies a row of the table.
-struct Row {
+struct SocketKey {
     local: SocketAddr,
     /// None for a listening socket.
     remote: Option<SocketAddr>,
@@ -30,7 +30,7 @@ struct Row {
 pub(super) async fn check_dialler(stream: &TcpStream) -> Result<(), String> {
     let ends = stream.peer_addr().and_then(|theirs| Ok((theirs, stream.local_addr()?)));
     let (local, ours) = ends.map_err(|error| error.to_string())?;
-    check(Row { local, remote: Some(ours) }).await
+    check(SocketKey { local, remote: Some(ours) }).await
 }
 
 /// Refuses a connection unless the process that listens belongs to this process's user.
@@ -39,18 +39,18 @@ pub(super) async fn check_dialler(stream: &TcpStream) -> Result<(), String> {
 /// Why, for people.
 pub(super) async fn check_listener(stream: &TcpStream) -> Result<(), String> {
     let local = stream.peer_addr().map_err(|error| error.to_string())?;
-    check(Row { local, remote: None }).await
+    check(SocketKey { local, remote: None }).await
 }
 
-async fn check(row: Row) -> Result<(), String> {
+async fn check(socket: SocketKey) -> Result<(), String> {
     // On a thread of its own, because storage that hangs may hold all threads of the runtime.
-    let (tell, told) = oneshot::channel();
-    let begun = thread::Builder::new().name("connection-owner".to_owned()).spawn(move || {
+    let (sender, receiver) = oneshot::channel();
+    let spawned = thread::Builder::new().name("connection-owner".to_owned()).spawn(move || {
         // The caller may have given up.
-        let _ = tell.send(look(&row));
+        let _ = sender.send(find_owner(&socket));
     });
-    let owner = match begun {
-        Ok(_) => told.await.map_err(io::Error::other).flatten(),
+    let owner = match spawned {
+        Ok(_) => receiver.await.map_err(io::Error::other).flatten(),
         Err(error) => Err(error),
     };
     match owner.map_err(|error| format!("cannot find out whose process it is: {error}"))? {
@@ -63,13 +63,13 @@ async fn check(row: Row) -> Result<(), String> {
     }
 }
 
-fn look(row: &Row) -> io::Result<Option<u32>> {
-    let table = match row.local.ip() {
+fn find_owner(socket: &SocketKey) -> io::Result<Option<u32>> {
+    let table = match socket.local.ip() {
         IpAddr::V4(_) => "/proc/self/net/tcp",
         IpAddr::V6(_) => "/proc/self/net/tcp6",
     };
-    for _ in 0..READS {
-        if let Some(user) = owner_in(&std::fs::read_to_string(table)?, row) {
+    for _ in 0..READ_ATTEMPTS {
+        if let Some(user) = owner_in(&std::fs::read_to_string(table)?, socket) {
             return Ok(Some(user));
         }
     }
@@ -77,23 +77,23 @@ fn look(row: &Row) -> io::Result<Option<u32>> {
 }
 
 /// The user of the socket in that row. None if the process has closed the socket, whatever the row says.
-fn owner_in(table: &str, row: &Row) -> Option<u32> {
-    let local = written(row.local);
-    let remote = row.remote.map(written);
+fn owner_in(table: &str, socket: &SocketKey) -> Option<u32> {
+    let local = format_proc_address(socket.local);
+    let remote = socket.remote.map(format_proc_address);
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let [_, at, to, state, _, _, _, user, _, inode, ..] = fields[..] else { return None };
-        let is_it = at == local
+        let is_match = at == local
             && match &remote {
                 Some(remote) => to == remote.as_str(),
-                None => state == LISTENS,
+                None => state == STATE_LISTEN,
             };
-        (is_it && inode != "0").then(|| user.parse().ok())?
+        (is_match && inode != "0").then(|| user.parse().ok())?
     })
 }
 
 /// An address as the table has it: in words of the machine's byte order.
-fn written(address: SocketAddr) -> String {
+fn format_proc_address(address: SocketAddr) -> String {
     let octets = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -131,7 +131,7 @@ mod tests {
             1: 0100007F:C001 0100007F:3873 01 00000000:00000000 00:00000000 00000000  1001        0 42 1\n\
             2: 0100007F:C002 0100007F:3873 06 00000000:00000000 00:00000000 00000000     0        0 0 1\n";
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let owner = |local, remote| owner_in(table, &Row { local, remote });
+        let owner = |local, remote| owner_in(table, &SocketKey { local, remote });
         let node = at(0x3873);
         assert_eq!(owner(node, None), Some(1000));
         assert_eq!(owner(at(0xC001), Some(node)), Some(1001));

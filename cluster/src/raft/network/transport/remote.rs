@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
-use super::credentials::{Current, PeerCredentials};
+use super::credentials::{PeerCredentials, TlsConfigs};
 use super::tls_error;
 
 /// How long a stream goes on whose other end is not trusted any more. That end may be about to open a new one with new
@@ -18,44 +18,44 @@ pub const RENEWAL_GRACE: Duration = Duration::from_secs(3);
 
 /// The other end of a connection.
 #[derive(Clone)]
-pub struct Remote(Option<Arc<Proven>>);
+pub struct RemotePeer(Option<Arc<VerifiedCertificate>>);
 
 /// What a TLS handshake has proved: the other end holds the key of that certificate.
-struct Proven {
+struct VerifiedCertificate {
     /// The certificates of the other end, its own first.
     chain: Vec<CertificateDer<'static>>,
     credentials: Arc<PeerCredentials>,
     /// This node's credentials at the time of the handshake.
-    under: Arc<Current>,
+    handshake_configs: Arc<TlsConfigs>,
 }
 
-impl fmt::Debug for Remote {
+impl fmt::Debug for RemotePeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "Remote(proven)" } else { "Remote(this host)" })
     }
 }
 
-impl Remote {
+impl RemotePeer {
     /// An end on this host's loopback, which has proved nothing.
-    pub fn unproven() -> Remote {
-        Remote(None)
+    pub fn unauthenticated() -> RemotePeer {
+        RemotePeer(None)
     }
 
     /// An end that has shown that chain in a complete handshake.
-    pub(super) fn proven(
+    pub(super) fn authenticated(
         chain: Vec<CertificateDer<'static>>,
         credentials: Arc<PeerCredentials>,
-        under: Arc<Current>,
-    ) -> Remote {
-        Remote(Some(Arc::new(Proven { chain, credentials, under })))
+        handshake_configs: Arc<TlsConfigs>,
+    ) -> RemotePeer {
+        RemotePeer(Some(Arc::new(VerifiedCertificate { chain, credentials, handshake_configs })))
     }
 
     /// The sender of that request.
     ///
     /// # Errors
     /// The transport does not report the sender, which is then not trusted.
-    pub fn of<T>(request: &Request<T>) -> Result<Remote, Status> {
-        let remote = request.extensions().get::<Remote>().cloned();
+    pub fn of<T>(request: &Request<T>) -> Result<RemotePeer, Status> {
+        let remote = request.extensions().get::<RemotePeer>().cloned();
         remote.ok_or_else(|| Status::internal("a connection without a transport"))
     }
 
@@ -63,25 +63,28 @@ impl Remote {
     ///
     /// # Errors
     /// The certificate bears another name. The text is for administrators.
-    pub fn speaks_for(&self, node: u64) -> Result<(), String> {
-        let Some(proven) = &self.0 else { return Ok(()) };
-        proven.credentials.bears_name(&proven.chain, node).map_err(|error| {
-            format!("its certificate is not for node {node}: {}", tls_error::tls(&error))
+    pub fn verify_node_id(&self, node: u64) -> Result<(), String> {
+        let Some(verified) = &self.0 else { return Ok(()) };
+        verified.credentials.verify_name(&verified.chain, node).map_err(|error| {
+            format!(
+                "its certificate is not for node {node}: {}",
+                tls_error::explain_tls_error(&error)
+            )
         })
     }
 
     /// Resolves with the reason once this node's authorities are replaced and do not vouch for the other end any more.
     /// Never resolves for an end without a certificate.
-    pub async fn distrusted(&self) -> String {
-        let Some(proven) = &self.0 else { return pending().await };
-        let mut changes = proven.credentials.changes();
+    pub async fn wait_untrusted(&self) -> String {
+        let Some(verified) = &self.0 else { return pending().await };
+        let mut changes = verified.credentials.changes();
         // A stream may begin on a connection that was made under other authorities.
         let mut grace = Duration::ZERO;
         loop {
             changes.mark_unchanged();
-            if let Err(error) = proven.credentials.trusts(&proven.chain) {
+            if let Err(error) = verified.credentials.verify_chain(&verified.chain) {
                 if grace.is_zero() {
-                    return tls_error::tls(&error);
+                    return tls_error::explain_tls_error(&error);
                 }
                 sleep(grace).await;
                 grace = Duration::ZERO;
@@ -95,10 +98,12 @@ impl Remote {
     }
 
     /// Resolves once this node's certificates are replaced after this handshake: the stream must then be opened anew.
-    pub async fn outdated(&self) {
-        let Some(proven) = &self.0 else { return pending().await };
-        let mut changes = proven.credentials.changes();
-        if !proven.credentials.is_since(&proven.under) && changes.changed().await.is_err() {
+    pub async fn wait_credentials_replaced(&self) {
+        let Some(verified) = &self.0 else { return pending().await };
+        let mut changes = verified.credentials.changes();
+        if !verified.credentials.was_replaced_since(&verified.handshake_configs)
+            && changes.changed().await.is_err()
+        {
             pending().await
         }
     }

@@ -13,26 +13,26 @@ use super::PeerSecurity;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens the streams to one other node.
-pub struct Dialer {
+pub struct PeerDialer {
     address: String,
 }
 
-impl Dialer {
+impl PeerDialer {
     /// Dials the node at that address.
-    pub fn new(_peer: u64, address: String, _security: PeerSecurity) -> Dialer {
-        Dialer { address }
+    pub fn new(_peer: u64, address: String, _security: PeerSecurity) -> PeerDialer {
+        PeerDialer { address }
     }
 
     /// A new connection.
     ///
     /// # Errors
     /// Why there is none.
-    pub async fn dial(&self) -> Result<(Channel, Remote), String> {
+    pub async fn dial(&self) -> Result<(Channel, RemotePeer), String> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
             .map_err(|e| e.to_string())?
             .connect_timeout(CONNECT_TIMEOUT);
         let channel = endpoint.connect().await.map_err(|e| e.to_string())?;
-        Ok((channel, Remote))
+        Ok((channel, RemotePeer))
     }
 
     /// Explains the failure of a call on a new connection.
@@ -43,46 +43,46 @@ impl Dialer {
 
 /// The other end of a connection. The simulator does not authenticate it.
 #[derive(Clone, Debug)]
-pub struct Remote;
+pub struct RemotePeer;
 
-impl Remote {
+impl RemotePeer {
     /// The sender of that request.
     ///
     /// # Errors
     /// None in the simulator.
-    pub fn of<T>(_request: &Request<T>) -> Result<Remote, Status> {
-        Ok(Remote)
+    pub fn of<T>(_request: &Request<T>) -> Result<RemotePeer, Status> {
+        Ok(RemotePeer)
     }
 
     /// Every end may act as every node.
     ///
     /// # Errors
     /// None in the simulator.
-    pub fn speaks_for(&self, _node: u64) -> Result<(), String> {
+    pub fn verify_node_id(&self, _node: u64) -> Result<(), String> {
         Ok(())
     }
 
     /// Never resolves, because there are no certificates.
-    pub async fn outdated(&self) {
+    pub async fn wait_credentials_replaced(&self) {
         std::future::pending().await
     }
 
     /// Never resolves, because there are no certificates.
-    pub async fn distrusted(&self) -> String {
+    pub async fn wait_untrusted(&self) -> String {
         std::future::pending().await
     }
 }
 
 /// The address at which the other nodes reach this one.
-pub struct Listener(SocketAddr);
+pub struct PeerListener(SocketAddr);
 
-impl Listener {
+impl PeerListener {
     /// The simulator's transport takes the address when it serves.
     ///
     /// # Errors
     /// None in the simulator.
-    pub async fn bind(address: SocketAddr) -> io::Result<Listener> {
-        Ok(Listener(address))
+    pub async fn bind(address: SocketAddr) -> io::Result<PeerListener> {
+        Ok(PeerListener(address))
     }
 
     /// Serves until `until` resolves.

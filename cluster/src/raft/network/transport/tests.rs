@@ -18,34 +18,34 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tracing_subscriber::fmt::MakeWriter;
 
-use super::certificate_parcel::{ParcelId, Parcels, fetch_parcel};
-use super::listen::{HANDSHAKE_MAX, STRANGERS_OF_ADDRESS_MAX, accepted};
+use super::certificate_parcel::{ParcelId, ParcelStore, fetch_parcel};
+use super::connection::PeerConnection;
+use super::listen::{HANDSHAKE_TIMEOUT, HANDSHAKES_PER_ADDRESS_MAX, accepted};
 use super::remote::RENEWAL_GRACE;
-use super::wire::Wire;
-use super::{CredentialsError, Dialer, PeerCredentials, PeerSecurity, peer_name};
+use super::{CredentialsError, PeerCredentials, PeerDialer, PeerSecurity, peer_name};
 
 #[path = "../../../../tests/support/authority.rs"]
 mod authority;
-use authority::Authority;
+use authority::TestCa;
 
 const CLUSTER: Guid = Guid([7; 16]);
 /// The time limit for steps that should succeed at once.
-const SOON: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log output of a test with one thread.
 #[derive(Clone, Default)]
-struct Said(Arc<Mutex<Vec<u8>>>);
+struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
-impl Said {
-    fn listen() -> (Said, tracing::subscriber::DefaultGuard) {
-        let said = Said::default();
+impl CapturedLog {
+    fn install() -> (CapturedLog, tracing::subscriber::DefaultGuard) {
+        let log = CapturedLog::default();
         let subscriber = tracing_subscriber::fmt()
             .with_env_filter("debug")
             .with_ansi(false)
-            .with_writer(said.clone())
+            .with_writer(log.clone())
             .finish();
         let guard = tracing::subscriber::set_default(subscriber);
-        (said, guard)
+        (log, guard)
     }
 
     fn text(&self) -> String {
@@ -53,8 +53,8 @@ impl Said {
     }
 
     /// Waits until a warning holds that text.
-    async fn warned(&self, what: &str) {
-        let deadline = Instant::now() + HANDSHAKE_MAX + SOON;
+    async fn wait_for_warning(&self, what: &str) {
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT + TIMEOUT;
         let holds = |text: &str| text.lines().any(|l| l.contains("WARN") && l.contains(what));
         while !holds(&self.text()) {
             assert!(Instant::now() < deadline, "no «{what}» in:\n{}", self.text());
@@ -63,7 +63,7 @@ impl Said {
     }
 }
 
-impl Write for Said {
+impl Write for CapturedLog {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -74,60 +74,60 @@ impl Write for Said {
     }
 }
 
-impl<'w> MakeWriter<'w> for Said {
-    type Writer = Said;
+impl<'w> MakeWriter<'w> for CapturedLog {
+    type Writer = CapturedLog;
 
-    fn make_writer(&'w self) -> Said {
+    fn make_writer(&'w self) -> CapturedLog {
         self.clone()
     }
 }
 
-fn credentials(authority: &Authority, node: u64) -> Arc<PeerCredentials> {
-    let identity = authority.issue(node);
-    let made = PeerCredentials::new(CLUSTER, node, identity.as_bytes(), authority.pem().as_bytes());
+fn credentials(ca: &TestCa, node: u64) -> Arc<PeerCredentials> {
+    let identity = ca.issue(node);
+    let made = PeerCredentials::new(CLUSTER, node, identity.as_bytes(), ca.pem().as_bytes());
     Arc::new(made.expect("good credentials"))
 }
 
-fn sealed(authority: &Authority, node: u64) -> PeerSecurity {
-    PeerSecurity::Certificates(credentials(authority, node))
+fn with_certificates(ca: &TestCa, node: u64) -> PeerSecurity {
+    PeerSecurity::Certificates(credentials(ca, node))
 }
 
 /// A node's port.
-struct Port {
+struct TestPort {
     address: SocketAddr,
-    wires: mpsc::UnboundedReceiver<Wire>,
+    connections: mpsc::UnboundedReceiver<PeerConnection>,
 }
 
-impl Port {
-    async fn open(security: PeerSecurity) -> Port {
+impl TestPort {
+    async fn open(security: PeerSecurity) -> TestPort {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let (tx, wires) = mpsc::unbounded_channel();
+        let (tx, connections) = mpsc::unbounded_channel();
         let mut accepted = accepted(listener, security);
         tokio::spawn(async move {
-            while let Some(wire) = accepted.next().await {
-                if tx.send(wire).is_err() {
+            while let Some(connection) = accepted.next().await {
+                if tx.send(connection).is_err() {
                     return;
                 }
             }
         });
-        Port { address, wires }
+        TestPort { address, connections }
     }
 
-    fn dialer(&self, node: u64, security: PeerSecurity) -> Dialer {
-        Dialer::new(node, self.address.to_string(), security)
+    fn dialer(&self, node: u64, security: PeerSecurity) -> PeerDialer {
+        PeerDialer::new(node, self.address.to_string(), security)
     }
 
     /// Checks that a node with valid credentials is accepted.
-    async fn lets_in(&mut self, node: u64, security: PeerSecurity) -> Wire {
+    async fn assert_accepts(&mut self, node: u64, security: PeerSecurity) -> PeerConnection {
         let dialer = self.dialer(node, security);
-        let dialled = timeout(SOON, dialer.dial()).await.expect("in time");
+        let dialled = timeout(TIMEOUT, dialer.dial()).await.expect("in time");
         let _channel = dialled.expect("a connection");
-        timeout(SOON, self.wires.recv()).await.expect("in time").expect("the port is open")
+        timeout(TIMEOUT, self.connections.recv()).await.expect("in time").expect("the port is open")
     }
 
-    fn let_nobody_in(&mut self) {
-        assert!(self.wires.try_recv().is_err(), "somebody came in");
+    fn assert_accepted_none(&mut self) {
+        assert!(self.connections.try_recv().is_err(), "somebody came in");
     }
 
     async fn connect(&self) -> TcpStream {
@@ -136,7 +136,7 @@ impl Port {
 }
 
 /// A TLS client that checks nothing of its own before it dials.
-fn raw_client(trusted: &Authority, identity: Option<&str>) -> TlsConnector {
+fn raw_client(trusted: &TestCa, identity: Option<&str>) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(trusted.pem().as_bytes()).unwrap()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -156,11 +156,11 @@ fn raw_client(trusted: &Authority, identity: Option<&str>) -> TlsConnector {
 }
 
 /// Dials node 1, and returns the error that the client gets.
-async fn refused_by(port: &Port, client: TlsConnector) -> String {
+async fn refused_by(port: &TestPort, client: TlsConnector) -> String {
     let name = ServerName::try_from(peer_name(CLUSTER, 1)).unwrap();
     match client.connect(name, port.connect().await).await {
         Err(error) => error.to_string(),
-        Ok(mut stream) => match timeout(SOON, stream.read(&mut [0])).await.expect("in time") {
+        Ok(mut stream) => match timeout(TIMEOUT, stream.read(&mut [0])).await.expect("in time") {
             Ok(0) => "closed".to_owned(),
             Ok(_) => panic!("a stranger was answered"),
             Err(error) => error.to_string(),
@@ -170,130 +170,138 @@ async fn refused_by(port: &Port, client: TlsConnector) -> String {
 
 #[tokio::test]
 async fn a_certificate_is_valid_only_for_its_own_node() {
-    let (_said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let mut port = Port::open(sealed(&authority, 1)).await;
-    let wire = port.lets_in(1, sealed(&authority, 2)).await;
-    assert_eq!(wire.remote().speaks_for(2), Ok(()));
-    let other = wire.remote().speaks_for(3).expect_err("node 2 is not node 3");
+    let (_log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
+    let connection = port.assert_accepts(1, with_certificates(&ca, 2)).await;
+    assert_eq!(connection.remote().verify_node_id(2), Ok(()));
+    let other = connection.remote().verify_node_id(3).expect_err("node 2 is not node 3");
     assert!(other.contains("node 3") && other.contains("node-2."), "{other}");
 }
 
 #[tokio::test]
 async fn a_connection_to_another_node_than_intended_fails() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let mut port = Port::open(sealed(&authority, 1)).await;
-    let dialer = port.dialer(3, sealed(&authority, 2));
-    let why = dialer.dial().await.expect_err("node 1 is not node 3");
-    assert!(why.contains("node-3."), "{why}");
-    said.warned("cannot connect to a node").await;
-    port.let_nobody_in();
-    port.lets_in(1, sealed(&authority, 2)).await;
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
+    let dialer = port.dialer(3, with_certificates(&ca, 2));
+    let reason = dialer.dial().await.expect_err("node 1 is not node 3");
+    assert!(reason.contains("node-3."), "{reason}");
+    log.wait_for_warning("cannot connect to a node").await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
 }
 
 #[tokio::test]
 async fn a_foreign_authority_is_refused_by_both_ends() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let foreign = Authority::new(CLUSTER);
-    let mut port = Port::open(sealed(&authority, 1)).await;
-    let why = port.dialer(1, sealed(&foreign, 2)).dial().await.expect_err("a foreign server");
-    assert!(why.contains("no authority that is trusted here"), "{why}");
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let foreign = TestCa::new(CLUSTER);
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
+    let reason =
+        port.dialer(1, with_certificates(&foreign, 2)).dial().await.expect_err("a foreign server");
+    assert!(reason.contains("no authority that is trusted here"), "{reason}");
     // A client that trusts the port, but shows a certificate that the port does not trust.
-    let heard = refused_by(&port, raw_client(&authority, Some(&foreign.issue(2)))).await;
-    assert!(heard.contains("alert") || heard.contains("closed"), "{heard}");
-    said.warned("no authority that is trusted here").await;
-    said.warned("refused a connection to the nodes' port").await;
-    port.let_nobody_in();
-    port.lets_in(1, sealed(&authority, 2)).await;
+    let received = refused_by(&port, raw_client(&ca, Some(&foreign.issue(2)))).await;
+    assert!(received.contains("alert") || received.contains("closed"), "{received}");
+    log.wait_for_warning("no authority that is trusted here").await;
+    log.wait_for_warning("refused a connection to the nodes' port").await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
 }
 
 #[tokio::test]
 async fn expired_and_missing_certificates_are_refused() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let mut port = Port::open(sealed(&authority, 1)).await;
-    refused_by(&port, raw_client(&authority, Some(&authority.issue_until(2, 2001)))).await;
-    said.warned("expired").await;
-    refused_by(&port, raw_client(&authority, None)).await;
-    said.warned("it shows no certificate").await;
-    port.let_nobody_in();
-    port.lets_in(1, sealed(&authority, 2)).await;
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
+    refused_by(&port, raw_client(&ca, Some(&ca.issue_until(2, 2001)))).await;
+    log.wait_for_warning("expired").await;
+    refused_by(&port, raw_client(&ca, None)).await;
+    log.wait_for_warning("it shows no certificate").await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
 }
 
 #[tokio::test]
 async fn plain_text_and_tls_do_not_mix() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
 
-    let mut port = Port::open(sealed(&authority, 1)).await;
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
     let mut plain = port.connect().await;
     plain.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
-    said.warned("it does not speak TLS").await;
-    port.let_nobody_in();
-    port.lets_in(1, sealed(&authority, 2)).await;
+    log.wait_for_warning("it does not speak TLS").await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
 
-    let mut port = Port::open(PeerSecurity::Loopback).await;
-    let why = port.dialer(1, sealed(&authority, 2)).dial().await.expect_err("no TLS there");
-    assert!(!why.is_empty());
-    said.warned("it speaks TLS, and the configuration file of this node names no certificates")
-        .await;
-    port.let_nobody_in();
-    port.lets_in(1, PeerSecurity::Loopback).await;
+    let mut port = TestPort::open(PeerSecurity::Loopback).await;
+    let reason = port.dialer(1, with_certificates(&ca, 2)).dial().await.expect_err("no TLS there");
+    assert!(!reason.is_empty());
+    log.wait_for_warning(
+        "it speaks TLS, and the configuration file of this node names no certificates",
+    )
+    .await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, PeerSecurity::Loopback).await;
 }
 
 #[tokio::test]
 async fn stalled_handshakes_are_limited_in_number_and_time() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let mut port = Port::open(sealed(&authority, 1)).await;
-    let begun = Instant::now();
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let mut port = TestPort::open(with_certificates(&ca, 1)).await;
+    let started_at = Instant::now();
     let mut stalled = Vec::new();
-    for _ in 0..STRANGERS_OF_ADDRESS_MAX - 1 {
+    for _ in 0..HANDSHAKES_PER_ADDRESS_MAX - 1 {
         let mut stream = port.connect().await;
         stream.write_all(&[22]).await.expect("sent");
         stalled.push(stream);
     }
     // Stalled connections do not delay others.
-    port.lets_in(1, sealed(&authority, 2)).await;
-    assert!(begun.elapsed() < HANDSHAKE_MAX);
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
+    assert!(started_at.elapsed() < HANDSHAKE_TIMEOUT);
 
     stalled.push(port.connect().await);
     let mut too_many = port.connect().await;
-    let heard = timeout(SOON, too_many.read(&mut [0])).await.expect("refused at once");
-    assert!(matches!(heard, Ok(0) | Err(_)), "{heard:?}");
-    said.warned("too many connections").await;
+    let received = timeout(TIMEOUT, too_many.read(&mut [0])).await.expect("refused at once");
+    assert!(matches!(received, Ok(0) | Err(_)), "{received:?}");
+    log.wait_for_warning("too many connections").await;
 
     for mut stream in stalled {
-        let heard = timeout(HANDSHAKE_MAX + SOON, stream.read(&mut [0])).await.expect("in time");
-        assert!(matches!(heard, Ok(0) | Err(_)), "{heard:?}");
+        let received =
+            timeout(HANDSHAKE_TIMEOUT + TIMEOUT, stream.read(&mut [0])).await.expect("in time");
+        assert!(matches!(received, Ok(0) | Err(_)), "{received:?}");
     }
-    said.warned("the handshake was not finished in time").await;
-    port.lets_in(1, sealed(&authority, 2)).await;
+    log.wait_for_warning("the handshake was not finished in time").await;
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
 }
 
 #[tokio::test]
 async fn authorities_change_without_a_restart() {
-    let (said, _guard) = Said::listen();
-    let old = Authority::new(CLUSTER);
-    let new = Authority::new(CLUSTER);
+    let (log, _guard) = CapturedLog::install();
+    let old = TestCa::new(CLUSTER);
+    let new = TestCa::new(CLUSTER);
     let both = new.pem() + &old.pem();
     let mine = credentials(&old, 1);
-    let mut port = Port::open(PeerSecurity::Certificates(mine.clone())).await;
-    let first = port.lets_in(1, sealed(&old, 2)).await;
+    let mut port = TestPort::open(PeerSecurity::Certificates(mine.clone())).await;
+    let first = port.assert_accepts(1, with_certificates(&old, 2)).await;
     let remote = first.remote().clone();
-    assert!(timeout(Duration::from_millis(20), remote.outdated()).await.is_err());
-    let distrusted = tokio::spawn(async move { remote.distrusted().await });
+    assert!(timeout(Duration::from_millis(20), remote.wait_credentials_replaced()).await.is_err());
+    let distrusted = tokio::spawn(async move { remote.wait_untrusted().await });
 
     mine.replace(old.issue(1).as_bytes(), both.as_bytes()).expect("both are trusted");
     let second = {
         let identity = new.issue(2);
         let made = PeerCredentials::new(CLUSTER, 2, identity.as_bytes(), both.as_bytes());
-        port.lets_in(1, PeerSecurity::Certificates(Arc::new(made.unwrap()))).await
+        port.assert_accepts(1, PeerSecurity::Certificates(Arc::new(made.unwrap()))).await
     };
-    timeout(SOON, first.remote().outdated()).await.expect("others are in use");
-    assert!(timeout(Duration::from_millis(20), second.remote().outdated()).await.is_err());
+    timeout(TIMEOUT, first.remote().wait_credentials_replaced()).await.expect("others are in use");
+    assert!(
+        timeout(Duration::from_millis(20), second.remote().wait_credentials_replaced())
+            .await
+            .is_err()
+    );
     assert!(!distrusted.is_finished(), "the old authority is still trusted");
 
     // Credentials that cannot be used change nothing.
@@ -302,17 +310,18 @@ async fn authorities_change_without_a_restart() {
     assert!(!distrusted.is_finished());
 
     mine.replace(new.issue(1).as_bytes(), new.pem().as_bytes()).expect("the new one alone");
-    let why = timeout(RENEWAL_GRACE + SOON, distrusted).await.expect("in time").expect("no panic");
-    assert!(why.contains("no authority that is trusted here"), "{why}");
-    let still = timeout(Duration::from_millis(50), second.remote().distrusted()).await;
+    let reason =
+        timeout(RENEWAL_GRACE + TIMEOUT, distrusted).await.expect("in time").expect("no panic");
+    assert!(reason.contains("no authority that is trusted here"), "{reason}");
+    let still = timeout(Duration::from_millis(50), second.remote().wait_untrusted()).await;
     assert!(still.is_err(), "{still:?}");
-    port.lets_in(1, sealed(&new, 2)).await;
-    assert!(!said.text().contains("PRIVATE"), "keys are not for the log");
+    port.assert_accepts(1, with_certificates(&new, 2)).await;
+    assert!(!log.text().contains("PRIVATE"), "keys are not for the log");
 }
 
 struct OneParcel(Mutex<Option<(ParcelId, Vec<u8>)>>);
 
-impl Parcels for OneParcel {
+impl ParcelStore for OneParcel {
     fn take(&self, id: &ParcelId) -> std::io::Result<Option<Vec<u8>>> {
         Ok(self.0.lock().take_if(|(found, _)| found == id).map(|(_, parcel)| parcel))
     }
@@ -320,54 +329,54 @@ impl Parcels for OneParcel {
 
 #[tokio::test]
 async fn a_parcel_is_sent_once_and_only_for_its_id() {
-    let (said, _guard) = Said::listen();
-    let authority = Authority::new(CLUSTER);
-    let identity = authority.issue(1);
-    let made = PeerCredentials::new(CLUSTER, 1, identity.as_bytes(), authority.pem().as_bytes());
+    let (log, _guard) = CapturedLog::install();
+    let ca = TestCa::new(CLUSTER);
+    let identity = ca.issue(1);
+    let made = PeerCredentials::new(CLUSTER, 1, identity.as_bytes(), ca.pem().as_bytes());
     let parcel = OneParcel(Mutex::new(Some(([4; 16], b"sealed".to_vec()))));
     let credentials = made.expect("good").with_parcels(Arc::new(parcel));
-    let mut port = Port::open(PeerSecurity::Certificates(Arc::new(credentials))).await;
+    let mut port = TestPort::open(PeerSecurity::Certificates(Arc::new(credentials))).await;
     assert_eq!(fetch_parcel(port.address, &[5; 16]).await.expect("an answer"), None);
-    said.warned("its token is unknown here").await;
+    log.wait_for_warning("its token is unknown here").await;
     let fetched = fetch_parcel(port.address, &[4; 16]).await.expect("an answer");
     assert_eq!(fetched.as_deref(), Some(&b"sealed"[..]));
     assert_eq!(fetch_parcel(port.address, &[4; 16]).await.expect("an answer"), None);
-    assert!(said.text().contains("handed out a certificate for a token"));
+    assert!(log.text().contains("handed out a certificate for a token"));
 
     let mut other = port.connect().await;
     other.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.expect("sent");
-    said.warned("it does not speak TLS").await;
-    port.let_nobody_in();
-    port.lets_in(1, sealed(&authority, 2)).await;
+    log.wait_for_warning("it does not speak TLS").await;
+    port.assert_accepted_none();
+    port.assert_accepts(1, with_certificates(&ca, 2)).await;
     // A node without parcels refuses the request like any other plain text.
-    let port = Port::open(sealed(&authority, 1)).await;
+    let port = TestPort::open(with_certificates(&ca, 1)).await;
     fetch_parcel(port.address, &[4; 16]).await.expect_err("no answer");
 }
 
 #[test]
 fn unusable_credentials_name_the_reason() {
-    let authority = Authority::new(CLUSTER);
+    let ca = TestCa::new(CLUSTER);
     let make = |identity: &str, authorities: &str| {
         PeerCredentials::new(CLUSTER, 1, identity.as_bytes(), authorities.as_bytes())
             .expect_err("not usable")
     };
-    let good = authority.issue(1);
-    let trusted = authority.pem();
+    let good = ca.issue(1);
+    let trusted = ca.pem();
     let (key, certificate) = good.split_at(good.find("-----BEGIN CERT").expect("a certificate"));
     assert!(matches!(make(key, &trusted), CredentialsError::NoCertificate));
     assert!(matches!(make(certificate, &trusted), CredentialsError::NoKey));
-    assert!(matches!(make(&good, ""), CredentialsError::NoAuthority));
-    assert!(matches!(make(&authority.issue(2), &trusted), CredentialsError::OtherNode { .. }));
-    let other_cluster = Authority::new(Guid([8; 16]));
+    assert!(matches!(make(&good, ""), CredentialsError::NoCa));
+    assert!(matches!(make(&ca.issue(2), &trusted), CredentialsError::OtherNode { .. }));
+    let other_cluster = TestCa::new(Guid([8; 16]));
     assert!(matches!(
         make(&other_cluster.issue(1), &other_cluster.pem()),
         CredentialsError::OtherNode { .. }
     ));
-    let foreign = Authority::new(CLUSTER).pem();
+    let foreign = TestCa::new(CLUSTER).pem();
     assert!(matches!(make(&good, &foreign), CredentialsError::NotTrusted(_)));
-    let expired = make(&authority.issue_until(1, 2001), &trusted);
-    assert!(matches!(&expired, CredentialsError::NotTrusted(why) if why.contains("expired")));
-    let other_key = authority.issue(1);
+    let expired = make(&ca.issue_until(1, 2001), &trusted);
+    assert!(matches!(&expired, CredentialsError::NotTrusted(reason) if reason.contains("expired")));
+    let other_key = ca.issue(1);
     let mixed = other_key[..other_key.find("-----BEGIN CERT").unwrap()].to_owned() + certificate;
     assert!(matches!(make(&mixed, &trusted), CredentialsError::Unusable(_)));
 }

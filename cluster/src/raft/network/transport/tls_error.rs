@@ -6,9 +6,9 @@ use std::io;
 use rustls::{AlertDescription, CertificateError, Error as Tls, InvalidMessage};
 
 /// Explains a failed handshake.
-pub fn handshake(error: &io::Error) -> String {
+pub fn explain_handshake_error(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
-        Some(error) => tls(error),
+        Some(error) => explain_tls_error(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             "it ended the connection during the TLS handshake; its configuration file may name no \
              certificates"
@@ -19,20 +19,20 @@ pub fn handshake(error: &io::Error) -> String {
 }
 
 /// Explains an error of the TLS library.
-pub fn tls(error: &Tls) -> String {
+pub fn explain_tls_error(error: &Tls) -> String {
     match error {
         Tls::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "it does not speak TLS; its configuration file may name no certificates".to_owned()
         }
         Tls::NoCertificatesPresented => "it shows no certificate".to_owned(),
-        Tls::InvalidCertificate(wrong) => certificate(wrong),
-        Tls::AlertReceived(alert) => refusal(*alert),
+        Tls::InvalidCertificate(cause) => explain_certificate_error(cause),
+        Tls::AlertReceived(alert) => explain_alert(*alert),
         other => format!("the TLS handshake failed: {other}"),
     }
 }
 
-fn certificate(wrong: &CertificateError) -> String {
-    match wrong {
+fn explain_certificate_error(cause: &CertificateError) -> String {
+    match cause {
         // All authorities of a cluster have one name, so that a foreign key shows only in the signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate is of no authority that is trusted here; issue it with this cluster's \
@@ -40,17 +40,17 @@ fn certificate(wrong: &CertificateError) -> String {
                 .to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            format!("{wrong}; issue a new certificate, or correct the clock of this host")
+            format!("{cause}; issue a new certificate, or correct the clock of this host")
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            format!("{wrong}; correct the clocks of both hosts")
+            format!("{cause}; correct the clocks of both hosts")
         }
         other => format!("its certificate is refused: {other}"),
     }
 }
 
-fn refusal(alert: AlertDescription) -> String {
-    let why = match alert {
+fn explain_alert(alert: AlertDescription) -> String {
+    let reason = match alert {
         AlertDescription::CertificateRequired => "it demands a certificate".to_owned(),
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             "it does not trust the authority of this node's certificate".to_owned()
@@ -60,18 +60,18 @@ fn refusal(alert: AlertDescription) -> String {
         }
         other => format!("it says {other:?}"),
     };
-    format!("it refuses this node's certificate: {why}")
+    format!("it refuses this node's certificate: {reason}")
 }
 
 /// Explains the TLS error within an error of a higher layer, if there is one. Some layers keep only its text.
-pub fn within(error: &(dyn Error + 'static)) -> Option<String> {
+pub fn find_and_explain(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref::<Tls>() {
-            return Some(tls(found));
+            return Some(explain_tls_error(found));
         }
-        let kept = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        next = match kept {
+        let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = match wrapped {
             Some(inner) => Some(inner),
             None => error.source(),
         };

@@ -25,11 +25,11 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
 use super::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
 use crate::disk::Disk;
-use crate::observe::{self, Observed};
+use crate::observe::{self, NodeEvent};
 use crate::sometimes;
-use crate::wal::{LogEntry, Position, VoteMark, Wal, WalConfig, WalError, WalIdentity};
+use crate::wal::{LogEntry, LogPosition, StoredVote, Wal, WalConfig, WalError, WalIdentity};
 
-pub use stored_entry::BadEntry;
+pub use stored_entry::UnreadableEntry;
 
 /// How many bytes of entries are read at once where a part is enough.
 const READ_BYTES: usize = 1 << 20;
@@ -61,12 +61,12 @@ impl LogStore {
         let opened = Wal::open(disk, identity, config).await;
         let wal = opened.inspect_err(|error| {
             if let WalError::Corrupt { .. } = error {
-                observe::tell(Observed::LogDamaged { why: error.to_string() });
+                observe::report(NodeEvent::LogDamaged { reason: error.to_string() });
             }
         })?;
         let state = wal.state();
-        observe::tell(Observed::LogOpened {
-            voted_in: state.vote.map(|vote| vote.term),
+        observe::report(NodeEvent::LogOpened {
+            vote_term: state.vote.map(|vote| vote.term),
             last: state.last.map(|last| last.index),
         });
         Ok(Self { wal })
@@ -141,15 +141,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let Vote { leader_id, committed } = *vote;
-        let mark = VoteMark { term: leader_id.term, node: leader_id.voted_for, committed };
-        self.wal.save_vote(mark).await?;
-        observe::tell(Observed::VoteSaved { term: mark.term });
+        let stored_vote = StoredVote { term: leader_id.term, node: leader_id.voted_for, committed };
+        self.wal.save_vote(stored_vote).await?;
+        observe::report(NodeEvent::VoteSaved { term: stored_vote.term });
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
-            self.wal.note_committed(position(&committed));
+            self.wal.set_committed(position(&committed));
         }
         Ok(())
     }
@@ -171,8 +171,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             entries.into_iter().map(|entry| stored_entry::to_stored(&entry)).collect();
         let last = stored.last().map(|entry| entry.position);
         let done = Box::new(move |outcome: Result<(), WalError>| {
-            if let (Ok(()), Some(Position { term, index: last })) = (&outcome, last) {
-                observe::tell(Observed::EntriesSaved { term, last });
+            if let (Ok(()), Some(LogPosition { term, index: last })) = (&outcome, last) {
+                observe::report(NodeEvent::EntriesSaved { term, last });
             }
             callback.io_completed(outcome.map_err(io::Error::from));
         });
@@ -183,7 +183,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         sometimes!("entries_give_way_to_a_newer_leaders");
         let term = self.wal.state().last.map_or(0, |last| last.term);
         let first = last_log_id.map_or(0, |last| last.index + 1);
-        observe::tell(Observed::EntriesDropped { first, term });
+        observe::report(NodeEvent::EntriesDropped { first, term });
         Ok(self.wal.truncate_from(first).await?)
     }
 
@@ -226,12 +226,12 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-fn log_id(position: Position) -> LogId {
+fn log_id(position: LogPosition) -> LogId {
     LogId { leader_id: CommittedLeaderId::new(position.term), index: position.index }
 }
 
-fn position(log_id: &LogId) -> Position {
-    Position { term: log_id.leader_id.term, index: log_id.index }
+fn position(log_id: &LogId) -> LogPosition {
+    LogPosition { term: log_id.leader_id.term, index: log_id.index }
 }
 
 #[cfg(all(test, not(madsim)))]

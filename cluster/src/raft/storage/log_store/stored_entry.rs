@@ -16,16 +16,16 @@ use crate::wal::LogEntry;
 /// A stored entry that this version cannot read: a newer one wrote it.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("entry {index} of the log cannot be read: {reason}")]
-pub struct BadEntry {
+pub struct UnreadableEntry {
     /// Its index.
     pub index: u64,
     /// What is wrong.
     pub reason: String,
 }
 
-impl From<BadEntry> for io::Error {
-    fn from(bad: BadEntry) -> Self {
-        io::Error::new(io::ErrorKind::InvalidData, bad)
+impl From<UnreadableEntry> for io::Error {
+    fn from(error: UnreadableEntry) -> Self {
+        io::Error::new(io::ErrorKind::InvalidData, error)
     }
 }
 
@@ -41,11 +41,11 @@ pub(super) fn to_stored(entry: &Entry) -> LogEntry {
 }
 
 /// # Errors
-/// `BadEntry` if the payload is of a kind that this version does not know.
-pub(super) fn from_stored(stored: LogEntry) -> Result<Entry, BadEntry> {
+/// `UnreadableEntry` if the payload is of a kind that this version does not know.
+pub(super) fn from_stored(stored: LogEntry) -> Result<Entry, UnreadableEntry> {
     let index = stored.position.index;
     let payload = read_payload(stored.body)
-        .map_err(|reason| BadEntry { index, reason: reason.to_string() })?;
+        .map_err(|reason| UnreadableEntry { index, reason: reason.to_string() })?;
     Ok(Entry { log_id: log_id(stored.position), payload })
 }
 

@@ -28,7 +28,7 @@ async fn empty(config: WalConfig) -> (SimDisk, LogStore) {
 
 /// A state machine that records only its position, as the suite needs one.
 #[derive(Clone, Default)]
-struct Machine(Arc<Mutex<MachineState>>);
+struct TestMachine(Arc<Mutex<MachineState>>);
 
 #[derive(Default)]
 struct MachineState {
@@ -37,7 +37,7 @@ struct MachineState {
     snapshot: Option<SnapshotMetaOf<TypeConfig>>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Machine {
+impl RaftSnapshotBuilder<TypeConfig> for TestMachine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {
@@ -51,9 +51,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for TestMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Machine;
+    type SnapshotBuilder = TestMachine;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.0.lock();
@@ -74,7 +74,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Machine {
+    async fn get_snapshot_builder(&mut self) -> TestMachine {
         self.clone()
     }
 
@@ -100,10 +100,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
 }
 
 /// Small segments and next to no cache, so that the suite meets every path.
-struct Builder;
+struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, SimDisk> for Builder {
-    async fn build(&self) -> Result<(SimDisk, LogStore, Machine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, TestMachine, SimDisk> for TestStoreBuilder {
+    async fn build(&self) -> Result<(SimDisk, LogStore, TestMachine), StorageError<TypeConfig>> {
         let config = WalConfig {
             segment_bytes: 300,
             cache_bytes: 10,
@@ -114,17 +114,17 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, SimDisk> for Builder {
             zeros_ahead: 200,
         };
         let (disk, store) = empty(config).await;
-        Ok((disk, store, Machine::default()))
+        Ok((disk, store, TestMachine::default()))
     }
 }
 
 #[tokio::test]
 async fn passes_rafts_own_suite() {
-    Suite::test_all(Builder).await.unwrap();
+    Suite::test_all(TestStoreBuilder).await.unwrap();
 }
 
 fn command(term: u64, index: u64, bytes: &'static [u8]) -> Entry {
-    let log_id = log_id(Position { term, index });
+    let log_id = log_id(LogPosition { term, index });
     Entry { log_id, payload: EntryPayload::Normal(CommandBytes(Bytes::from_static(bytes))) }
 }
 
@@ -137,10 +137,10 @@ async fn all_payloads_survive_a_power_cut() {
     let membership = Membership::new(configs, std::collections::BTreeMap::from(members)).unwrap();
     let entries = vec![
         Entry {
-            log_id: log_id(Position { term: 1, index: 0 }),
+            log_id: log_id(LogPosition { term: 1, index: 0 }),
             payload: EntryPayload::Membership(membership),
         },
-        Entry { log_id: log_id(Position { term: 1, index: 1 }), payload: EntryPayload::Blank },
+        Entry { log_id: log_id(LogPosition { term: 1, index: 1 }), payload: EntryPayload::Blank },
         command(1, 2, b"to be done"),
         command(1, 3, b""),
     ];
@@ -173,7 +173,7 @@ async fn a_long_log_is_streamed_in_pieces() {
 
 #[tokio::test]
 async fn an_entry_of_a_newer_version_is_refused() {
-    let position = Position { term: 1, index: 8 };
+    let position = LogPosition { term: 1, index: 8 };
     let newer = LogEntry { position, body: Bytes::from_static(&[0x7a, 0]) };
     let error = stored_entry::from_stored(newer).unwrap_err();
     assert_eq!(error.index, 8);

@@ -3,49 +3,51 @@
 use std::path::Path;
 use std::{fs, io};
 
-use super::netlink::{Assigned, Netlink};
-use crate::addresses::{Interface, Interfaces};
+use super::netlink::{AssignedAddress, NetlinkSocket};
+use crate::addresses::{InterfaceAddress, InterfaceSource};
 
 /// Folder in which Linux describes its interfaces.
-const FOLDER: &str = "/sys/class/net";
+const SYSFS_NET: &str = "/sys/class/net";
 
 /// All interfaces of this host.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HostInterfaces;
 
-impl Interfaces for HostInterfaces {
-    fn all(&self) -> io::Result<Vec<Interface>> {
-        let found = Netlink::open()?.all_addresses()?;
-        let interfaces = found.into_iter().map(|Assigned { index, address, .. }| {
-            let folder = folder_of(index);
-            let told = |name: &str| {
-                let text = fs::read_to_string(folder.as_ref()?.join(name)).ok()?;
+impl InterfaceSource for HostInterfaces {
+    fn all(&self) -> io::Result<Vec<InterfaceAddress>> {
+        let found = NetlinkSocket::open()?.all_addresses()?;
+        let interfaces = found.into_iter().map(|AssignedAddress { index, address, .. }| {
+            let directory = sysfs_directory(index);
+            let read_number = |name: &str| {
+                let text = fs::read_to_string(directory.as_ref()?.join(name)).ok()?;
                 // Virtual interfaces report -1, or nothing.
                 text.trim().parse::<u64>().ok()
             };
-            let megabits = told("speed").filter(|speed| *speed > 0);
-            Interface {
+            let megabits = read_number("speed").filter(|speed| *speed > 0);
+            InterfaceAddress {
                 index,
                 address,
                 bits_per_second: megabits
-                    .map_or(Interface::UNKNOWN.bits_per_second, |speed| speed * 1_000_000),
-                parallel: folder.as_ref().is_some_and(|folder| receive_queues(folder) > 1),
+                    .map_or(InterfaceAddress::UNKNOWN.bits_per_second, |speed| speed * 1_000_000),
+                is_rss_capable: directory
+                    .as_ref()
+                    .is_some_and(|directory| receive_queues(directory) > 1),
             }
         });
         Ok(interfaces.collect())
     }
 }
 
-fn folder_of(index: u32) -> Option<std::path::PathBuf> {
-    let entries = fs::read_dir(FOLDER).ok()?;
-    entries.flatten().map(|entry| entry.path()).find(|folder| {
-        fs::read_to_string(folder.join("ifindex"))
+fn sysfs_directory(index: u32) -> Option<std::path::PathBuf> {
+    let entries = fs::read_dir(SYSFS_NET).ok()?;
+    entries.flatten().map(|entry| entry.path()).find(|directory| {
+        fs::read_to_string(directory.join("ifindex"))
             .is_ok_and(|text| text.trim() == index.to_string())
     })
 }
 
-fn receive_queues(folder: &Path) -> usize {
-    let Ok(queues) = fs::read_dir(folder.join("queues")) else { return 0 };
+fn receive_queues(directory: &Path) -> usize {
+    let Ok(queues) = fs::read_dir(directory.join("queues")) else { return 0 };
     queues.flatten().filter(|queue| queue.file_name().to_string_lossy().starts_with("rx-")).count()
 }
 

@@ -41,21 +41,21 @@ const _: () = assert!(size_of::<LinkAddress>() == 20, "sockaddr_ll has 20 bytes,
 #[derive(Debug)]
 pub struct LinkSocket {
     socket: OwnedFd,
-    to: LinkAddress,
+    destination: LinkAddress,
 }
 
 impl LinkSocket {
     /// Opens a socket on the interface with this index. It also receives frames of this Ethernet type.
     pub fn listen(index: u32, ethernet_type: u16) -> io::Result<LinkSocket> {
         let link = LinkSocket::open(index)?;
-        let from = LinkAddress { protocol: ethernet_type.to_be(), ..link.to };
+        let from = LinkAddress { protocol: ethernet_type.to_be(), ..link.destination };
         rustix::net::bind(&link.socket, &from)?;
         Ok(link)
     }
 
     /// The next received frame, with its Ethernet header. `None` if there is none yet.
     pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
-        received(&self.socket, buffer)
+        try_receive(&self.socket, buffer)
     }
 
     /// Opens a socket on the interface with this index, for sending only.
@@ -64,7 +64,7 @@ impl LinkSocket {
         // Protocol 0: nothing is received.
         let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
         let index = i32::try_from(index).map_err(io::Error::other)?;
-        let to = LinkAddress {
+        let destination = LinkAddress {
             family: AddressFamily::PACKET.as_raw(),
             protocol: 0,
             index,
@@ -73,18 +73,18 @@ impl LinkSocket {
             hardware_length: 6,
             hardware: [0; 8],
         };
-        Ok(LinkSocket { socket, to })
+        Ok(LinkSocket { socket, destination })
     }
 
     /// Sends a frame with its Ethernet header.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
-        rustix::net::sendto(&self.socket, frame, SendFlags::empty(), &self.to)?;
+        rustix::net::sendto(&self.socket, frame, SendFlags::empty(), &self.destination)?;
         Ok(())
     }
 }
 
 /// The next packet that a non-blocking socket has received. `None` if there is none yet.
-pub fn received<'a>(socket: &OwnedFd, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
+pub fn try_receive<'a>(socket: &OwnedFd, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
     match rustix::net::recv(socket, &mut *buffer, RecvFlags::empty()) {
         Ok((_, length)) => Ok(Some(&buffer[..length.min(buffer.len())])),
         Err(Errno::AGAIN) => Ok(None),

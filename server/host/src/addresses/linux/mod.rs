@@ -3,7 +3,7 @@
 mod interfaces;
 mod link;
 mod netlink;
-mod search;
+mod probe;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,29 +15,30 @@ use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
 use rustix::thread::{CapabilitySet, capabilities};
 use socket2::Socket;
 
+use super::conflict::AddressProbe;
 use super::frames::HardwareAddress;
-use super::search::AddressSearch;
-use super::{AddressPort, frames};
+use super::{FloatingAddressPort, frames};
 pub use interfaces::HostInterfaces;
+use probe::RawSocketProbe;
+
 use link::LinkSocket;
-use netlink::{Assigned, Link, Netlink};
-use search::HostSearch;
+use netlink::{AssignedAddress, LinkState, NetlinkSocket};
 
 /// How to give the process the capabilities that it needs.
-const REMEDY: &str = "run it as root, or with AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW in its \
+const CAPABILITY_REMEDY: &str = "run it as root, or with AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW in its \
      systemd unit, or leave [addresses] out of its settings";
 
 /// The interface that the configuration names.
 #[derive(Debug)]
 pub struct HostInterface {
     name: String,
-    netlink: Mutex<Netlink>,
-    bound: Mutex<Bound>,
+    netlink: Mutex<NetlinkSocket>,
+    binding: Mutex<InterfaceBinding>,
 }
 
 /// The interface that has the configured name now. If the interface is created again, it has another index.
 #[derive(Debug)]
-struct Bound {
+struct InterfaceBinding {
     index: u32,
     link: LinkSocket,
 }
@@ -49,18 +50,18 @@ impl HostInterface {
     /// There is no such interface, it is not an Ethernet interface, or this process lacks a
     /// capability. The text says what to do.
     pub fn open(name: &str) -> Result<HostInterface, String> {
-        let allowed = capabilities(None).map_err(|error| error.to_string())?.effective;
+        let effective = capabilities(None).map_err(|error| error.to_string())?.effective;
         for (capability, text) in
             [(CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN"), (CapabilitySet::NET_RAW, "CAP_NET_RAW")]
         {
-            if !allowed.contains(capability) {
+            if !effective.contains(capability) {
                 return Err(format!(
-                    "floating addresses need {text}, which this process does not have: {REMEDY}"
+                    "floating addresses need {text}, which this process does not have: {CAPABILITY_REMEDY}"
                 ));
             }
         }
         let failed = |error: io::Error| format!("interface «{name}»: {error}");
-        let mut netlink = Netlink::open().map_err(failed)?;
+        let mut netlink = NetlinkSocket::open().map_err(failed)?;
         let index = link::index_of(name).map_err(|error| {
             format!("there is no interface «{name}» on this host ({error}); «ip link» lists them")
         })?;
@@ -73,11 +74,11 @@ impl HostInterface {
         }
         let link = LinkSocket::open(index).map_err(failed)?;
         let netlink = Mutex::new(netlink);
-        let bound = Mutex::new(Bound { index, link });
-        Ok(HostInterface { name: name.to_owned(), netlink, bound })
+        let binding = Mutex::new(InterfaceBinding { index, link });
+        Ok(HostInterface { name: name.to_owned(), netlink, binding })
     }
 
-    fn addresses(&self) -> io::Result<Vec<Assigned>> {
+    fn addresses(&self) -> io::Result<Vec<AssignedAddress>> {
         let index = self.index();
         self.netlink.lock().addresses(index)
     }
@@ -88,37 +89,39 @@ impl HostInterface {
     }
 
     fn index(&self) -> u32 {
-        self.bound.lock().index
+        self.binding.lock().index
     }
 
-    fn link(&self) -> io::Result<Link> {
+    fn link(&self) -> io::Result<LinkState> {
         let index = self.index();
         self.netlink.lock().link(index)
     }
 
-    fn look_up(&self) -> io::Result<()> {
+    fn refresh_binding(&self) -> io::Result<()> {
         let index = link::index_of(&self.name)?;
-        let mut bound = self.bound.lock();
-        if bound.index != index {
-            *bound = Bound { index, link: LinkSocket::open(index)? };
+        let mut binding = self.binding.lock();
+        if binding.index != index {
+            *binding = InterfaceBinding { index, link: LinkSocket::open(index)? };
         }
         Ok(())
     }
 }
 
-impl AddressPort for HostInterface {
-    fn usable(&self) -> io::Result<()> {
-        self.look_up()?;
+impl FloatingAddressPort for HostInterface {
+    fn check_usable(&self) -> io::Result<()> {
+        self.refresh_binding()?;
         match self.link()? {
-            Link { hardware: None, .. } => Err(io::Error::other("it is not an Ethernet interface")),
-            Link { up: false, .. } => {
+            LinkState { hardware: None, .. } => {
+                Err(io::Error::other("it is not an Ethernet interface"))
+            }
+            LinkState { up: false, .. } => {
                 Err(io::Error::other(format!("interface «{}» is down", self.name)))
             }
-            Link { .. } => Ok(()),
+            LinkState { .. } => Ok(()),
         }
     }
 
-    fn present(&self) -> io::Result<Vec<IpAddr>> {
+    fn assigned_addresses(&self) -> io::Result<Vec<IpAddr>> {
         Ok(self.addresses()?.into_iter().map(|assigned| assigned.address).collect())
     }
 
@@ -127,29 +130,29 @@ impl AddressPort for HostInterface {
         Ok(assigned.map(|assigned| (assigned.address, assigned.prefix)).collect())
     }
 
-    fn search(&self, address: IpAddr) -> io::Result<Box<dyn AddressSearch>> {
-        Ok(Box::new(HostSearch::open(self.index(), self.hardware()?, address)?))
+    fn open_probe(&self, address: IpAddr) -> io::Result<Box<dyn AddressProbe>> {
+        Ok(Box::new(RawSocketProbe::open(self.index(), self.hardware()?, address)?))
     }
 
-    fn put(&self, address: IpAddr, lifetime: Duration) -> io::Result<()> {
+    fn add(&self, address: IpAddr, lifetime: Duration) -> io::Result<()> {
         let index = self.index();
-        self.netlink.lock().put(index, address, lifetime)
+        self.netlink.lock().add_address(index, address, lifetime)
     }
 
     fn remove(&self, address: IpAddr) -> io::Result<()> {
         let index = self.index();
-        self.netlink.lock().remove(index, address)
+        self.netlink.lock().remove_address(index, address)
     }
 
     fn announce(&self, address: IpAddr) -> io::Result<()> {
         let hardware = self.hardware()?;
         for frame in frames::announcements(hardware, address) {
-            self.bound.lock().link.send(&frame)?;
+            self.binding.lock().link.send(&frame)?;
         }
         Ok(())
     }
 
-    fn tickle(&self, path: ClientPath) -> io::Result<()> {
+    fn send_tickle_ack(&self, path: ClientPath) -> io::Result<()> {
         let family = match path.address {
             IpAddr::V4(_) => AddressFamily::INET,
             IpAddr::V6(_) => AddressFamily::INET6,
@@ -164,7 +167,8 @@ impl AddressPort for HostInterface {
         }
         // The kernel writes the IP header, with the address to which the socket is bound.
         rustix::net::bind(&socket, &SocketAddr::new(path.address, 0))?;
-        let segment = frames::tickle((path.address, path.port), (path.client, path.client_port));
+        let segment =
+            frames::tickle_ack((path.address, path.port), (path.client, path.client_port));
         let to = SocketAddr::new(path.client, 0);
         rustix::net::sendto(&socket, &segment, SendFlags::empty(), &to)?;
         Ok(())

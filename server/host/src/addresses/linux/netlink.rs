@@ -39,11 +39,11 @@ const HEADER: usize = 16;
 const LINK_HEADER: usize = 16;
 const ADDRESS_HEADER: usize = 8;
 /// The kernel answers at once. This timeout only prevents waiting forever.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// State of an interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Link {
+pub struct LinkState {
     /// Hardware address. `None` if this is no Ethernet interface.
     pub hardware: Option<HardwareAddress>,
     /// True if the interface is switched on and its cable is connected.
@@ -52,7 +52,7 @@ pub struct Link {
 
 /// An address on an interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Assigned {
+pub struct AssignedAddress {
     /// Index of the interface.
     pub index: u32,
     pub address: IpAddr,
@@ -62,23 +62,23 @@ pub struct Assigned {
 
 /// A netlink socket.
 #[derive(Debug)]
-pub struct Netlink {
+pub struct NetlinkSocket {
     socket: OwnedFd,
     sequence: u32,
 }
 
-impl Netlink {
-    pub fn open() -> io::Result<Netlink> {
+impl NetlinkSocket {
+    pub fn open() -> io::Result<NetlinkSocket> {
         let flags = SocketFlags::CLOEXEC;
         let socket =
             rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-        sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(ANSWER_WAIT))?;
+        sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(REPLY_TIMEOUT))?;
         rustix::net::bind(&socket, &SocketAddrNetlink::new(0, 0))?;
-        Ok(Netlink { socket, sequence: 0 })
+        Ok(NetlinkSocket { socket, sequence: 0 })
     }
 
     /// Reads the state of an interface.
-    pub fn link(&mut self, index: u32) -> io::Result<Link> {
+    pub fn link(&mut self, index: u32) -> io::Result<LinkState> {
         let mut body = vec![0; LINK_HEADER];
         body[4..8].copy_from_slice(&index.to_ne_bytes());
         let mut link = None;
@@ -89,7 +89,7 @@ impl Netlink {
                 let address =
                     attributes(&body[LINK_HEADER..]).find(|(kind, _)| *kind == IFLA_ADDRESS);
                 let hardware = address.and_then(|(_, value)| value.try_into().ok());
-                link = Some(Link {
+                link = Some(LinkState {
                     hardware: hardware.filter(|_| ethernet),
                     up: flags & (IFF_UP | IFF_LOWER_UP) == IFF_UP | IFF_LOWER_UP,
                 });
@@ -99,13 +99,13 @@ impl Netlink {
     }
 
     /// The addresses on an interface.
-    pub fn addresses(&mut self, index: u32) -> io::Result<Vec<Assigned>> {
+    pub fn addresses(&mut self, index: u32) -> io::Result<Vec<AssignedAddress>> {
         let all = self.all_addresses()?;
         Ok(all.into_iter().filter(|assigned| assigned.index == index).collect())
     }
 
     /// Every address of this host.
-    pub fn all_addresses(&mut self) -> io::Result<Vec<Assigned>> {
+    pub fn all_addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
         let mut found = Vec::new();
         self.ask(RTM_GETADDR, NLM_F_DUMP, &[0; ADDRESS_HEADER], |kind, body| {
             if kind != RTM_NEWADDR || body.len() < ADDRESS_HEADER {
@@ -119,7 +119,7 @@ impl Netlink {
                 let four = <[u8; 4]>::try_from(value).map(IpAddr::from);
                 let sixteen = || <[u8; 16]>::try_from(value).map(IpAddr::from);
                 let address = four.or_else(|_| sixteen());
-                found.extend(address.map(|address| Assigned { index, address, prefix }));
+                found.extend(address.map(|address| AssignedAddress { index, address, prefix }));
             }
         })?;
         Ok(found)
@@ -127,7 +127,12 @@ impl Netlink {
 
     /// Puts an address on an interface for some time, or renews it there. It is a host address, so that
     /// no other address depends on it. This host does not choose it as the source of its own connections.
-    pub fn put(&mut self, index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()> {
+    pub fn add_address(
+        &mut self,
+        index: u32,
+        address: IpAddr,
+        lifetime: Duration,
+    ) -> io::Result<()> {
         let mut body = about(index, address);
         let valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).max(1);
         let preferred = 0u32;
@@ -139,7 +144,7 @@ impl Netlink {
     }
 
     /// Removes an address from an interface, if it is there.
-    pub fn remove(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
+    pub fn remove_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
         let removed = self.ask(RTM_DELADDR, NLM_F_ACK, &about(index, address), |_, _| {});
         // The interface itself may be gone, and its addresses with it.
         let absent = [Errno::ADDRNOTAVAIL, Errno::NODEV].map(|error| Some(error.raw_os_error()));

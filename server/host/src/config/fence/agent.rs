@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::FenceCommand;
 use super::command::check_program;
 use crate::config::quoted;
-use crate::config::reader::{Section, Value};
+use crate::config::reader::{ConfigSection, ConfigValue};
 
 /// Where distributions install the agents.
 const AGENT_DIRECTORY: &str = "/usr/sbin";
@@ -45,13 +45,13 @@ pub struct AgentParameters {
 }
 
 impl FenceAgent {
-    pub(super) fn read(section: &Section<'_>, timeout: Duration) -> Option<FenceAgent> {
-        let program = section.required("name", |value| program_of(&value.text()?));
-        let power_on = section.optional("power_on", Value::flag).unwrap_or(true);
+    pub(super) fn read(section: &ConfigSection<'_>, timeout: Duration) -> Option<FenceAgent> {
+        let program = section.required("name", |value| agent_path(&value.text()?));
+        let power_on = section.optional("power_on", ConfigValue::flag).unwrap_or(true);
         let common = AgentParameters::default().overridden_by(section);
         let host_sections = section.sections("host");
         if host_sections.is_empty() {
-            section.wrong(
+            section.reject(
                 "host",
                 "the agent needs parameters for each host: add [[fence.agent.host]] with address \
                  and parameters",
@@ -62,13 +62,13 @@ impl FenceAgent {
             let parameters = common.clone().overridden_by(&host);
             if let Some(address) = host.required("address", host_address) {
                 if hosts.contains_key(&address) {
-                    host.wrong("address", "an earlier entry has this address, too");
+                    host.reject("address", "an earlier entry has this address, too");
                 }
                 hosts.insert(address, parameters);
             }
-            host.finish();
+            host.reject_unknown_keys();
         }
-        section.finish();
+        section.reject_unknown_keys();
         let command = FenceCommand { program: program?, arguments: Vec::new(), timeout };
         Some(FenceAgent { command, power_on, hosts })
     }
@@ -97,7 +97,7 @@ impl AgentParameters {
     }
 
     /// Adds the settings `parameters` and `secret_files` of a section.
-    fn overridden_by(mut self, section: &Section<'_>) -> AgentParameters {
+    fn overridden_by(mut self, section: &ConfigSection<'_>) -> AgentParameters {
         let values = section.optional("parameters", |table| read_table(table, plain_value));
         for (name, value) in values.unwrap_or_default() {
             self.secret_files.remove(&name);
@@ -112,7 +112,7 @@ impl AgentParameters {
     }
 }
 
-fn program_of(name: &str) -> Result<PathBuf, String> {
+fn agent_path(name: &str) -> Result<PathBuf, String> {
     if name.contains('/') {
         return check_program(Path::new(name)).map(|()| PathBuf::from(name));
     }
@@ -131,7 +131,7 @@ fn program_of(name: &str) -> Result<PathBuf, String> {
     check_program(&program).map(|()| program)
 }
 
-fn host_address(value: &Value<'_>) -> Result<IpAddr, String> {
+fn host_address(value: &ConfigValue<'_>) -> Result<IpAddr, String> {
     let text = value.text()?;
     text.parse().map(|address: IpAddr| address.to_canonical()).map_err(|_| {
         format!(
@@ -142,12 +142,12 @@ fn host_address(value: &Value<'_>) -> Result<IpAddr, String> {
 }
 
 fn read_table<T>(
-    table: &Value<'_>,
-    read: fn(&str, &Value<'_>) -> Result<T, String>,
+    table: &ConfigValue<'_>,
+    read: fn(&str, &ConfigValue<'_>) -> Result<T, String>,
 ) -> Result<Vec<(String, T)>, String> {
-    let read_entry = |(name, value): (&str, Value<'_>)| {
+    let read_entry = |(name, value): (&str, ConfigValue<'_>)| {
         let value = check_name(name).and_then(|()| read(name, &value));
-        Ok((name.to_owned(), value.map_err(|why| format!("{}: {why}", quoted(name)))?))
+        Ok((name.to_owned(), value.map_err(|reason| format!("{}: {reason}", quoted(name)))?))
     };
     table.entries()?.into_iter().map(read_entry).collect()
 }
@@ -168,7 +168,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Err(reason.to_owned())
 }
 
-fn plain_value(name: &str, value: &Value<'_>) -> Result<String, String> {
+fn plain_value(name: &str, value: &ConfigValue<'_>) -> Result<String, String> {
     if SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
         return Err(format!(
             "this is a secret; save it in a file, and write secret_files = {{ {name} = \"/etc/holdfast/{name}\" }}"
@@ -181,7 +181,7 @@ fn plain_value(name: &str, value: &Value<'_>) -> Result<String, String> {
     }
 }
 
-fn secret_file(_name: &str, value: &Value<'_>) -> Result<PathBuf, String> {
+fn secret_file(_name: &str, value: &ConfigValue<'_>) -> Result<PathBuf, String> {
     let path = PathBuf::from(value.text()?);
     // The message leaves the value out, which may be the secret itself.
     match path.is_absolute() {
@@ -199,7 +199,7 @@ fn inline_table<'a>(entries: impl Iterator<Item = (&'a String, String)>) -> Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::tests::{GOOD, problems};
+    use crate::config::tests::{VALID_CONFIG, problems};
     use crate::config::{FenceMethod, NodeConfig};
 
     const AGENT: &str = "[fence.agent]\nname = \"/bin/true\"\n";
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn parameters_of_a_host_override_the_common_ones() {
         let config = parse(&format!(
-            "{GOOD}{AGENT}parameters = {{ lanplus = true, ipport = 623, username = \"all\" }}\n\
+            "{VALID_CONFIG}{AGENT}parameters = {{ lanplus = true, ipport = 623, username = \"all\" }}\n\
              secret_files = {{ password = \"/all\" }}\n\
              {HOST}parameters = {{ ipport = 6_230 }}\nsecret_files = {{ username = \"/one\" }}\n"
         ));
@@ -244,7 +244,7 @@ mod tests {
             (with("parameters = { verbose = true }"), "would log its secrets"),
             (format!("[fence]\ncommand = [\"/bin/true\"]\n{}", with("")), "keep one fence method"),
         ] {
-            let found = problems(&format!("{GOOD}{settings}")).join("\n");
+            let found = problems(&format!("{VALID_CONFIG}{settings}")).join("\n");
             assert!(found.contains(expected) && !found.contains("hunter2"), "{settings}: {found}");
         }
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::quoted;
-use crate::config::reader::{Section, Value};
+use crate::config::reader::{ConfigSection, ConfigValue};
 
 const USER_DEFAULT: &str = "holdfast-fence";
 const CONFIG_DEFAULT: &str = "/etc/ceph/ceph.conf";
@@ -13,7 +13,7 @@ const NAME_MAX: usize = 128;
 
 /// Settings of the built-in fence for CephFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CephFsFence {
+pub struct CephFsFenceSettings {
     /// The name that `ceph fs ls` shows.
     pub file_system: String,
     /// The Ceph user, without `client.`.
@@ -25,8 +25,11 @@ pub struct CephFsFence {
     pub timeout: Duration,
 }
 
-impl CephFsFence {
-    pub(super) fn read(section: &Section<'_>, timeout: Duration) -> Option<CephFsFence> {
+impl CephFsFenceSettings {
+    pub(super) fn read(
+        section: &ConfigSection<'_>,
+        timeout: Duration,
+    ) -> Option<CephFsFenceSettings> {
         let file_system = section.required("file_system", name);
         let user = section.optional("user", name).unwrap_or_else(|| USER_DEFAULT.to_owned());
         let user = user.strip_prefix("client.").unwrap_or(&user).to_owned();
@@ -35,8 +38,8 @@ impl CephFsFence {
         let keyring = section.optional("keyring", absolute_path);
         let keyring =
             keyring.unwrap_or_else(|| format!("/etc/ceph/ceph.client.{user}.keyring").into());
-        section.finish();
-        Some(CephFsFence { file_system: file_system?, user, config, keyring, timeout })
+        section.reject_unknown_keys();
+        Some(CephFsFenceSettings { file_system: file_system?, user, config, keyring, timeout })
     }
 
     /// The subsection below `table`.
@@ -51,7 +54,7 @@ impl CephFsFence {
     }
 }
 
-fn name(value: &Value<'_>) -> Result<String, String> {
+fn name(value: &ConfigValue<'_>) -> Result<String, String> {
     let text = value.text()?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     match text.len() <= NAME_MAX && text.chars().all(is_allowed) {
@@ -62,7 +65,7 @@ fn name(value: &Value<'_>) -> Result<String, String> {
     }
 }
 
-fn absolute_path(value: &Value<'_>) -> Result<PathBuf, String> {
+fn absolute_path(value: &ConfigValue<'_>) -> Result<PathBuf, String> {
     // The value is not repeated: it may be a key that was meant for a keyring.
     let path = Some(PathBuf::from(value.text()?)).filter(|path| path.is_absolute());
     path.ok_or_else(|| {
@@ -77,10 +80,10 @@ mod tests {
     use holdfast_proto::types::VolumeId;
 
     use crate::config::NodeConfig;
-    use crate::config::tests::{GOOD, problems};
+    use crate::config::tests::{VALID_CONFIG, problems};
 
     fn parse(sections: &str) -> NodeConfig {
-        NodeConfig::parse(Path::new("/etc/n.toml"), &format!("{GOOD}{sections}")).unwrap()
+        NodeConfig::parse(Path::new("/etc/n.toml"), &format!("{VALID_CONFIG}{sections}")).unwrap()
     }
 
     #[test]
@@ -89,7 +92,10 @@ mod tests {
             let config = parse(&format!("[{table}.cephfs]\nfile_system = \"files\"\n"));
             let fence = config.fence.cephfs(VolumeId(1)).unwrap();
             assert_eq!(fence.keyring, Path::new("/etc/ceph/ceph.client.holdfast-fence.keyring"));
-            assert!(config.fence.demands_command(VolumeId(1)), "a mount outlives the process");
+            assert!(
+                config.fence.requires_command_proof(VolumeId(1)),
+                "a mount outlives the process"
+            );
             assert_eq!(
                 NodeConfig::parse(Path::new("/etc/n.toml"), &config.to_toml()).unwrap(),
                 config
@@ -124,7 +130,7 @@ mod tests {
                 "fence.unfence_command: ",
             ),
         ] {
-            let found = problems(&format!("{GOOD}{sections}")).join("\n");
+            let found = problems(&format!("{VALID_CONFIG}{sections}")).join("\n");
             assert!(found.contains(expected) && !found.contains("SECRET"), "{sections}: {found}");
         }
     }

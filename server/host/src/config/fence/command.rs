@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::TIMEOUT_DEFAULT;
 use crate::config::quoted;
-use crate::config::reader::Section;
+use crate::config::reader::ConfigSection;
 
 /// A program of the site that cuts a node off.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,15 +24,15 @@ impl FenceCommand {
     ///
     /// # Errors
     /// What is wrong with the words or the program, and what would be right.
-    pub fn of_words(mut words: Vec<String>) -> Result<FenceCommand, String> {
-        if words.is_empty() {
+    pub fn from_argv(mut argv: Vec<String>) -> Result<FenceCommand, String> {
+        if argv.is_empty() {
             return Err("the list is empty; name a program and its arguments: \
                         [\"/usr/local/sbin/cut-off\", \"now\"]"
                 .to_owned());
         }
-        let program = PathBuf::from(words.remove(0));
+        let program = PathBuf::from(argv.remove(0));
         check_program(&program)?;
-        Ok(FenceCommand { program, arguments: words, timeout: TIMEOUT_DEFAULT })
+        Ok(FenceCommand { program, arguments: argv, timeout: TIMEOUT_DEFAULT })
     }
 
     /// Checks again that the program exists, and that no other user can replace it.
@@ -50,8 +50,8 @@ impl FenceCommand {
     pub fn check_program_for_root(&self) -> Result<(), String> {
         self.check_program()?;
         let unreadable = |error| format!("{}: {error}", self.program.display());
-        let real = fs::canonicalize(&self.program).map_err(unreadable)?;
-        for path in self.program.ancestors().chain(real.ancestors()) {
+        let resolved = fs::canonicalize(&self.program).map_err(unreadable)?;
+        for path in self.program.ancestors().chain(resolved.ancestors()) {
             if fs::metadata(path).map_err(unreadable)?.uid() != 0 {
                 let shown = path.display();
                 return Err(format!(
@@ -64,19 +64,19 @@ impl FenceCommand {
 
     /// Reads the command in the setting `key`.
     pub(super) fn read(
-        section: &Section<'_>,
+        section: &ConfigSection<'_>,
         key: &'static str,
         timeout: Duration,
     ) -> Option<Self> {
-        let command = section.optional(key, |value| value.words().and_then(Self::of_words))?;
+        let command = section.optional(key, |value| value.strings().and_then(Self::from_argv))?;
         Some(FenceCommand { timeout, ..command })
     }
 
     /// The line of the setting `key`.
     pub(super) fn to_toml(&self, key: &str) -> String {
-        let mut words = vec![quoted(&self.program.to_string_lossy())];
-        words.extend(self.arguments.iter().map(|argument| quoted(argument)));
-        format!("{key} = [{}]\n", words.join(", "))
+        let mut argv = vec![quoted(&self.program.to_string_lossy())];
+        argv.extend(self.arguments.iter().map(|argument| quoted(argument)));
+        format!("{key} = [{}]\n", argv.join(", "))
     }
 }
 
@@ -90,39 +90,39 @@ pub(super) fn check_program(program: &Path) -> Result<(), String> {
              and no shell is used"
         ));
     }
-    let wrong = |error| format!("{shown}: {error}; name a program that is on this host");
-    let real = fs::canonicalize(program).map_err(wrong)?;
-    let found = fs::metadata(&real).map_err(wrong)?;
-    if !found.is_file() {
+    let io_error = |error| format!("{shown}: {error}; name a program that is on this host");
+    let resolved = fs::canonicalize(program).map_err(io_error)?;
+    let metadata = fs::metadata(&resolved).map_err(io_error)?;
+    if !metadata.is_file() {
         return Err(format!("{shown} is not a file; name a program"));
     }
-    if found.mode() & 0o111 == 0 {
+    if metadata.mode() & 0o111 == 0 {
         return Err(format!("{shown} is not executable: chmod 0755 {shown}"));
     }
-    if found.mode() & 0o022 != 0 {
+    if metadata.mode() & 0o022 != 0 {
         return Err(format!(
             "{shown} may be written by others than its owner, who could then have anything run by \
              this node: chmod go-w {shown}"
         ));
     }
-    let own = rustix::process::geteuid().as_raw();
-    if found.uid() != 0 && found.uid() != own && own != 0 {
+    let own_uid = rustix::process::geteuid().as_raw();
+    if metadata.uid() != 0 && metadata.uid() != own_uid && own_uid != 0 {
         return Err(format!(
             "{shown} belongs to user id {}; it must be root's, or belong to the user who runs this \
-             node ({own})",
-            found.uid()
+             node ({own_uid})",
+            metadata.uid()
         ));
     }
     // A user who may write in a folder above the program could replace it. Group-writable folders
     // are accepted, because some distributions ship /usr/local like that.
-    let above = program.ancestors().skip(1).chain(real.ancestors().skip(1));
-    for folder in above {
-        let mode = fs::metadata(folder).map_err(wrong)?.mode();
+    let ancestors = program.ancestors().skip(1).chain(resolved.ancestors().skip(1));
+    for directory in ancestors {
+        let mode = fs::metadata(directory).map_err(io_error)?.mode();
         if mode & 0o002 != 0 && mode & 0o1000 == 0 {
             return Err(format!(
                 "{shown}: everybody may write in {}, and put another program there: chmod o-w {}",
-                folder.display(),
-                folder.display()
+                directory.display(),
+                directory.display()
             ));
         }
     }
@@ -137,9 +137,9 @@ mod tests {
 
     #[test]
     fn a_fence_command_that_others_can_change_is_refused() {
-        let folder = std::env::temp_dir().join(format!("holdfast-fence-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
-        let program = folder.join("cut-off");
+        let directory = std::env::temp_dir().join(format!("holdfast-fence-{}", std::process::id()));
+        fs::create_dir(&directory).unwrap();
+        let program = directory.join("cut-off");
         fs::write(&program, "#!/bin/sh\n").unwrap();
         let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
         let check = || check_program(&program);
@@ -149,11 +149,11 @@ mod tests {
         mode(&program, 0o775).unwrap();
         let group = check();
         mode(&program, 0o755).unwrap();
-        mode(&folder, 0o777).unwrap();
+        mode(&directory, 0o777).unwrap();
         let anybody = check();
-        mode(&folder, 0o1777).unwrap();
+        mode(&directory, 0o1777).unwrap();
         let sticky = check();
-        fs::remove_dir_all(&folder).unwrap();
+        fs::remove_dir_all(&directory).unwrap();
 
         assert_eq!((good, sticky), (Ok(()), Ok(())));
         assert!(group.unwrap_err().contains("chmod go-w"));

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use holdfast_proto::types::VolumeId;
 
-use super::reader::Section;
+use super::reader::ConfigSection;
 pub use agent::{AgentParameters, FenceAgent};
-pub use cephfs::CephFsFence;
+pub use cephfs::CephFsFenceSettings;
 pub use command::FenceCommand;
 pub use watchdog::WatchdogSettings;
 
@@ -30,7 +30,7 @@ const REJOIN_DELAY_SECONDS: std::ops::RangeInclusive<u64> = 0..=3600;
 pub enum FenceMethod {
     Command(FenceCommand),
     Agent(FenceAgent),
-    CephFs(CephFsFence),
+    CephFs(CephFsFenceSettings),
 }
 
 impl FenceMethod {
@@ -44,18 +44,27 @@ impl FenceMethod {
     }
 
     /// Reads the method that `key`, one of [`METHOD_KEYS`], selects.
-    fn read(section: &Section<'_>, key: &'static str, timeout: Duration) -> Option<FenceMethod> {
+    fn read(
+        section: &ConfigSection<'_>,
+        key: &'static str,
+        timeout: Duration,
+    ) -> Option<FenceMethod> {
         match key {
             "agent" => FenceAgent::read(&section.section(key), timeout).map(FenceMethod::Agent),
-            "cephfs" => CephFsFence::read(&section.section(key), timeout).map(FenceMethod::CephFs),
+            "cephfs" => {
+                CephFsFenceSettings::read(&section.section(key), timeout).map(FenceMethod::CephFs)
+            }
             _ => FenceCommand::read(section, key, timeout).map(FenceMethod::Command),
         }
     }
 
-    /// The section `table` with this method. `further` has the lines of other settings in it.
-    fn to_toml(&self, table: &str, used: FenceUse, further: &str) -> String {
-        let common =
-            format!("timeout_seconds = {}\n{}{further}", self.timeout().as_secs(), used.to_toml());
+    /// The section `table` with this method. `other_settings` has the lines of other settings in it.
+    fn to_toml(&self, table: &str, policy: FencePolicy, other_settings: &str) -> String {
+        let common = format!(
+            "timeout_seconds = {}\n{}{other_settings}",
+            self.timeout().as_secs(),
+            policy.to_toml()
+        );
         match self {
             FenceMethod::Command(command) => {
                 format!("[{table}]\n{}{common}", command.to_toml("command"))
@@ -68,19 +77,19 @@ impl FenceMethod {
 
 /// How a node is ended if this host can observe its process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum FenceUse {
+pub enum FencePolicy {
     /// SIGKILL to processes of this host; the method for nodes of other hosts.
     #[default]
-    Process,
+    KillLocalProcess,
     /// The method for every node.
-    Command,
+    AlwaysUseMethod,
 }
 
-impl FenceUse {
+impl FencePolicy {
     fn to_toml(self) -> &'static str {
         match self {
-            FenceUse::Process => "use = \"process\"\n",
-            FenceUse::Command => "use = \"command\"\n",
+            FencePolicy::KillLocalProcess => "use = \"process\"\n",
+            FencePolicy::AlwaysUseMethod => "use = \"command\"\n",
         }
     }
 }
@@ -89,7 +98,7 @@ impl FenceUse {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeFence {
     pub method: FenceMethod,
-    pub used: FenceUse,
+    pub policy: FencePolicy,
 }
 
 /// Content of the section `[fence]`, and of the sections `[volume.fence]`.
@@ -97,9 +106,9 @@ pub struct VolumeFence {
 pub struct FenceSettings {
     /// `None`: only nodes of this host can be fenced.
     pub method: Option<FenceMethod>,
-    pub used: FenceUse,
+    pub policy: FencePolicy,
     /// Volumes with a fence method of their own.
-    pub apart: BTreeMap<VolumeId, VolumeFence>,
+    pub per_volume: BTreeMap<VolumeId, VolumeFence>,
     /// Resets this host when the node has lost its lease. Other nodes rely on it where no method brings a proof.
     pub watchdog: Option<WatchdogSettings>,
     /// The commands that give this host its storage back. The key `None` stands for `[fence]`.
@@ -110,8 +119,13 @@ pub struct FenceSettings {
 
 impl FenceSettings {
     /// The settings of the built-in fence, if that is the volume's method.
-    pub fn cephfs(&self, volume: VolumeId) -> Option<&CephFsFence> {
-        match self.apart.get(&volume).map(|own| &own.method).or(self.method.as_ref())? {
+    pub fn cephfs(&self, volume: VolumeId) -> Option<&CephFsFenceSettings> {
+        match self
+            .per_volume
+            .get(&volume)
+            .map(|volume_fence| &volume_fence.method)
+            .or(self.method.as_ref())?
+        {
             FenceMethod::CephFs(cephfs) => Some(cephfs),
             FenceMethod::Command(_) | FenceMethod::Agent(_) => None,
         }
@@ -119,7 +133,7 @@ impl FenceSettings {
 
     /// The command that undoes the volume's fence command for this host.
     pub fn unfence_command(&self, volume: VolumeId) -> Option<&FenceCommand> {
-        self.unfence_commands.get(&self.apart.contains_key(&volume).then_some(volume))
+        self.unfence_commands.get(&self.per_volume.contains_key(&volume).then_some(volume))
     }
 
     /// The longest time for which a node that is fenced repeatedly waits before it gets its storage back.
@@ -133,32 +147,33 @@ impl FenceSettings {
     }
 
     /// True if only the fence method can prove that a node has no access to the volume any more.
-    pub fn demands_command(&self, volume: VolumeId) -> bool {
-        let used = self.apart.get(&volume).map_or(self.used, |own| own.used);
-        used == FenceUse::Command
+    pub fn requires_command_proof(&self, volume: VolumeId) -> bool {
+        let policy =
+            self.per_volume.get(&volume).map_or(self.policy, |volume_fence| volume_fence.policy);
+        policy == FencePolicy::AlwaysUseMethod
     }
 
     /// Reads the section `[fence]`. Missing settings have their default.
-    pub(super) fn read(section: &Section<'_>) -> Option<FenceSettings> {
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<FenceSettings> {
         let watchdog = WatchdogSettings::read(section);
         let seconds =
             section.optional("max_rejoin_delay_seconds", |it| it.number(REJOIN_DELAY_SECONDS));
-        let SectionContent { method, used, unfence } = read(section)?;
+        let FenceSection { method, policy, unfence } = read(section)?;
         if method.is_none() {
-            let needs = "there is no command that it could be about: add command = \
+            let message = "there is no command that it could be about: add command = \
                          [\"/usr/local/sbin/cut-off\"], or leave it out";
-            if !section.absent("timeout_seconds") {
-                section.wrong("timeout_seconds", needs);
+            if !section.is_absent("timeout_seconds") {
+                section.reject("timeout_seconds", message);
             }
-            if used == Some(FenceUse::Command) && section.absent("watchdog") {
-                section.wrong("use", needs);
+            if policy == Some(FencePolicy::AlwaysUseMethod) && section.is_absent("watchdog") {
+                section.reject("use", message);
             }
         }
-        let used = used.unwrap_or_default();
+        let policy = policy.unwrap_or_default();
         Some(FenceSettings {
             method,
-            used,
-            apart: BTreeMap::new(),
+            policy,
+            per_volume: BTreeMap::new(),
             watchdog,
             unfence_commands: unfence.map(|command| (None, command)).into_iter().collect(),
             rejoin_delay_limit: seconds.map(Duration::from_secs),
@@ -166,54 +181,61 @@ impl FenceSettings {
     }
 
     /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
-    pub(super) fn read_volume(&mut self, volume: VolumeId, section: &Section<'_>) {
-        let Some(SectionContent { method, used, unfence }) = read(section) else { return };
+    pub(super) fn read_volume(&mut self, volume: VolumeId, section: &ConfigSection<'_>) {
+        let Some(FenceSection { method, policy, unfence }) = read(section) else { return };
         let Some(method) = method else {
-            return section.wrong(
+            return section.reject(
                 "command",
                 "name what cuts a node off from this volume, such as \
                  [\"/usr/local/sbin/cut-off\"], or leave the section out",
             );
         };
         self.unfence_commands.extend(unfence.map(|command| (Some(volume), command)));
-        self.apart.insert(volume, VolumeFence { method, used: used.unwrap_or(self.used) });
+        self.per_volume
+            .insert(volume, VolumeFence { method, policy: policy.unwrap_or(self.policy) });
     }
 
     /// The section `[fence]`. Empty if there is neither a method nor a watchdog.
     pub(super) fn to_toml(&self) -> String {
         let watchdog = self.watchdog.as_ref().map(WatchdogSettings::to_toml).unwrap_or_default();
-        let mut further = self.unfence_to_toml(None);
+        let mut other_settings = self.unfence_to_toml(None);
         if let Some(limit) = self.rejoin_delay_limit {
-            further += &format!("max_rejoin_delay_seconds = {}\n", limit.as_secs());
+            other_settings += &format!("max_rejoin_delay_seconds = {}\n", limit.as_secs());
         }
         match &self.method {
-            Some(method) => format!("\n{}{watchdog}", method.to_toml("fence", self.used, &further)),
-            None if watchdog.is_empty() && further.is_empty() => String::new(),
-            None => format!("\n[fence]\n{}{further}{watchdog}", self.used.to_toml()),
+            Some(method) => {
+                format!("\n{}{watchdog}", method.to_toml("fence", self.policy, &other_settings))
+            }
+            None if watchdog.is_empty() && other_settings.is_empty() => String::new(),
+            None => format!("\n[fence]\n{}{other_settings}{watchdog}", self.policy.to_toml()),
         }
     }
 
     /// The section `[volume.fence]` of a volume. Empty if the volume has none.
     pub(super) fn volume_to_toml(&self, volume: VolumeId) -> String {
-        let Some(own) = self.apart.get(&volume) else { return String::new() };
-        own.method.to_toml("volume.fence", own.used, &self.unfence_to_toml(Some(volume)))
+        let Some(volume_fence) = self.per_volume.get(&volume) else { return String::new() };
+        volume_fence.method.to_toml(
+            "volume.fence",
+            volume_fence.policy,
+            &self.unfence_to_toml(Some(volume)),
+        )
     }
 }
 
 /// The settings that `[fence]` and `[volume.fence]` have in common. `None`: left out.
-struct SectionContent {
+struct FenceSection {
     method: Option<FenceMethod>,
-    used: Option<FenceUse>,
+    policy: Option<FencePolicy>,
     unfence: Option<FenceCommand>,
 }
 
 /// Reads one section. `None` if something is wrong, which is recorded.
-fn read(section: &Section<'_>) -> Option<SectionContent> {
+fn read(section: &ConfigSection<'_>) -> Option<FenceSection> {
     let seconds = section.optional("timeout_seconds", |value| value.number(TIMEOUT_SECONDS));
     let timeout = seconds.map_or(TIMEOUT_DEFAULT, Duration::from_secs);
-    let used = section.optional("use", |value| match value.text()?.as_str() {
-        "process" => Ok(FenceUse::Process),
-        "command" => Ok(FenceUse::Command),
+    let policy = section.optional("use", |value| match value.text()?.as_str() {
+        "process" => Ok(FencePolicy::KillLocalProcess),
+        "command" => Ok(FencePolicy::AlwaysUseMethod),
         other => Err(format!(
             "\"{other}\" is neither \"process\" (SIGKILL for nodes of this host, the command for \
              others) nor \"command\" (the command for every node)"
@@ -227,40 +249,40 @@ fn read(section: &Section<'_>) -> Option<SectionContent> {
     }
     let method = selected.first().and_then(|key| FenceMethod::read(section, key, timeout));
     for key in selected.iter().skip(1) {
-        section.wrong(key, &format!("\"{}\" is set, too: keep one fence method", selected[0]));
+        section.reject(key, &format!("\"{}\" is set, too: keep one fence method", selected[0]));
     }
     let unfence = FenceCommand::read(section, "unfence_command", timeout);
-    if unfence.is_some() && section.absent("command") {
-        section.wrong(
+    if unfence.is_some() && section.is_absent("command") {
+        section.reject(
             "unfence_command",
             "it undoes a fence command, and this section has none: leave it out",
         );
     }
     let is_cephfs = matches!(method, Some(FenceMethod::CephFs(_)));
-    if is_cephfs && used == Some(FenceUse::Process) {
-        section.wrong(
+    if is_cephfs && policy == Some(FencePolicy::KillLocalProcess) {
+        section.reject(
             "use",
             "a mount of CephFS can write after a process has ended: leave the setting out",
         );
     }
-    section.finish();
+    section.reject_unknown_keys();
     let is_valid = selected.len() == usize::from(method.is_some())
-        && (seconds.is_some() || section.absent("timeout_seconds"))
-        && (used.is_some() || section.absent("use"));
-    let used = if is_cephfs { Some(FenceUse::Command) } else { used };
-    is_valid.then_some(SectionContent { method, used, unfence })
+        && (seconds.is_some() || section.is_absent("timeout_seconds"))
+        && (policy.is_some() || section.is_absent("use"));
+    let policy = if is_cephfs { Some(FencePolicy::AlwaysUseMethod) } else { policy };
+    is_valid.then_some(FenceSection { method, policy, unfence })
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
-    use super::super::tests::{GOOD, problems, refused};
+    use super::super::tests::{VALID_CONFIG, assert_refused, problems};
     use super::super::{ConfigError, NodeConfig};
     use super::*;
 
     fn settings(section: &str) -> Result<FenceSettings, ConfigError> {
-        NodeConfig::parse(Path::new("/etc/n.toml"), &format!("{GOOD}{section}"))
+        NodeConfig::parse(Path::new("/etc/n.toml"), &format!("{VALID_CONFIG}{section}"))
             .map(|config| config.fence)
     }
 
@@ -276,8 +298,8 @@ mod tests {
 
     #[track_caller]
     fn wrong(settings: &str, setting: &str, what: &str) {
-        let text = format!("{GOOD}\n[fence]\n{settings}\n");
-        refused(&text, &format!("{FIRST}: fence.{setting}: "));
+        let text = format!("{VALID_CONFIG}\n[fence]\n{settings}\n");
+        assert_refused(&text, &format!("{FIRST}: fence.{setting}: "));
         let found = problems(&text);
         assert!(found.iter().any(|problem| problem.contains(what)), "no «{what}» in {found:#?}");
     }
@@ -293,12 +315,12 @@ mod tests {
         assert_eq!(command.program, Path::new("/bin/sh"));
         assert_eq!(command.arguments, ["-c", "exit \"0\""]);
         assert_eq!(command.timeout, Duration::from_secs(7));
-        assert_eq!(read.used, FenceUse::Command);
+        assert_eq!(read.policy, FencePolicy::AlwaysUseMethod);
         assert_eq!(settings(&read.to_toml()).unwrap(), read);
 
         assert_eq!(settings("").unwrap(), FenceSettings::default());
         let plain = settings("[fence]\ncommand = [\"/bin/true\"]\n").unwrap();
-        assert_eq!(plain.used, FenceUse::Process);
+        assert_eq!(plain.policy, FencePolicy::KillLocalProcess);
         assert_eq!(plain.method.unwrap().timeout(), TIMEOUT_DEFAULT);
     }
 
@@ -306,23 +328,31 @@ mod tests {
     fn a_volume_may_have_its_own_fence_command() {
         let own = "[volume.fence]\ncommand = [\"/bin/true\", \"2\"]\n";
         let common = "[fence]\ncommand = [\"/bin/sh\"]\nuse = \"command\"\n";
-        let text = format!("{GOOD}{own}[[volume]]\nid = 2\npath = \"/two\"\n{common}");
+        let text = format!("{VALID_CONFIG}{own}[[volume]]\nid = 2\npath = \"/two\"\n{common}");
         let config = NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap();
         let [one, two] = [VolumeId(1), VolumeId(2)];
-        assert_eq!(config.fence.apart.keys().collect::<Vec<_>>(), [&one]);
-        assert_eq!(command_of(&config.fence.apart[&one].method).arguments, ["2"]);
-        assert!(config.fence.demands_command(one), "as the common one, unless it says otherwise");
+        assert_eq!(config.fence.per_volume.keys().collect::<Vec<_>>(), [&one]);
+        assert_eq!(command_of(&config.fence.per_volume[&one].method).arguments, ["2"]);
+        assert!(
+            config.fence.requires_command_proof(one),
+            "as the common one, unless it says otherwise"
+        );
         let again = NodeConfig::parse(Path::new("/etc/n.toml"), &config.to_toml()).unwrap();
         assert_eq!(again, config);
 
         let text = text.replace("\"2\"]\n", "\"2\"]\nuse = \"process\"\n");
         let config = NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap();
-        assert!(!config.fence.demands_command(one) && config.fence.demands_command(two));
+        assert!(
+            !config.fence.requires_command_proof(one) && config.fence.requires_command_proof(two)
+        );
 
-        let wrong = format!("{GOOD}[volume.fence]\nuse = \"command\"\n");
-        refused(&wrong, "23: volume.fence.command: name what cuts a node off from this volume");
-        let wrong = format!("{GOOD}[volume.fence]\ncommand = [\"true\"]\n");
-        refused(&wrong, "24: volume.fence.command: ");
+        let wrong = format!("{VALID_CONFIG}[volume.fence]\nuse = \"command\"\n");
+        assert_refused(
+            &wrong,
+            "23: volume.fence.command: name what cuts a node off from this volume",
+        );
+        let wrong = format!("{VALID_CONFIG}[volume.fence]\ncommand = [\"true\"]\n");
+        assert_refused(&wrong, "24: volume.fence.command: ");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::quoted;
-use crate::config::reader::Section;
+use crate::config::reader::ConfigSection;
 
 /// Long enough for an election after a short outage of the network.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -20,9 +20,9 @@ pub struct WatchdogSettings {
 
 impl WatchdogSettings {
     /// Reads the section `watchdog` below `fence`. `None` if it is missing, or wrong, which is recorded.
-    pub(super) fn read(fence: &Section<'_>) -> Option<WatchdogSettings> {
+    pub(super) fn read(fence: &ConfigSection<'_>) -> Option<WatchdogSettings> {
         let section = fence.section("watchdog");
-        if fence.absent("watchdog") {
+        if fence.is_absent("watchdog") {
             return None;
         }
         let device = section.required("device", |value| {
@@ -33,7 +33,7 @@ impl WatchdogSettings {
             }
         });
         let seconds = section.optional("timeout_seconds", |value| value.number(TIMEOUT_SECONDS));
-        section.finish();
+        section.reject_unknown_keys();
         let timeout = seconds.map_or(TIMEOUT_DEFAULT, Duration::from_secs);
         Some(WatchdogSettings { device: device?, timeout })
     }
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
     use crate::config::NodeConfig;
-    use crate::config::tests::{GOOD, problems};
+    use crate::config::tests::{VALID_CONFIG, problems};
 
     const WATCHDOG: &str = "[fence.watchdog]\ndevice = \"/nowhere/watchdog\"\n";
 
@@ -68,9 +68,10 @@ mod tests {
     fn a_watchdog_stands_alone_or_beside_a_method() {
         for method in ["", "command = [\"/bin/true\"]\n"] {
             let parse = |text: &str| NodeConfig::parse(Path::new("/etc/n.toml"), text).unwrap();
-            let config = parse(&format!("{GOOD}[fence]\n{method}use = \"command\"\n{WATCHDOG}"));
+            let config =
+                parse(&format!("{VALID_CONFIG}[fence]\n{method}use = \"command\"\n{WATCHDOG}"));
             assert_eq!(config.fence.watchdog.as_ref().unwrap().timeout, TIMEOUT_DEFAULT);
-            assert!(config.fence.demands_command(VolumeId(1)));
+            assert!(config.fence.requires_command_proof(VolumeId(1)));
             assert_eq!(parse(&config.to_toml()), config);
         }
     }
@@ -86,7 +87,7 @@ mod tests {
                 "volume.fence.watchdog: there is no such",
             ),
         ] {
-            let found = problems(&format!("{GOOD}{settings}")).join("\n");
+            let found = problems(&format!("{VALID_CONFIG}{settings}")).join("\n");
             assert!(found.contains(expected), "{settings}: {found}");
         }
     }

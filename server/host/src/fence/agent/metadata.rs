@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
-use crate::config::{AgentParameters, nearest};
+use crate::config::{AgentParameters, closest_match};
 
 /// Only agents that switch power offer `reboot`. One that closes a port of a switch leaves the host running, and its
 /// `on` would let the fenced process write again.
@@ -31,11 +31,11 @@ struct ParameterMetadata {
     has_default: bool,
     /// The deprecated name of the same parameter.
     obsoletes: Option<String>,
-    value_type: ValueType,
+    value_type: ParameterType,
 }
 
 #[derive(Debug, Default)]
-enum ValueType {
+enum ParameterType {
     #[default]
     Text,
     Boolean,
@@ -76,27 +76,27 @@ impl AgentMetadata {
     }
 
     /// What is wrong with the parameters for one host.
-    pub(super) fn problems_of(&self, given: &AgentParameters) -> Vec<String> {
-        let unknown = given.names().filter(|name| !self.parameters.contains_key(*name));
+    pub(super) fn parameter_problems(&self, configured: &AgentParameters) -> Vec<String> {
+        let unknown = configured.names().filter(|name| !self.parameters.contains_key(*name));
         let mut problems: Vec<String> = unknown.map(|name| self.explain_unknown(name)).collect();
-        let has_password = given.names().any(|name| matches!(name, "password" | "passwd"));
+        let has_password = configured.names().any(|name| matches!(name, "password" | "passwd"));
         if has_password && self.parameters.contains_key("ipmitool_path") {
             problems.push(PASSWORD_ON_COMMAND_LINE.to_owned());
         }
         for (name, parameter) in &self.parameters {
-            if let Some(value) = given.values.get(name)
+            if let Some(value) = configured.values.get(name)
                 && let Some(expected) = parameter.value_type.expectation_unmet_by(value)
             {
                 problems.push(format!("parameter \"{name}\": \"{value}\" is not {expected}"));
             }
-            let is_given = given
-                .names()
-                .any(|given| given == name || Some(given) == parameter.obsoletes.as_deref());
+            let is_configured = configured.names().any(|configured| {
+                configured == name || Some(configured) == parameter.obsoletes.as_deref()
+            });
             let is_needed = parameter.is_required
                 && !parameter.is_deprecated
                 && !parameter.has_default
                 && name != "action";
-            if is_needed && !is_given {
+            if is_needed && !is_configured {
                 problems.push(format!("parameter \"{name}\" is required: add it"));
             }
         }
@@ -105,8 +105,10 @@ impl AgentMetadata {
 
     fn explain_unknown(&self, name: &str) -> String {
         let known: Vec<&str> = self.parameters.keys().map(String::as_str).collect();
-        match nearest(name, &known) {
-            Some(meant) => format!("there is no parameter \"{name}\"; did you mean \"{meant}\"?"),
+        match closest_match(name, &known) {
+            Some(suggestion) => {
+                format!("there is no parameter \"{name}\"; did you mean \"{suggestion}\"?")
+            }
             None => format!("there is no parameter \"{name}\"; the agent's manual page lists them"),
         }
     }
@@ -128,31 +130,35 @@ impl ParameterMetadata {
             ("content", value_type) => {
                 self.has_default = attribute(element, "default")?.is_some();
                 *value_type = match attribute(element, "type")?.as_deref() {
-                    Some("boolean") => ValueType::Boolean,
-                    Some("integer" | "second") => ValueType::Number,
-                    Some("select") => ValueType::Choice(Vec::new()),
-                    _ => ValueType::Text,
+                    Some("boolean") => ParameterType::Boolean,
+                    Some("integer" | "second") => ParameterType::Number,
+                    Some("select") => ParameterType::Choice(Vec::new()),
+                    _ => ParameterType::Text,
                 };
             }
-            ("option", ValueType::Choice(choices)) => choices.extend(attribute(element, "value")?),
+            ("option", ParameterType::Choice(choices)) => {
+                choices.extend(attribute(element, "value")?)
+            }
             _ => {}
         }
         Ok(())
     }
 }
 
-impl ValueType {
+impl ParameterType {
     /// Describes the valid values, if `value` is not among them.
     fn expectation_unmet_by(&self, value: &str) -> Option<String> {
         let is_value = |word: &str| word.eq_ignore_ascii_case(value);
         match self {
-            ValueType::Text => None,
-            ValueType::Boolean => {
+            ParameterType::Text => None,
+            ParameterType::Boolean => {
                 let words = ["1", "0", "true", "false", "yes", "no", "on", "off"];
                 (!words.into_iter().any(is_value)).then(|| "true or false".to_owned())
             }
-            ValueType::Number => value.parse::<i64>().is_err().then(|| "a whole number".to_owned()),
-            ValueType::Choice(choices) => (!choices.iter().any(|choice| is_value(choice)))
+            ParameterType::Number => {
+                value.parse::<i64>().is_err().then(|| "a whole number".to_owned())
+            }
+            ParameterType::Choice(choices) => (!choices.iter().any(|choice| is_value(choice)))
                 .then(|| format!("one of {}", choices.join(", "))),
         }
     }

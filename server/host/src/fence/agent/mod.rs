@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::FenceError;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
-use super::history::{CommandProof, FenceMeans, FenceRecord};
+use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::{FenceAgent, FenceCommand};
 use power_switch::{PowerOnDelays, PowerSwitch};
@@ -32,11 +32,11 @@ pub(super) struct AgentFencer {
     switches: BTreeMap<IpAddr, Arc<PowerSwitch>>,
     context: FenceContext,
     /// The latest incarnation of each other node.
-    peers: Mutex<BTreeMap<NodeId, PeerRecord>>,
+    peers: Mutex<BTreeMap<NodeId, PeerFenceState>>,
 }
 
-struct PeerRecord {
-    life: NodeLife,
+struct PeerFenceState {
+    incarnation: NodeIncarnation,
     address: Option<IpAddr>,
     attempts: u32,
     /// The host was seen to be off. A second cycle would hit the next incarnation.
@@ -58,39 +58,44 @@ impl AgentFencer {
         AgentFencer { command: agent.command.clone(), switches, context, peers: Mutex::default() }
     }
 
-    fn name(&self) -> String {
+    fn program_name(&self) -> String {
         self.command.program.to_string_lossy().into_owned()
     }
 
     /// Changes the record of an incarnation, which replaces that of its node's previous one.
     fn update_peer<T>(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
-        update: impl FnOnce(&mut PeerRecord) -> T,
+        update: impl FnOnce(&mut PeerFenceState) -> T,
     ) -> T {
-        let new = || PeerRecord { life, address: host_of(identity), attempts: 0, is_fenced: false };
+        let new = || PeerFenceState {
+            incarnation,
+            address: host_address(identity),
+            attempts: 0,
+            is_fenced: false,
+        };
         let mut peers = self.peers.lock();
-        let record = peers.entry(life.node).or_insert_with(new);
-        if record.life != life {
+        let record = peers.entry(incarnation.node).or_insert_with(new);
+        if record.incarnation != incarnation {
             *record = new();
         }
         update(record)
     }
 
     async fn turn_off(&self, identity: &NodeIdentity) -> Result<(), String> {
-        let address = host_of(identity);
+        let address = host_address(identity);
         // Nobody would see the host to be off, or turn it on again.
-        if identity.boot_id == self.context.process.boot_id || address == Some(self.own_host()) {
+        if identity.boot_id == self.context.process.boot_id || address == Some(self.own_address()) {
             return Err("a node does not turn its own host off".to_owned());
         }
         match address.and_then(|address| self.switches.get(&address)) {
             Some(switch) => switch.turn_off().await,
-            None => Err(no_entry(&identity.peer_address)),
+            None => Err(missing_host_message(&identity.peer_address)),
         }
     }
 
-    fn own_host(&self) -> IpAddr {
+    fn own_address(&self) -> IpAddr {
         self.context.own_address.to_canonical()
     }
 
@@ -106,54 +111,64 @@ impl AgentFencer {
         }
         let mut hosts: BTreeSet<IpAddr> =
             self.peers.lock().values().filter_map(|peer| peer.address).collect();
-        hosts.insert(self.own_host());
+        hosts.insert(self.own_address());
         hosts.retain(|host| !self.switches.contains_key(host));
-        let mut problems: Vec<String> = hosts.iter().map(no_entry).collect();
+        let mut problems: Vec<String> = hosts.iter().map(missing_host_message).collect();
         for (address, switch) in &self.switches {
-            let parameters = metadata.problems_of(&switch.program.parameters);
+            let parameters = metadata.parameter_problems(&switch.program.parameters);
             let files = switch.program.check_secret_files().err();
-            let found = parameters.into_iter().chain(files);
-            problems.extend(found.map(|problem| format!("host {address}: {problem}")));
+            let host_problems = parameters.into_iter().chain(files);
+            problems.extend(host_problems.map(|problem| format!("host {address}: {problem}")));
         }
         Ok(problems)
     }
 
     /// Asks for the power state of every other host. A host often cannot reach its own controller, and never needs to.
     async fn controller_problems(&self) -> Vec<String> {
-        let others = self.switches.iter().filter(|(address, _)| **address != self.own_host());
-        let answers = others.map(|(address, switch)| async move {
+        let others = self.switches.iter().filter(|(address, _)| **address != self.own_address());
+        let checks = others.map(|(address, switch)| async move {
             let problem = switch.program.power_state().await.err()?;
             Some(format!("host {address}: {problem}; check its parameters and its controller"))
         });
-        join_all(answers).await.into_iter().flatten().collect()
+        join_all(checks).await.into_iter().flatten().collect()
     }
 }
 
 #[async_trait]
 impl MethodFencer for AgentFencer {
-    fn prepare(&self, life: NodeLife, identity: &NodeIdentity) {
-        self.update_peer(life, identity, |_| ());
+    fn prepare(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
+        self.update_peer(incarnation, identity, |_| ());
     }
 
-    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError> {
-        let attempt = self.update_peer(life, identity, |peer| {
+    async fn fence(
+        &self,
+        incarnation: NodeIncarnation,
+        identity: &NodeIdentity,
+    ) -> Result<(), FenceError> {
+        let attempt = self.update_peer(incarnation, identity, |peer| {
             peer.attempts += 1;
             (!peer.is_fenced).then_some(peer.attempts)
         });
         let Some(attempt) = attempt else { return Ok(()) };
-        let program = self.name();
-        let started = self.context.clock.wall();
-        tracing::warn!(?life, agent = program, attempt, "turning the host of a node off");
+        let program = self.program_name();
+        let started_at = self.context.clock.wall();
+        tracing::warn!(life = ?incarnation, agent = program, attempt, "turning the host of a node off");
         self.turn_off(identity)
             .await
-            .map_err(|why| FenceError::NoProof(life, format!("{program}: {why}")))?;
-        tracing::warn!(?life, "the host of the node is off");
-        self.update_peer(life, identity, |peer| peer.is_fenced = true);
-        let ended = self.context.clock.wall();
+            .map_err(|reason| FenceError::NoProof(incarnation, format!("{program}: {reason}")))?;
+        tracing::warn!(life = ?incarnation, "the host of the node is off");
+        self.update_peer(incarnation, identity, |peer| peer.is_fenced = true);
+        let ended_at = self.context.clock.wall();
         let volume = self.context.volume;
-        let proof = CommandProof { program, volume, started, ended, exit_status: 0, attempt };
-        let means = FenceMeans::Command(proof);
-        self.context.log.add(FenceRecord { life, pid: identity.pid, asked: started, means });
+        let proof =
+            FenceCommandRun { program, volume, started_at, ended_at, exit_status: 0, attempt };
+        let evidence = FenceEvidence::Command(proof);
+        self.context.history.record_proof(FenceRecord {
+            incarnation,
+            pid: identity.pid,
+            requested_at: started_at,
+            evidence,
+        });
         Ok(())
     }
 
@@ -165,16 +180,16 @@ impl MethodFencer for AgentFencer {
         };
         match problems.is_empty() {
             true => Ok(()),
-            false => Err(format!("{}: {}", self.name(), problems.join(". "))),
+            false => Err(format!("{}: {}", self.program_name(), problems.join(". "))),
         }
     }
 }
 
-fn host_of(identity: &NodeIdentity) -> Option<IpAddr> {
+fn host_address(identity: &NodeIdentity) -> Option<IpAddr> {
     let address: SocketAddr = identity.peer_address.parse().ok()?;
     Some(address.ip().to_canonical())
 }
 
-fn no_entry(host: &impl std::fmt::Display) -> String {
+fn missing_host_message(host: &impl std::fmt::Display) -> String {
     format!("there are no parameters for the host of {host}; add a [[fence.agent.host]] for it")
 }

@@ -35,37 +35,40 @@ impl PowerOnDelays {
 pub(super) struct PowerSwitch {
     pub program: AgentProgram,
     /// `None`: the host stays off.
-    power_on: Option<PowerOnDelays>,
+    power_on_delays: Option<PowerOnDelays>,
     /// The number of cycles that have begun. Locked while the agent switches the power.
-    cycles: Mutex<u64>,
+    cycles_started: Mutex<u64>,
 }
 
 impl PowerSwitch {
-    pub(super) fn new(program: AgentProgram, power_on: Option<PowerOnDelays>) -> PowerSwitch {
-        PowerSwitch { program, power_on, cycles: Mutex::new(0) }
+    pub(super) fn new(
+        program: AgentProgram,
+        power_on_delays: Option<PowerOnDelays>,
+    ) -> PowerSwitch {
+        PowerSwitch { program, power_on_delays, cycles_started: Mutex::new(0) }
     }
 
     /// Succeeds once the host was seen to be off.
     pub(super) async fn turn_off(self: &Arc<Self>) -> Result<(), String> {
         let (sender, receiver) = oneshot::channel();
-        tokio::spawn(Arc::clone(self).cycle(sender));
+        tokio::spawn(Arc::clone(self).run_power_cycle(sender));
         receiver.await.unwrap_or_else(|_| Err("the node is shutting down".to_owned()))
     }
 
-    async fn cycle(self: Arc<Self>, caller: oneshot::Sender<Result<(), String>>) {
-        let mut cycles = self.cycles.lock().await;
-        if caller.is_closed() {
+    async fn run_power_cycle(self: Arc<Self>, result_sender: oneshot::Sender<Result<(), String>>) {
+        let mut cycles_started = self.cycles_started.lock().await;
+        if result_sender.is_closed() {
             return;
         }
-        *cycles += 1;
-        let cycle = *cycles;
+        *cycles_started += 1;
+        let cycle = *cycles_started;
         let result = self.turn_off_and_confirm().await;
-        drop(cycles);
+        drop(cycles_started);
         let is_confirmed = result.is_ok();
-        if caller.send(result).is_err() {
+        if result_sender.send(result).is_err() {
             tracing::debug!("the result of the fence agent is no longer needed");
         }
-        if let Some(delays) = self.power_on {
+        if let Some(delays) = self.power_on_delays {
             sleep(if is_confirmed { delays.after_proof } else { delays.after_failure }).await;
             self.turn_on(cycle, delays.between_attempts).await;
         }
@@ -79,19 +82,19 @@ impl PowerSwitch {
         }
     }
 
-    /// Turns the host on, unless a cycle after `cycle` has begun. That one does it then.
-    async fn turn_on(&self, cycle: u64, pause: Duration) {
+    /// Turns the host on, unless a cycle after `run_power_cycle` has begun. That one does it then.
+    async fn turn_on(&self, cycle: u64, retry_interval: Duration) {
         for attempt in 1..=POWER_ON_ATTEMPTS {
-            let cycles = self.cycles.lock().await;
-            if *cycles != cycle {
+            let cycles_started = self.cycles_started.lock().await;
+            if *cycles_started != cycle {
                 return;
             }
             match self.program.set_power(PowerState::On).await {
                 Ok(()) => return tracing::info!("the fence agent has turned the host on again"),
                 Err(error) => tracing::warn!(attempt, %error, "cannot turn a fenced host on again"),
             }
-            drop(cycles);
-            sleep(pause).await;
+            drop(cycles_started);
+            sleep(retry_interval).await;
         }
         tracing::error!("a fenced host may be off: turn it on by hand");
     }

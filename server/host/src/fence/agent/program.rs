@@ -12,12 +12,12 @@ use zeroize::Zeroizing;
 
 use super::metadata::AgentMetadata;
 use crate::config::{AgentParameters, FenceCommand};
-use crate::fence::command::run::{CommandEnd, run_with_input};
+use crate::fence::command::run::{Termination, run_with_input};
 
 /// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
 const OUTPUT_MAX: usize = 256 << 10;
 /// How many of the last characters of the output are shown. Agents print the reason of a failure last.
-const SHOWN_MAX: usize = 500;
+const OUTPUT_TAIL_MAX: usize = 500;
 /// Shorter parts of a secret occur in any text.
 const SECRET_PART_MIN: usize = 3;
 /// Exit status of the action `status` for a host that is off.
@@ -38,14 +38,14 @@ pub(super) struct AgentProgram {
 /// How one action has ended.
 struct ActionResult {
     action: &'static str,
-    end: CommandEnd,
+    termination: Termination,
     /// Without secrets.
     output: String,
 }
 
 impl ActionResult {
-    fn into_failure(self) -> String {
-        format!("action \"{}\": {}: {}", self.action, self.end, self.output)
+    fn into_error_message(self) -> String {
+        format!("action \"{}\": {}: {}", self.action, self.termination, self.output)
     }
 }
 
@@ -57,18 +57,18 @@ impl AgentProgram {
             PowerState::Off => "off",
         };
         let result = self.run(action).await?;
-        match result.end {
-            CommandEnd::Exited(0) => Ok(()),
-            _ => Err(result.into_failure()),
+        match result.termination {
+            Termination::Exited(0) => Ok(()),
+            _ => Err(result.into_error_message()),
         }
     }
 
     pub(super) async fn power_state(&self) -> Result<PowerState, String> {
         let result = self.run("status").await?;
-        match result.end {
-            CommandEnd::Exited(0) => Ok(PowerState::On),
-            CommandEnd::Exited(EXIT_STATUS_OFF) => Ok(PowerState::Off),
-            _ => Err(result.into_failure()),
+        match result.termination {
+            Termination::Exited(0) => Ok(PowerState::On),
+            Termination::Exited(EXIT_STATUS_OFF) => Ok(PowerState::Off),
+            _ => Err(result.into_error_message()),
         }
     }
 
@@ -76,7 +76,8 @@ impl AgentProgram {
     pub(super) fn check_secret_files(&self) -> Result<(), String> {
         for path in self.parameters.secret_files.values() {
             let shown = path.display();
-            let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
+            let metadata =
+                fs::metadata(path).map_err(|error| unreadable_secret_message(path, &error))?;
             if metadata.mode() & 0o007 != 0 {
                 return Err(format!(
                     "every user has access to the secret in {shown}: chmod o= {shown}"
@@ -97,13 +98,14 @@ impl AgentProgram {
             lines.extend([name, "=", &secret, "\n"]);
             secrets.push(secret);
         }
-        let (end, output) = run_with_input(&self.command, lines.as_bytes(), OUTPUT_MAX).await;
+        let (termination, output) =
+            run_with_input(&self.command, lines.as_bytes(), OUTPUT_MAX).await;
         let output = match output.complete_text() {
-            Some(text) => last_words(&redact(&text, &secrets)),
+            Some(text) => output_tail(&redact(&text, &secrets)),
             // The cut may have left a part of a secret.
             None => "its output is too long to be shown".to_owned(),
         };
-        Ok(ActionResult { action, end, output })
+        Ok(ActionResult { action, termination, output })
     }
 }
 
@@ -111,15 +113,15 @@ impl AgentProgram {
 pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, String> {
     let arguments = vec!["-o".to_owned(), "metadata".to_owned()];
     let command = FenceCommand { arguments, ..agent.clone() };
-    let (end, output) = run_with_input(&command, &[], OUTPUT_MAX).await;
+    let (termination, output) = run_with_input(&command, &[], OUTPUT_MAX).await;
     let text = output.complete_text().unwrap_or_default();
     // Warnings of the interpreter may come first.
-    let start = text.find("<resource-agent").filter(|_| end == CommandEnd::Exited(0));
+    let start = text.find("<resource-agent").filter(|_| termination == Termination::Exited(0));
     let Some(start) = start else {
         return Err(format!(
-            "\"-o metadata\" describes no fence agent ({end}: {}); name an agent of Pacemaker, or \
+            "\"-o metadata\" describes no fence agent ({termination}: {}); name an agent of Pacemaker, or \
              use fence.command",
-            last_words(&text)
+            output_tail(&text)
         ));
     };
     AgentMetadata::parse(&text[start..])
@@ -127,7 +129,7 @@ pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata,
 }
 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+    let file = File::open(path).map_err(|error| unreadable_secret_message(path, &error))?;
     let secret = holdfast_input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
         .map_err(|error| format!("{}: {error}", path.display()))?;
     match secret.trim().is_empty() {
@@ -136,7 +138,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
     }
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> String {
+fn unreadable_secret_message(path: &Path, error: &std::io::Error) -> String {
     format!("{}: {error}; the node's user must be able to read this file", path.display())
 }
 
@@ -152,8 +154,8 @@ fn redact(text: &str, secrets: &[Zeroizing<String>]) -> String {
 }
 
 /// The end of a text, as one printable line.
-fn last_words(text: &str) -> String {
+fn output_tail(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let skipped = line.chars().count().saturating_sub(SHOWN_MAX);
+    let skipped = line.chars().count().saturating_sub(OUTPUT_TAIL_MAX);
     line.chars().skip(skipped).filter(|character| !character.is_control()).collect()
 }

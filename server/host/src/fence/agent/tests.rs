@@ -12,7 +12,7 @@ use super::metadata::AgentMetadata;
 use super::*;
 use crate::config::AgentParameters;
 
-const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
+const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 const SECRET: &str = "hunter2's";
 
 const METADATA: &str = r#"<?xml version="1.0" ?>
@@ -85,7 +85,7 @@ impl TestSite {
         self.directory.path().join(name)
     }
 
-    fn before(&self, action: &str, script: &str) {
+    fn run_before(&self, action: &str, script: &str) {
         fs::write(self.path(&format!("before-{action}")), script).unwrap();
     }
 
@@ -114,15 +114,18 @@ fn identity(host: u8) -> NodeIdentity {
 async fn a_host_is_turned_off_and_on_once_for_each_incarnation() {
     let site = TestSite::new();
     let fencer = site.fencer();
-    fencer.fence(LIFE, &identity(2)).await.unwrap();
+    fencer.fence(INCARNATION, &identity(2)).await.unwrap();
     site.await_actions("off status on").await;
     let input = fs::read_to_string(site.path("input")).unwrap();
     assert_eq!(input, format!("action=on\nplug=2\npassword={SECRET}\n"));
-    assert_eq!(fencer.context.log.records().len(), 1);
+    assert_eq!(fencer.context.history.records().len(), 1);
 
-    fencer.fence(LIFE, &identity(2)).await.unwrap();
+    fencer.fence(INCARNATION, &identity(2)).await.unwrap();
     assert_eq!(site.actions(), "off status on");
-    fencer.fence(NodeLife { incarnation: Incarnation(8), ..LIFE }, &identity(2)).await.unwrap();
+    fencer
+        .fence(NodeIncarnation { number: Incarnation(8), ..INCARNATION }, &identity(2))
+        .await
+        .unwrap();
     site.await_actions("off status on off status on").await;
 }
 
@@ -136,23 +139,23 @@ async fn only_a_host_that_is_seen_to_be_off_is_fenced() {
     ] {
         let mut site = TestSite::new();
         site.agent.power_on = false;
-        site.before(action, script);
+        site.run_before(action, script);
         let fencer = site.fencer();
-        let error = fencer.fence(LIFE, &identity(2)).await.unwrap_err().to_string();
+        let error = fencer.fence(INCARNATION, &identity(2)).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
-        assert!(fencer.context.log.records().is_empty());
+        assert!(fencer.context.history.records().is_empty());
     }
 }
 
 #[tokio::test]
 async fn a_host_is_turned_on_although_nobody_waits_for_the_proof_any_more() {
     let site = TestSite::new();
-    site.before("off", "until [ -e go ]; do sleep 0.01; done");
-    site.before("on", "rm before-on; exit 1");
+    site.run_before("off", "until [ -e go ]; do sleep 0.01; done");
+    site.run_before("on", "rm before-on; exit 1");
     let fencer = site.fencer();
     let identity = identity(2);
     tokio::select! {
-        result = fencer.fence(LIFE, &identity) => panic!("{result:?}"),
+        result = fencer.fence(INCARNATION, &identity) => panic!("{result:?}"),
         () = site.await_actions("off") => {}
     }
     fs::write(site.path("go"), "").unwrap();
@@ -162,8 +165,8 @@ async fn a_host_is_turned_on_although_nobody_waits_for_the_proof_any_more() {
 #[tokio::test]
 async fn a_host_is_turned_on_after_a_failed_attempt() {
     let site = TestSite::new();
-    site.before("off", "touch off; exit 1");
-    site.fencer().fence(LIFE, &identity(2)).await.unwrap_err();
+    site.run_before("off", "touch off; exit 1");
+    site.fencer().fence(INCARNATION, &identity(2)).await.unwrap_err();
     site.await_actions("off on").await;
 }
 
@@ -175,7 +178,7 @@ async fn neither_this_host_nor_an_unknown_one_is_turned_off() {
     for (identity, expected) in
         [(identity(1), "own host"), (same_boot, "own host"), (identity(3), "no parameters")]
     {
-        let error = fencer.fence(LIFE, &identity).await.unwrap_err().to_string();
+        let error = fencer.fence(INCARNATION, &identity).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(site.actions(), "");
@@ -184,7 +187,7 @@ async fn neither_this_host_nor_an_unknown_one_is_turned_off() {
 #[tokio::test]
 async fn secrets_are_removed_from_the_output_of_an_agent() {
     let site = TestSite::new();
-    site.before("status", "cat input; sed \"s/'/'\\\"'\\\"'/\" input; exit 1");
+    site.run_before("status", "cat input; sed \"s/'/'\\\"'\\\"'/\" input; exit 1");
     let problem = site.fencer().check().await.unwrap_err();
     assert!(problem.contains("word=***") && !problem.contains("hunter"), "{problem}");
 }
@@ -199,11 +202,11 @@ async fn the_check_reports_what_would_make_fencing_fail() {
         let problem = fencer.check().await.unwrap_err();
         assert!(problem.contains(expected), "{problem}");
     };
-    site.before("status", "exit 1");
+    site.run_before("status", "exit 1");
     reports("host 192.0.2.2: action \"status\": exit status 1").await;
     chmod(site.path("secret"), Mode::RUSR | Mode::ROTH).unwrap();
     reports("chmod o=").await;
-    fencer.prepare(LIFE, &identity(3));
+    fencer.prepare(INCARNATION, &identity(3));
     reports("no parameters for the host of 192.0.2.3").await;
     fs::write(site.path("metadata"), METADATA.replace("<action name=\"reboot\"/>", "")).unwrap();
     reports("no action \"reboot\"").await;
@@ -217,7 +220,7 @@ fn parameters_are_compared_with_the_metadata() {
     let problems = |pairs: &[(&str, &str)]| {
         let values = pairs.iter().map(|(name, value)| (name.to_string(), value.to_string()));
         let given = AgentParameters { values: values.collect(), ..AgentParameters::default() };
-        metadata.problems_of(&given)
+        metadata.parameter_problems(&given)
     };
     assert_eq!(problems(&[("plug", "1"), ("ssl", "1"), ("auth", "MD5"), ("delay", "3")]), [""; 0]);
     assert_eq!(problems(&[("port", "1")]), [""; 0], "the deprecated name");

@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_cephfs::{CephError, ClientSettings, MetadataClient, RadosClient};
+use holdfast_cephfs::{CephClientSettings, CephError, MetadataClient, RadosClient};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::threads::BlockingCalls;
-use crate::config::CephFsFence;
+use super::blocking_calls::BlockingCalls;
+use crate::config::CephFsFenceSettings;
 
 /// The capabilities that the Ceph user needs, as arguments of `ceph auth caps`.
 const CAPABILITIES: &str = "mon 'allow r, allow command \"osd blocklist\" with blocklistop=add' \
@@ -18,14 +18,14 @@ const CAPABILITIES: &str = "mon 'allow r, allow command \"osd blocklist\" with b
 
 /// Why a request to Ceph failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct RequestError {
+pub(super) struct CephRequestError {
     pub kind: ErrorKind,
     /// The cause, and the remedy if one is known.
     pub message: String,
 }
 
-impl From<RequestError> for String {
-    fn from(error: RequestError) -> String {
+impl From<CephRequestError> for String {
+    fn from(error: CephRequestError) -> String {
         error.message
     }
 }
@@ -34,62 +34,62 @@ impl From<RequestError> for String {
 #[async_trait]
 pub(super) trait CephCluster: Send + Sync {
     /// Returns the output of a command of the monitors.
-    async fn monitor_command(&self, command: Value) -> Result<String, RequestError>;
+    async fn monitor_command(&self, command: Value) -> Result<String, CephRequestError>;
     /// Returns the output of a command of the metadata server with that global id.
-    async fn server_command(&self, server: u64, command: Value) -> Result<String, RequestError>;
+    async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError>;
     /// Returns when the placement group of each object has answered with the newest OSD map, or a later one.
-    async fn reach_objects(&self, pool: i64, names: Vec<String>) -> Result<(), RequestError>;
+    async fn probe_objects(&self, pool: i64, names: Vec<String>) -> Result<(), CephRequestError>;
     /// The value that `ceph.conf` and the monitors give an option of clients.
-    async fn client_option(&self, name: &'static str) -> Result<String, RequestError>;
+    async fn client_option(&self, name: &'static str) -> Result<String, CephRequestError>;
 }
 
 /// Stays connected between requests, so that a fence does not wait for authentication.
 pub(super) struct LibraryConnection {
-    settings: ClientSettings,
-    clients: Mutex<Option<Arc<Clients>>>,
+    settings: CephClientSettings,
+    clients: Mutex<Option<Arc<CephClients>>>,
     calls: BlockingCalls,
     /// Apart from the others, so that metadata servers which hang do not keep a client off the blocklist.
-    server_calls: BlockingCalls,
+    mds_calls: BlockingCalls,
 }
 
-struct Clients {
+struct CephClients {
     rados: RadosClient,
     metadata: MetadataClient,
 }
 
 impl LibraryConnection {
     /// Connects with the first request.
-    pub fn new(fence: &CephFsFence) -> LibraryConnection {
+    pub fn new(fence: &CephFsFenceSettings) -> LibraryConnection {
         LibraryConnection {
             settings: client_settings(fence),
             clients: Mutex::default(),
             calls: BlockingCalls::default(),
-            server_calls: BlockingCalls::default(),
+            mds_calls: BlockingCalls::default(),
         }
     }
 
-    async fn clients(&self) -> Result<Arc<Clients>, RequestError> {
+    async fn clients(&self) -> Result<Arc<CephClients>, CephRequestError> {
         let mut clients = self.clients.lock().await;
         if let Some(clients) = &*clients {
             return Ok(clients.clone());
         }
         let settings = self.settings.clone();
-        let connected = self.calls.run(move || connect(&settings)).await.map_err(other)?;
-        Ok(clients.insert(Arc::new(connected.map_err(other)?)).clone())
+        let connected = self.calls.run(move || connect(&settings)).await.map_err(other_error)?;
+        Ok(clients.insert(Arc::new(connected.map_err(other_error)?)).clone())
     }
 
     async fn request<T: Send + 'static>(
         &self,
         calls: &BlockingCalls,
-        what: String,
-        call: impl FnOnce(&Clients) -> Result<T, CephError> + Send + 'static,
-    ) -> Result<T, RequestError> {
+        description: String,
+        call: impl FnOnce(&CephClients) -> Result<T, CephError> + Send + 'static,
+    ) -> Result<T, CephRequestError> {
         let clients = self.clients().await?;
-        let error = match calls.run(move || call(&clients)).await.map_err(other)? {
+        let error = match calls.run(move || call(&clients)).await.map_err(other_error)? {
             Ok(output) => return Ok(output),
             Err(error) => error,
         };
-        let mut message = format!("{what}: {error}");
+        let mut message = format!("{description}: {error}");
         if error.kind() == ErrorKind::PermissionDenied {
             // A session keeps the capabilities that its user had when it began.
             *self.clients.lock().await = None;
@@ -98,41 +98,42 @@ impl LibraryConnection {
                 ". Give the Ceph user its rights: ceph auth caps client.{user} {CAPABILITIES}"
             );
         }
-        Err(RequestError { kind: error.kind(), message })
+        Err(CephRequestError { kind: error.kind(), message })
     }
 }
 
 #[async_trait]
 impl CephCluster for LibraryConnection {
-    async fn monitor_command(&self, command: Value) -> Result<String, RequestError> {
-        let what = format!("Ceph's monitors, {}", command["prefix"]);
-        let call = move |clients: &Clients| clients.rados.monitor_command(&command.to_string());
-        self.request(&self.calls, what, call).await
+    async fn monitor_command(&self, command: Value) -> Result<String, CephRequestError> {
+        let description = format!("Ceph's monitors, {}", command["prefix"]);
+        let call = move |clients: &CephClients| clients.rados.monitor_command(&command.to_string());
+        self.request(&self.calls, description, call).await
     }
 
-    async fn server_command(&self, server: u64, command: Value) -> Result<String, RequestError> {
-        let what = format!("metadata server {server}, {}", command["prefix"]);
-        let call =
-            move |clients: &Clients| clients.metadata.server_command(server, &command.to_string());
-        self.request(&self.server_calls, what, call).await
+    async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError> {
+        let description = format!("metadata server {mds_gid}, {}", command["prefix"]);
+        let call = move |clients: &CephClients| {
+            clients.metadata.mds_command(mds_gid, &command.to_string())
+        };
+        self.request(&self.mds_calls, description, call).await
     }
 
-    async fn reach_objects(&self, pool: i64, names: Vec<String>) -> Result<(), RequestError> {
-        let call = move |clients: &Clients| {
+    async fn probe_objects(&self, pool: i64, names: Vec<String>) -> Result<(), CephRequestError> {
+        let call = move |clients: &CephClients| {
             clients.rados.wait_for_latest_osd_map()?;
             clients.rados.stat_objects(pool, super::NAMESPACE, &names)
         };
         self.request(&self.calls, format!("the OSDs of pool {pool}"), call).await
     }
 
-    async fn client_option(&self, name: &'static str) -> Result<String, RequestError> {
-        let call = move |clients: &Clients| clients.metadata.option(name);
+    async fn client_option(&self, name: &'static str) -> Result<String, CephRequestError> {
+        let call = move |clients: &CephClients| clients.metadata.option(name);
         self.request(&self.calls, format!("Ceph's option {name}"), call).await
     }
 }
 
-pub(super) fn client_settings(fence: &CephFsFence) -> ClientSettings {
-    ClientSettings {
+pub(super) fn client_settings(fence: &CephFsFenceSettings) -> CephClientSettings {
+    CephClientSettings {
         config: fence.config.clone(),
         user: fence.user.clone(),
         keyring: fence.keyring.clone(),
@@ -140,7 +141,7 @@ pub(super) fn client_settings(fence: &CephFsFence) -> ClientSettings {
     }
 }
 
-fn connect(settings: &ClientSettings) -> Result<Clients, String> {
+fn connect(settings: &CephClientSettings) -> Result<CephClients, String> {
     // The libraries report a file that they cannot read by an error number alone.
     for (key, path) in [("config", &settings.config), ("keyring", &settings.keyring)] {
         File::open(path).map_err(|error| {
@@ -152,10 +153,10 @@ fn connect(settings: &ClientSettings) -> Result<Clients, String> {
     }
     let explain = |error| explain_connect_error(settings, &error);
     let rados = RadosClient::connect(settings).map_err(explain)?;
-    Ok(Clients { rados, metadata: MetadataClient::connect(settings).map_err(explain)? })
+    Ok(CephClients { rados, metadata: MetadataClient::connect(settings).map_err(explain)? })
 }
 
-fn explain_connect_error(settings: &ClientSettings, error: &CephError) -> String {
+fn explain_connect_error(settings: &CephClientSettings, error: &CephError) -> String {
     let user = &settings.user;
     let config = settings.config.display();
     let keyring = settings.keyring.display();
@@ -171,6 +172,6 @@ fn explain_connect_error(settings: &ClientSettings, error: &CephError) -> String
     format!("cannot connect to Ceph as client.{user}: {error}. {remedy}")
 }
 
-fn other(message: String) -> RequestError {
-    RequestError { kind: ErrorKind::Other, message }
+fn other_error(message: String) -> CephRequestError {
+    CephRequestError { kind: ErrorKind::Other, message }
 }

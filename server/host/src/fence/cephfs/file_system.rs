@@ -22,22 +22,22 @@ use tokio::time::sleep;
 
 use super::NAMESPACE;
 use super::connection::CephCluster;
-use super::placement::{RJENKINS, names_for_all_groups};
+use super::placement::{RJENKINS, object_names_for_all_groups};
 
 /// The first and the longest pause before a metadata server is asked again for a session that it still has.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Four times the number that Ceph allows by default. Bounds the search for object names.
 const PLACEMENT_GROUPS_MAX: u32 = 1 << 18;
 
-pub(super) struct FileSystem {
+pub(super) struct CephFileSystem {
     pub cluster: Arc<dyn CephCluster>,
     pub name: String,
 }
 
 /// A client's session with a metadata server.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Session {
+pub(super) struct MdsSession {
     id: u64,
     state: String,
     /// Name and address of the client: `client.4174 v1:192.0.2.1:0/2396875680`.
@@ -46,7 +46,7 @@ pub(super) struct Session {
     client_metadata: Value,
 }
 
-impl Session {
+impl MdsSession {
     /// The directory of the file system that the client has mounted.
     pub fn root(&self) -> &str {
         self.client_metadata["root"].as_str().unwrap_or("/")
@@ -55,7 +55,7 @@ impl Session {
     fn address(&self) -> Result<String, String> {
         let address =
             without_protocol(self.inst.split_once(' ').map_or("", |(_, address)| address));
-        match names_one_instance(address) {
+        match is_single_client_address(address) {
             true => Ok(address.to_owned()),
             false => {
                 Err(format!("the address of \"{}\" does not tell it from other clients", self.inst))
@@ -66,26 +66,26 @@ impl Session {
 
 #[derive(Deserialize)]
 struct FileSystemReply {
-    mdsmap: ServerMap,
+    mdsmap: MdsMap,
 }
 
 #[derive(Deserialize)]
-struct ServerMap {
+struct MdsMap {
     #[serde(rename = "in")]
     ranks: Vec<i64>,
-    info: BTreeMap<String, Server>,
+    info: BTreeMap<String, MdsDaemon>,
     data_pools: Vec<i64>,
 }
 
 #[derive(Deserialize)]
-struct Server {
+struct MdsDaemon {
     gid: u64,
     rank: i64,
     state: String,
 }
 
 #[derive(Deserialize)]
-struct ServerStatus {
+struct MdsStatus {
     osdmap_epoch: u64,
 }
 
@@ -100,7 +100,7 @@ struct MonitorMap {
 }
 
 #[derive(Deserialize)]
-struct Pool {
+struct OsdPool {
     #[serde(alias = "pool")]
     pool_id: i64,
     pg_num: u32,
@@ -113,10 +113,10 @@ struct BlocklistEntry {
     until: String,
 }
 
-impl FileSystem {
+impl CephFileSystem {
     /// The id of the Ceph cluster.
     pub async fn cluster_id(&self) -> Result<String, String> {
-        let map: MonitorMap = self.ask_monitors(json!({"prefix": "fsid"})).await?;
+        let map: MonitorMap = self.query_monitors(json!({"prefix": "fsid"})).await?;
         Ok(map.fsid)
     }
 
@@ -126,8 +126,8 @@ impl FileSystem {
     }
 
     /// The open session of a client, if it has one with any rank.
-    pub async fn session(&self, id: u64) -> Result<Option<Session>, String> {
-        for server in active_servers(&self.server_map().await?)? {
+    pub async fn find_session(&self, id: u64) -> Result<Option<MdsSession>, String> {
+        for server in active_mds_gids(&self.mds_map().await?)? {
             let session = self.session_at(server, id).await?;
             if let Some(session) =
                 session.filter(|it| matches!(it.state.as_str(), "open" | "stale"))
@@ -139,10 +139,10 @@ impl FileSystem {
     }
 
     /// What another node needs to evict the client, even after its session is gone.
-    pub async fn describe(
+    pub async fn storage_client(
         &self,
         volume: VolumeId,
-        session: &Session,
+        session: &MdsSession,
     ) -> Result<StorageClient, String> {
         let file_system = self.full_name().await?;
         Ok(StorageClient { volume, file_system, id: session.id, address: session.address()? })
@@ -155,14 +155,14 @@ impl FileSystem {
         client: &StorageClient,
         lifetime: Duration,
     ) -> Result<String, String> {
-        let own = self.full_name().await?;
-        if client.file_system != own {
+        let own_file_system = self.full_name().await?;
+        if client.file_system != own_file_system {
             return Err(format!(
-                "the node has mounted {}, and this node's fence is for {own}. Give all nodes the same [fence.cephfs]",
+                "the node has mounted {}, and this node's fence is for {own_file_system}. Give all nodes the same [fence.cephfs]",
                 client.file_system
             ));
         }
-        if !names_one_instance(&client.address) {
+        if !is_single_client_address(&client.address) {
             return Err(format!("\"{}\" is not the address of one client", client.address));
         }
         // Each addition makes a new OSD map, even if it changes nothing.
@@ -171,60 +171,71 @@ impl FileSystem {
         }
         let until = self.blocklisted_until(&client.address).await?;
         let until = until.ok_or_else(|| format!("{} is not on the blocklist", client.address))?;
-        let OsdStatus { epoch } = self.ask_monitors(json!({"prefix": "osd stat"})).await?;
-        let map = self.server_map().await?;
-        let servers = active_servers(&map)?;
-        let closed = servers.iter().map(|server| self.await_closed(*server, client.id, epoch));
-        futures::try_join!(self.reach_placement_groups(&map), try_join_all(closed))?;
+        let OsdStatus { epoch } = self.query_monitors(json!({"prefix": "osd stat"})).await?;
+        let map = self.mds_map().await?;
+        let mds_gids = active_mds_gids(&map)?;
+        let sessions_closed =
+            mds_gids.iter().map(|server| self.await_session_closed(*server, client.id, epoch));
+        futures::try_join!(
+            self.await_osd_map_on_placement_groups(&map),
+            try_join_all(sessions_closed)
+        )?;
         Ok(until)
     }
 
     /// Sends every kind of request that an eviction sends, without changing anything.
-    pub async fn check_rights(&self) -> Result<(), String> {
-        let map = self.server_map().await?;
+    pub async fn check_permissions(&self) -> Result<(), String> {
+        let map = self.mds_map().await?;
         // The monitors check the rights before they parse the address.
         match self.cluster.monitor_command(blocklist_command("no-address", Duration::ZERO)).await {
             Err(error) if error.kind != ErrorKind::InvalidInput => return Err(error.into()),
             Ok(_) | Err(_) => {}
         }
-        for server in active_servers(&map)? {
+        for server in active_mds_gids(&map)? {
             self.session_at(server, 1).await?;
         }
         for pool in self.data_pools(&map).await? {
-            self.cluster.reach_objects(pool.pool_id, names_for_all_groups(NAMESPACE, 1)).await?;
+            self.cluster
+                .probe_objects(pool.pool_id, object_names_for_all_groups(NAMESPACE, 1))
+                .await?;
         }
         Ok(())
     }
 
-    async fn await_closed(&self, server: u64, client: u64, epoch: u64) -> Result<(), String> {
-        let mut pause = FIRST_PAUSE;
+    async fn await_session_closed(
+        &self,
+        mds_gid: u64,
+        client: u64,
+        epoch: u64,
+    ) -> Result<(), String> {
+        let mut poll_interval = POLL_INTERVAL_MIN;
         loop {
             // The map comes first: without it, the server would let the client open another session.
-            let status: ServerStatus = self.ask_server(server, json!({"prefix": "status"})).await?;
-            let session = self.session_at(server, client).await?;
+            let status: MdsStatus = self.query_mds(mds_gid, json!({"prefix": "status"})).await?;
+            let session = self.session_at(mds_gid, client).await?;
             if status.osdmap_epoch >= epoch && session.is_none_or(|it| it.state == "closed") {
                 return Ok(());
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            sleep(poll_interval).await;
+            poll_interval = (poll_interval * 2).min(POLL_INTERVAL_MAX);
         }
     }
 
-    async fn reach_placement_groups(&self, map: &ServerMap) -> Result<(), String> {
+    async fn await_osd_map_on_placement_groups(&self, map: &MdsMap) -> Result<(), String> {
         for pool in self.data_pools(map).await? {
-            let names = names_for_all_groups(NAMESPACE, pool.pg_num);
-            self.cluster.reach_objects(pool.pool_id, names).await?;
+            let names = object_names_for_all_groups(NAMESPACE, pool.pg_num);
+            self.cluster.probe_objects(pool.pool_id, names).await?;
         }
         Ok(())
     }
 
-    async fn data_pools(&self, map: &ServerMap) -> Result<Vec<Pool>, String> {
-        let mut pools: Vec<Pool> =
-            self.ask_monitors(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
+    async fn data_pools(&self, map: &MdsMap) -> Result<Vec<OsdPool>, String> {
+        let mut pools: Vec<OsdPool> =
+            self.query_monitors(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
         pools.retain(|pool| map.data_pools.contains(&pool.pool_id));
-        let is_known =
-            |pool: &Pool| pool.object_hash == RJENKINS && pool.pg_num <= PLACEMENT_GROUPS_MAX;
-        match pools.len() == map.data_pools.len() && pools.iter().all(is_known) {
+        let has_known_placement =
+            |pool: &OsdPool| pool.object_hash == RJENKINS && pool.pg_num <= PLACEMENT_GROUPS_MAX;
+        match pools.len() == map.data_pools.len() && pools.iter().all(has_known_placement) {
             true => Ok(pools),
             false => {
                 Err(format!("cannot tell how the data pools {:?} place objects", map.data_pools))
@@ -234,15 +245,17 @@ impl FileSystem {
 
     async fn blocklisted_until(&self, address: &str) -> Result<Option<String>, String> {
         let entries: Vec<BlocklistEntry> =
-            self.ask_monitors(json!({"prefix": "osd blocklist ls"})).await?;
+            self.query_monitors(json!({"prefix": "osd blocklist ls"})).await?;
         let entry = entries.into_iter().find(|entry| without_protocol(&entry.addr) == address);
         Ok(entry.map(|entry| entry.until))
     }
 
-    async fn server_map(&self) -> Result<ServerMap, String> {
+    async fn mds_map(&self) -> Result<MdsMap, String> {
         let command = json!({"prefix": "fs get", "fs_name": self.name, "format": "json"});
         match self.cluster.monitor_command(command).await {
-            Ok(output) => parse::<FileSystemReply>(&output, "fs get").map(|reply| reply.mdsmap),
+            Ok(output) => {
+                parse_reply::<FileSystemReply>(&output, "fs get").map(|reply| reply.mdsmap)
+            }
             Err(error) if error.kind == ErrorKind::NotFound => Err(format!(
                 "Ceph has no file system \"{}\". Correct fence.cephfs.file_system: \"ceph fs ls\" lists the names",
                 self.name
@@ -251,42 +264,43 @@ impl FileSystem {
         }
     }
 
-    async fn session_at(&self, server: u64, id: u64) -> Result<Option<Session>, String> {
+    async fn session_at(&self, mds_gid: u64, id: u64) -> Result<Option<MdsSession>, String> {
         let command = json!({"prefix": "session ls", "filters": [format!("id={id}")]});
-        let sessions: Vec<Session> = self.ask_server(server, command).await?;
+        let sessions: Vec<MdsSession> = self.query_mds(mds_gid, command).await?;
         Ok(sessions.into_iter().find(|session| session.id == id))
     }
 
-    async fn ask_monitors<T: DeserializeOwned>(&self, mut command: Value) -> Result<T, String> {
+    async fn query_monitors<T: DeserializeOwned>(&self, mut command: Value) -> Result<T, String> {
         command["format"] = "json".into();
-        let what = command["prefix"].to_string();
-        parse(&self.cluster.monitor_command(command).await?, &what)
+        let command_name = command["prefix"].to_string();
+        parse_reply(&self.cluster.monitor_command(command).await?, &command_name)
     }
 
-    async fn ask_server<T: DeserializeOwned>(
+    async fn query_mds<T: DeserializeOwned>(
         &self,
-        server: u64,
+        mds_gid: u64,
         mut command: Value,
     ) -> Result<T, String> {
         command["format"] = "json".into();
-        let what = command["prefix"].to_string();
-        parse(&self.cluster.server_command(server, command).await?, &what)
+        let command_name = command["prefix"].to_string();
+        parse_reply(&self.cluster.mds_command(mds_gid, command).await?, &command_name)
     }
 }
 
 /// The global id of the server of each rank. Fails unless every rank has one that serves clients.
-fn active_servers(map: &ServerMap) -> Result<Vec<u64>, String> {
+fn active_mds_gids(map: &MdsMap) -> Result<Vec<u64>, String> {
     if map.ranks.is_empty() {
         return Err("the file system has no metadata server. See \"ceph fs status\"".to_owned());
     }
-    let serves = |server: &&Server| matches!(server.state.as_str(), "up:active" | "up:stopping");
-    let server_of = |rank: &i64| {
-        let server = map.info.values().filter(serves).find(|server| server.rank == *rank);
+    let is_active =
+        |server: &&MdsDaemon| matches!(server.state.as_str(), "up:active" | "up:stopping");
+    let gid_of_rank = |rank: &i64| {
+        let server = map.info.values().filter(is_active).find(|server| server.rank == *rank);
         server.map(|server| server.gid).ok_or_else(|| {
             format!("rank {rank} of the file system has no active metadata server. See \"ceph fs status\"")
         })
     };
-    map.ranks.iter().map(server_of).collect()
+    map.ranks.iter().map(gid_of_rank).collect()
 }
 
 fn blocklist_command(address: &str, lifetime: Duration) -> Value {
@@ -299,13 +313,13 @@ fn without_protocol(address: &str) -> &str {
 }
 
 /// An entry without a nonce would blocklist the whole host.
-fn names_one_instance(address: &str) -> bool {
+fn is_single_client_address(address: &str) -> bool {
     let nonce = address.rsplit_once('/').and_then(|(_, nonce)| nonce.parse::<u32>().ok());
     nonce.is_some_and(|nonce| nonce != 0)
 }
 
 /// Reads the first JSON value. `osd blocklist ls` prints a second one, with address ranges.
-fn parse<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, String> {
+fn parse_reply<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, String> {
     T::deserialize(&mut serde_json::Deserializer::from_str(output))
         .map_err(|error| format!("cannot read Ceph's reply to {command}: {error}"))
 }

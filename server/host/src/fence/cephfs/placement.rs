@@ -8,7 +8,7 @@ pub(super) const RJENKINS: u32 = 2;
 
 /// Names of objects in `namespace`, at least one for each of the pool's placement groups. This also holds while their
 /// number changes, up to the next power of two.
-pub(super) fn names_for_all_groups(namespace: &str, groups: u32) -> Vec<String> {
+pub(super) fn object_names_for_all_groups(namespace: &str, groups: u32) -> Vec<String> {
     let slots = groups.next_power_of_two();
     let mut is_covered = vec![false; slots as usize];
     let mut names = Vec::with_capacity(is_covered.len());
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn every_placement_group_gets_an_object() {
         for (groups, slots) in [(1, 1), (8, 8), (100, 128), (4096, 4096)] {
-            let names = names_for_all_groups("space", groups);
+            let names = object_names_for_all_groups("space", groups);
             let hit: BTreeSet<u32> =
                 names.iter().map(|name| object_hash("space", name) % slots).collect();
             assert_eq!((names.len(), hit.len()), (slots as usize, slots as usize));

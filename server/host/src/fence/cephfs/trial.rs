@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::connection::client_settings;
 use super::{CephFsFencer, NAMESPACE};
-use crate::config::CephFsFence;
+use crate::config::CephFsFenceSettings;
 use crate::fence::method::{FenceContext, MethodFencer};
 
 /// The trial client ends with this process, so that its entry need not last.
@@ -21,28 +21,28 @@ const BLOCKLIST_LIFETIME: Duration = Duration::from_secs(600);
 /// # Errors
 /// A step failed, or the evicted client could write.
 pub async fn fence_trial_client(
-    fence: &CephFsFence,
+    fence: &CephFsFenceSettings,
     context: FenceContext,
     volume: VolumeId,
     path: &Path,
 ) -> Result<Duration, String> {
     let fencer = CephFsFencer::new(fence, context);
     fencer.check().await?;
-    let tried = timeout(fence.timeout, run(&fencer, fence, volume, path)).await;
-    tried.unwrap_or_else(|_| Err(fencer.no_answer()))
+    let result = timeout(fence.timeout, run_trial(&fencer, fence, volume, path)).await;
+    result.unwrap_or_else(|_| Err(fencer.timeout_message()))
 }
 
-async fn run(
+async fn run_trial(
     fencer: &CephFsFencer,
-    fence: &CephFsFence,
+    fence: &CephFsFenceSettings,
     volume: VolumeId,
     path: &Path,
 ) -> Result<Duration, String> {
     let calls = &fencer.mount_calls;
-    let mount = fencer.session_of(path).await?;
+    let mount_session = fencer.session_of_mount(path).await?;
     let process = &fencer.context.process;
     let name = format!(".holdfast-fence-{}-{}", process.boot_id, process.pid);
-    let trial_path = format!("{}/{name}", mount.root().trim_end_matches('/'));
+    let trial_path = format!("{}/{name}", mount_session.root().trim_end_matches('/'));
     let settings = client_settings(fence);
     let file_system = fence.file_system.clone();
     let create = move || {
@@ -53,12 +53,12 @@ async fn run(
         format!("a trial client cannot write: {error}. The Ceph user needs osd 'allow rw namespace={NAMESPACE}'")
     })?;
 
-    let session = fencer.file_system.session(file.client_id()).await?;
+    let session = fencer.file_system.find_session(file.client_id()).await?;
     let session = session.ok_or("the metadata servers do not list the trial client")?;
-    let client = fencer.file_system.describe(volume, &session).await?;
-    let begun = Instant::now();
+    let client = fencer.file_system.storage_client(volume, &session).await?;
+    let started_at = Instant::now();
     fencer.file_system.evict(&client, BLOCKLIST_LIFETIME).await?;
-    let took = begun.elapsed();
+    let duration = started_at.elapsed();
 
     let write_again = move || {
         let written = file.write_and_sync();
@@ -67,6 +67,6 @@ async fn run(
     match calls.run(write_again).await? {
         (Ok(()), _) => Err(format!("client {} could write after it was evicted", client.address)),
         (Err(_), Err(error)) => Err(format!("the trial client cannot be ended: {error}")),
-        (Err(_), Ok(())) => Ok(took),
+        (Err(_), Ok(())) => Ok(duration),
     }
 }

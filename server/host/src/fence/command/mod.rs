@@ -19,27 +19,27 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::FenceError;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::history::{CommandProof, FenceMeans, FenceRecord};
+use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::FenceCommand;
-use run::{CommandEnd, run};
+use run::{Termination, run};
 pub use unfence::unfence;
 
 /// Runs the site's fence command.
 pub struct CommandFencer {
     command: FenceCommand,
     context: FenceContext,
-    known: Mutex<BTreeMap<NodeLife, Arc<Known>>>,
+    progress: Mutex<BTreeMap<NodeIncarnation, Arc<FenceProgress>>>,
 }
 
 /// State of the fencing of one incarnation, in this process.
 #[derive(Default)]
-struct Known {
+struct FenceProgress {
     proof: OnceCell<()>,
     attempts: AtomicU32,
 }
@@ -47,12 +47,23 @@ struct Known {
 #[async_trait]
 impl MethodFencer for CommandFencer {
     /// Runs the command, unless there is a proof already.
-    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError> {
+    async fn fence(
+        &self,
+        incarnation: NodeIncarnation,
+        identity: &NodeIdentity,
+    ) -> Result<(), FenceError> {
         if self.context.is_this_process(identity) {
-            return Err(FenceError::NoProof(life, "a node does not fence itself".to_owned()));
+            return Err(FenceError::NoProof(
+                incarnation,
+                "a node does not fence itself".to_owned(),
+            ));
         }
-        let known = self.known(life);
-        known.proof.get_or_try_init(|| self.try_once(life, identity, &known)).await.copied()
+        let progress = self.progress(incarnation);
+        progress
+            .proof
+            .get_or_try_init(|| self.run_command_once(incarnation, identity, &progress))
+            .await
+            .copied()
     }
 
     /// The command has no dry run. Only the program itself can be examined.
@@ -63,56 +74,62 @@ impl MethodFencer for CommandFencer {
 
 impl CommandFencer {
     pub fn new(command: FenceCommand, context: FenceContext) -> CommandFencer {
-        CommandFencer { command, context, known: Mutex::default() }
+        CommandFencer { command, context, progress: Mutex::default() }
     }
 
-    fn known(&self, life: NodeLife) -> Arc<Known> {
-        let mut known = self.known.lock();
+    fn progress(&self, incarnation: NodeIncarnation) -> Arc<FenceProgress> {
+        let mut progress = self.progress.lock();
         // Earlier incarnations of the node ended before this one joined.
-        known.retain(|other, _| other.node != life.node || other.incarnation >= life.incarnation);
-        Arc::clone(known.entry(life).or_default())
+        progress.retain(|other, _| {
+            other.node != incarnation.node || other.number >= incarnation.number
+        });
+        Arc::clone(progress.entry(incarnation).or_default())
     }
 
-    async fn try_once(
+    async fn run_command_once(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
-        known: &Known,
+        progress: &FenceProgress,
     ) -> Result<(), FenceError> {
-        let attempt = known.attempts.fetch_add(1, Ordering::Relaxed) + 1;
-        let started = self.context.clock.wall();
-        let environment = self.environment(life, identity, attempt);
+        let attempt = progress.attempts.fetch_add(1, Ordering::Relaxed) + 1;
+        let started_at = self.context.clock.wall();
+        let environment = self.environment(incarnation, identity, attempt);
         tracing::warn!(
-            node = life.node.0,
-            incarnation = life.incarnation.0,
+            node = incarnation.node.0,
+            incarnation = incarnation.number.0,
             program = %self.command.program.display(),
             volume = self.context.volume.map(|volume| volume.0),
             attempt,
             "running the fence command"
         );
-        let (end, output) = run(&self.command, &environment).await;
-        let ended = self.context.clock.wall();
+        let (termination, output) = run(&self.command, &environment).await;
+        let ended_at = self.context.clock.wall();
         tracing::warn!(
-            node = life.node.0,
-            incarnation = life.incarnation.0,
+            node = incarnation.node.0,
+            incarnation = incarnation.number.0,
             attempt,
-            took_ms = u64::try_from(ended.saturating_sub(started).as_millis()).unwrap_or(u64::MAX),
-            %end,
+            took_ms = u64::try_from(ended_at.saturating_sub(started_at).as_millis()).unwrap_or(u64::MAX),
+            end = %termination,
             %output,
             "the fence command has ended"
         );
-        if end != CommandEnd::Exited(0) {
+        if termination != Termination::Exited(0) {
             let program = self.command.program.display();
-            return Err(FenceError::NoProof(life, format!("{program}: {end}; it said: {output}")));
+            return Err(FenceError::NoProof(
+                incarnation,
+                format!("{program}: {termination}; it said: {output}"),
+            ));
         }
         let program = self.command.program.to_string_lossy().into_owned();
         let volume = self.context.volume;
-        let proof = CommandProof { program, volume, started, ended, exit_status: 0, attempt };
-        self.context.log.add(FenceRecord {
-            life,
+        let proof =
+            FenceCommandRun { program, volume, started_at, ended_at, exit_status: 0, attempt };
+        self.context.history.record_proof(FenceRecord {
+            incarnation,
             pid: identity.pid,
-            asked: started,
-            means: FenceMeans::Command(proof),
+            requested_at: started_at,
+            evidence: FenceEvidence::Command(proof),
         });
         Ok(())
     }
@@ -120,26 +137,27 @@ impl CommandFencer {
     /// The program's environment variables, which `holdfast config check --help` documents.
     fn environment(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         attempt: u32,
     ) -> Vec<(&'static str, String)> {
-        let mut told = vec![
-            ("HOLDFAST_CLUSTER_ID", self.context.cluster.to_string()),
-            ("HOLDFAST_NODE", life.node.0.to_string()),
+        let mut variables = vec![
+            ("HOLDFAST_CLUSTER_ID", self.context.cluster_id.to_string()),
+            ("HOLDFAST_NODE", incarnation.node.0.to_string()),
             ("HOLDFAST_NODE_NAME", identity.name.clone()),
-            ("HOLDFAST_INCARNATION", life.incarnation.0.to_string()),
+            ("HOLDFAST_INCARNATION", incarnation.number.0.to_string()),
             ("HOLDFAST_SMB_ADDRESS", identity.smb_address.clone()),
             ("HOLDFAST_PEER_ADDRESS", identity.peer_address.clone()),
             ("HOLDFAST_BOOT_ID", identity.boot_id.clone()),
             ("HOLDFAST_PID", identity.pid.to_string()),
             ("HOLDFAST_PROCESS_START", identity.process_start.to_string()),
-            ("HOLDFAST_FENCED_BY", self.context.own.0.to_string()),
+            ("HOLDFAST_FENCED_BY", self.context.own_node.0.to_string()),
             ("HOLDFAST_ATTEMPT", attempt.to_string()),
             ("HOLDFAST_TIMEOUT_SECONDS", self.timeout().as_secs().to_string()),
         ];
-        told.extend(self.context.volume.map(|volume| ("HOLDFAST_VOLUME", volume.0.to_string())));
-        told
+        variables
+            .extend(self.context.volume.map(|volume| ("HOLDFAST_VOLUME", volume.0.to_string())));
+        variables
     }
 
     fn timeout(&self) -> Duration {

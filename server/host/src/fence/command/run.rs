@@ -17,18 +17,18 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::time::{sleep, timeout};
 
 use crate::config::FenceCommand;
-use crate::process::{Process, Signal};
+use crate::process::{ProcessHandle, Signal};
 
 /// The most output of a program that is kept, in bytes. The rest is read and dropped.
 pub(super) const OUTPUT_MAX: usize = 4096;
 /// Value of PATH for the program. No other variable of this process's environment is passed on.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How long the rest of an ended program's output is awaited.
-const REST_WAIT: Duration = Duration::from_millis(100);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How a program ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::fence) enum CommandEnd {
+pub(in crate::fence) enum Termination {
     Exited(i32),
     /// Ended by a signal that Holdfast did not send.
     Killed(i32),
@@ -38,47 +38,47 @@ pub(in crate::fence) enum CommandEnd {
     NotRun(String),
 }
 
-impl fmt::Display for CommandEnd {
+impl fmt::Display for Termination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CommandEnd::Exited(status) => write!(f, "exit status {status}"),
-            CommandEnd::Killed(signal) => write!(f, "ended by signal {signal}"),
-            CommandEnd::TimedOut(after) => {
+            Termination::Exited(status) => write!(f, "exit status {status}"),
+            Termination::Killed(signal) => write!(f, "ended by signal {signal}"),
+            Termination::TimedOut(after) => {
                 write!(f, "killed: it had not ended after {} s", after.as_secs())
             }
-            CommandEnd::NotRun(why) => write!(f, "it did not run: {why}"),
+            Termination::NotRun(reason) => write!(f, "it did not run: {reason}"),
         }
     }
 }
 
 /// Output of a program, from standard output and standard error together.
 #[derive(Debug)]
-pub(in crate::fence) struct Output {
+pub(in crate::fence) struct CapturedOutput {
     /// The most bytes that are kept.
     limit: usize,
-    kept: Vec<u8>,
-    dropped: u64,
+    bytes: Vec<u8>,
+    dropped_bytes: u64,
 }
 
-impl Output {
+impl CapturedOutput {
     /// The whole output. `None` if some of it was dropped.
     pub(in crate::fence) fn complete_text(&self) -> Option<String> {
-        (self.dropped == 0).then(|| String::from_utf8_lossy(&self.kept).into_owned())
+        (self.dropped_bytes == 0).then(|| String::from_utf8_lossy(&self.bytes).into_owned())
     }
 
-    fn take(&mut self, said: &[u8]) {
-        let kept = said.len().min(self.limit - self.kept.len());
-        self.kept.extend_from_slice(&said[..kept]);
-        self.dropped += (said.len() - kept) as u64;
+    fn append(&mut self, chunk: &[u8]) {
+        let captured = chunk.len().min(self.limit - self.bytes.len());
+        self.bytes.extend_from_slice(&chunk[..captured]);
+        self.dropped_bytes += (chunk.len() - captured) as u64;
     }
 }
 
-impl fmt::Display for Output {
+impl fmt::Display for CapturedOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = String::from_utf8_lossy(&self.kept);
+        let text = String::from_utf8_lossy(&self.bytes);
         write!(f, "{}", text.trim_end().escape_debug())?;
-        if self.dropped > 0 {
-            write!(f, " … and {} bytes more", self.dropped)?;
+        if self.dropped_bytes > 0 {
+            write!(f, " … and {} bytes more", self.dropped_bytes)?;
         }
         Ok(())
     }
@@ -88,8 +88,8 @@ impl fmt::Display for Output {
 pub(super) async fn run(
     command: &FenceCommand,
     environment: &[(&str, String)],
-) -> (CommandEnd, Output) {
-    run_to_end(command, start(command, environment, Stdio::null()), OUTPUT_MAX).await
+) -> (Termination, CapturedOutput) {
+    wait_for_termination(command, spawn(command, environment, Stdio::null()), OUTPUT_MAX).await
 }
 
 /// Like [`run`], with `input` on standard input in place of environment variables.
@@ -97,9 +97,9 @@ pub(in crate::fence) async fn run_with_input(
     command: &FenceCommand,
     input: &[u8],
     output_limit: usize,
-) -> (CommandEnd, Output) {
-    let started = memory_file(input).and_then(|input| start(command, &[], input.into()));
-    run_to_end(command, started, output_limit).await
+) -> (Termination, CapturedOutput) {
+    let spawned = memory_file(input).and_then(|input| spawn(command, &[], input.into()));
+    wait_for_termination(command, spawned, output_limit).await
 }
 
 /// Unlike a pipe, a file in memory cannot block its writer.
@@ -109,42 +109,42 @@ fn memory_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-async fn run_to_end(
+async fn wait_for_termination(
     command: &FenceCommand,
-    started: io::Result<(Group, Receiver)>,
+    spawned: io::Result<(ProcessGroup, Receiver)>,
     output_limit: usize,
-) -> (CommandEnd, Output) {
-    let mut output = Output { limit: output_limit, kept: Vec::new(), dropped: 0 };
-    let (mut group, mut said) = match started {
-        Ok(started) => started,
-        Err(error) => return (CommandEnd::NotRun(error.to_string()), output),
+) -> (Termination, CapturedOutput) {
+    let mut output = CapturedOutput { limit: output_limit, bytes: Vec::new(), dropped_bytes: 0 };
+    let (mut group, mut output_pipe) = match spawned {
+        Ok(spawned) => spawned,
+        Err(error) => return (Termination::NotRun(error.to_string()), output),
     };
-    let end = tokio::select! {
+    let termination = tokio::select! {
         biased;
-        gone = group.process.exited() => match gone {
+        exited = group.process.exited() => match exited {
             Ok(()) => group.reap(),
-            Err(error) => CommandEnd::NotRun(error.to_string()),
+            Err(error) => Termination::NotRun(error.to_string()),
         },
-        () = sleep(command.timeout) => CommandEnd::TimedOut(command.timeout),
-        never = listen(&mut said, &mut output) => match never {},
+        () = sleep(command.timeout) => Termination::TimedOut(command.timeout),
+        never = capture_output(&mut output_pipe, &mut output) => match never {},
     };
     // None of the program's processes is left, so that none holds the pipe, and the rest of it can be read.
     drop(group);
-    let rest = timeout(REST_WAIT, read_to_end(&mut said, &mut output)).await;
-    if rest.is_err() {
+    let drained = timeout(OUTPUT_DRAIN_TIMEOUT, read_to_end(&mut output_pipe, &mut output)).await;
+    if drained.is_err() {
         tracing::debug!(
             program = %command.program.display(),
             "the fence command has ended, but another process keeps its output open"
         );
     }
-    (end, output)
+    (termination, output)
 }
 
-fn start(
+fn spawn(
     command: &FenceCommand,
     environment: &[(&str, String)],
     input: Stdio,
-) -> io::Result<(Group, Receiver)> {
+) -> io::Result<(ProcessGroup, Receiver)> {
     let (reader, writer) = pipe()?;
     let reader = Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let child = Command::new(&command.program)
@@ -158,21 +158,21 @@ fn start(
         .stderr(writer)
         .process_group(0)
         .spawn()?;
-    Ok((Group::of(child)?, reader))
+    Ok((ProcessGroup::new(child)?, reader))
 }
 
 /// A program and the processes that it started, as far as they stayed in its process group. They
 /// are killed when this value is dropped.
-struct Group {
-    process: Process,
+struct ProcessGroup {
+    process: ProcessHandle,
     /// The child is not reaped before the group is killed. Until then, no other process gets its id.
     child: Option<Child>,
 }
 
-impl Group {
-    fn of(mut child: Child) -> io::Result<Group> {
-        match Process::of_child(child.id()) {
-            Ok(process) => Ok(Group { process, child: Some(child) }),
+impl ProcessGroup {
+    fn new(mut child: Child) -> io::Result<ProcessGroup> {
+        match ProcessHandle::of_child(child.id()) {
+            Ok(process) => Ok(ProcessGroup { process, child: Some(child) }),
             Err(error) => {
                 child.kill()?;
                 child.wait()?;
@@ -182,19 +182,19 @@ impl Group {
     }
 
     /// Kills the processes that an ended program has left behind, and returns how the program ended.
-    fn reap(&mut self) -> CommandEnd {
+    fn reap(&mut self) -> Termination {
         let Some(mut child) = self.child.take() else {
-            return CommandEnd::NotRun("its exit status was read already".to_owned());
+            return Termination::NotRun("its exit status was read already".to_owned());
         };
         kill_group(&child);
         match child.wait() {
-            Ok(status) => of_status(status),
-            Err(error) => CommandEnd::NotRun(error.to_string()),
+            Ok(status) => termination_of(status),
+            Err(error) => Termination::NotRun(error.to_string()),
         }
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         if let Err(error) = self.process.kill() {
@@ -214,26 +214,26 @@ fn kill_group(child: &Child) {
     let _ = kill_process_group(Pid::from_child(child), Signal::KILL);
 }
 
-fn of_status(status: ExitStatus) -> CommandEnd {
+fn termination_of(status: ExitStatus) -> Termination {
     match (status.code(), status.signal()) {
-        (Some(code), _) => CommandEnd::Exited(code),
-        (None, Some(signal)) => CommandEnd::Killed(signal),
-        (None, None) => CommandEnd::NotRun(status.to_string()),
+        (Some(code), _) => Termination::Exited(code),
+        (None, Some(signal)) => Termination::Killed(signal),
+        (None, None) => Termination::NotRun(status.to_string()),
     }
 }
 
 /// Reads the output until the caller drops this future.
-async fn listen(said: &mut Receiver, output: &mut Output) -> Infallible {
-    read_to_end(said, output).await;
+async fn capture_output(output_pipe: &mut Receiver, output: &mut CapturedOutput) -> Infallible {
+    read_to_end(output_pipe, output).await;
     std::future::pending().await
 }
 
-async fn read_to_end(said: &mut Receiver, output: &mut Output) {
+async fn read_to_end(output_pipe: &mut Receiver, output: &mut CapturedOutput) {
     let mut chunk = vec![0; 16 << 10];
     loop {
-        match said.read(&mut chunk).await {
+        match output_pipe.read(&mut chunk).await {
             Ok(0) => return,
-            Ok(length) => output.take(&chunk[..length]),
+            Ok(length) => output.append(&chunk[..length]),
             Err(error) => {
                 tracing::debug!(%error, "cannot read the output of a fence command");
                 return;

@@ -10,10 +10,12 @@ use tempfile::TempDir;
 
 use super::run::OUTPUT_MAX;
 use super::*;
-use crate::config::{FenceMethod, FenceSettings, FenceUse, VolumeFence};
-use crate::fence::{FenceFailure, FenceLog, NodeFencer, boot_id, machine_id, process_start};
+use crate::config::{FenceMethod, FencePolicy, FenceSettings, VolumeFence};
+use crate::fence::{
+    FenceFailure, FenceHistory, NodeFencer, boot_id, machine_id, process_start_time,
+};
 
-const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
+const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A script for `/bin/sh`, whose `$0` is a file in the scratch folder.
@@ -25,9 +27,9 @@ fn script(text: &str, file: &Path) -> FenceCommand {
     }
 }
 
-fn fencer_of(command: FenceCommand) -> (CommandFencer, Arc<FenceLog>) {
+fn fencer_of(command: FenceCommand) -> (CommandFencer, Arc<FenceHistory>) {
     let context = FenceContext::for_tests();
-    let log = Arc::clone(&context.log);
+    let log = Arc::clone(&context.history);
     (CommandFencer::new(command, context), log)
 }
 
@@ -45,25 +47,25 @@ fn identity() -> NodeIdentity {
 
 async fn failure_of(command: FenceCommand) -> String {
     let (fencer, log) = fencer_of(command);
-    let error = fencer.fence(LIFE, &identity()).await.unwrap_err();
-    assert!(matches!(error, FenceError::NoProof(LIFE, _)), "{error}");
+    let error = fencer.fence(INCARNATION, &identity()).await.unwrap_err();
+    assert!(matches!(error, FenceError::NoProof(INCARNATION, _)), "{error}");
     assert!(log.records().is_empty(), "no certificate without a proof");
     error.to_string()
 }
 
-/// Number of processes whose command line contains `mark`.
-fn processes_with(mark: &str) -> usize {
+/// Number of processes whose command line contains `marker`.
+fn processes_with(marker: &str) -> usize {
     let alive = |path: PathBuf| {
         let line = fs::read(path.join("cmdline")).unwrap_or_default();
         // The command line of a zombie is empty.
-        String::from_utf8_lossy(&line).contains(mark)
+        String::from_utf8_lossy(&line).contains(marker)
     };
     fs::read_dir("/proc").unwrap().filter(|entry| alive(entry.as_ref().unwrap().path())).count()
 }
 
-async fn all_gone(mark: &str) {
+async fn await_no_process_with(marker: &str) {
     let gone = async {
-        while processes_with(mark) > 0 {
+        while processes_with(marker) > 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -76,9 +78,9 @@ async fn a_successful_fence_command_is_a_proof_and_is_recorded() {
     let file = scratch.path().join("environment");
     let (fencer, log) =
         fencer_of(script("env >\"$0\"; pwd >>\"$0\"; read line || echo eof", &file));
-    fencer.fence(LIFE, &identity()).await.unwrap();
+    fencer.fence(INCARNATION, &identity()).await.unwrap();
 
-    let told = fs::read_to_string(&file).unwrap();
+    let environment = fs::read_to_string(&file).unwrap();
     for line in [
         "HOLDFAST_CLUSTER_ID=05050505-0505-0505-0505-050505050505",
         "HOLDFAST_NODE=2",
@@ -94,15 +96,18 @@ async fn a_successful_fence_command_is_a_proof_and_is_recorded() {
         "HOLDFAST_TIMEOUT_SECONDS=20",
         "/",
     ] {
-        assert!(told.lines().any(|found| found == line), "no «{line}» in {told}");
+        assert!(environment.lines().any(|found| found == line), "no «{line}» in {environment}");
     }
-    assert!(!told.contains("CARGO"), "this process's environment is not the command's: {told}");
+    assert!(
+        !environment.contains("CARGO"),
+        "this process's environment is not the command's: {environment}"
+    );
 
     let records = log.records();
-    let FenceMeans::Command(proof) = &records[0].means else { panic!("{records:?}") };
-    assert_eq!((records[0].life, records[0].pid), (LIFE, 4711));
+    let FenceEvidence::Command(proof) = &records[0].evidence else { panic!("{records:?}") };
+    assert_eq!((records[0].incarnation, records[0].pid), (INCARNATION, 4711));
     assert_eq!((proof.program.as_str(), proof.exit_status, proof.attempt), ("/bin/sh", 0, 1));
-    assert!(records[0].asked <= proof.started && proof.started < proof.ended);
+    assert!(records[0].requested_at <= proof.started_at && proof.started_at < proof.ended_at);
 }
 
 #[tokio::test]
@@ -112,14 +117,15 @@ async fn a_fence_command_runs_until_it_succeeds_and_then_never_again() {
     // The first run fails; the second succeeds.
     let text = "echo $HOLDFAST_ATTEMPT >>\"$0\"; test $HOLDFAST_ATTEMPT = 2";
     let (fencer, log) = fencer_of(script(text, &file));
-    assert!(fencer.fence(LIFE, &identity()).await.is_err());
+    assert!(fencer.fence(INCARNATION, &identity()).await.is_err());
     let other = identity();
-    let (one, two) = tokio::join!(fencer.fence(LIFE, &other), fencer.fence(LIFE, &other));
+    let (one, two) =
+        tokio::join!(fencer.fence(INCARNATION, &other), fencer.fence(INCARNATION, &other));
     assert!(one.is_ok() && two.is_ok());
     assert_eq!(fs::read_to_string(&file).unwrap(), "1\n2\n");
     assert_eq!(log.records().len(), 1);
 
-    let later = NodeLife { incarnation: Incarnation(8), ..LIFE };
+    let later = NodeIncarnation { number: Incarnation(8), ..INCARNATION };
     assert!(fencer.fence(later, &other).await.is_err(), "another life needs a proof of its own");
 }
 
@@ -132,39 +138,39 @@ async fn a_failed_fence_command_is_no_proof() {
     assert!(killed.contains("ended by signal 15"), "{killed}");
     let missing = FenceCommand { program: "/nowhere/cut-off".into(), ..script("", here) };
     assert!(failure_of(missing).await.contains("it did not run: No such file"));
-    let folder = FenceCommand { program: "/tmp".into(), ..script("", here) };
-    assert!(failure_of(folder).await.contains("it did not run: Permission denied"));
+    let directory = FenceCommand { program: "/tmp".into(), ..script("", here) };
+    assert!(failure_of(directory).await.contains("it did not run: Permission denied"));
 }
 
 #[tokio::test]
 async fn a_hanging_fence_command_is_killed_with_its_children() {
-    let mark = TempDir::new().unwrap();
+    let marker = TempDir::new().unwrap();
     let text = "trap '' TERM; (sleep 71.5; : \"$0\") & sh -c 'sleep 72.5; : $0' \"$0\"; wait";
-    let command = FenceCommand { timeout: SECOND, ..script(text, mark.path()) };
+    let command = FenceCommand { timeout: SECOND, ..script(text, marker.path()) };
     let failed = failure_of(command).await;
     assert!(failed.contains("killed: it had not ended after 1 s"), "{failed}");
-    all_gone(mark.path().to_str().unwrap()).await;
+    await_no_process_with(marker.path().to_str().unwrap()).await;
 }
 
 #[tokio::test]
 async fn a_cancelled_fence_leaves_no_process_running() {
-    let mark = TempDir::new().unwrap();
-    let (fencer, _) = fencer_of(script("sh -c 'sleep 73.5; : $0' \"$0\"; true", mark.path()));
+    let marker = TempDir::new().unwrap();
+    let (fencer, _) = fencer_of(script("sh -c 'sleep 73.5; : $0' \"$0\"; true", marker.path()));
     let identity = identity();
-    let waiting = fencer.fence(LIFE, &identity);
+    let waiting = fencer.fence(INCARNATION, &identity);
     assert!(tokio::time::timeout(SECOND / 2, waiting).await.is_err());
-    all_gone(mark.path().to_str().unwrap()).await;
+    await_no_process_with(marker.path().to_str().unwrap()).await;
 }
 
 #[tokio::test]
 async fn background_processes_of_a_fence_command_do_not_delay_the_proof() {
-    let mark = TempDir::new().unwrap();
-    let (fencer, _) = fencer_of(script("sh -c 'sleep 74.5; : $0' \"$0\" & exit 0", mark.path()));
+    let marker = TempDir::new().unwrap();
+    let (fencer, _) = fencer_of(script("sh -c 'sleep 74.5; : $0' \"$0\" & exit 0", marker.path()));
     let identity = identity();
-    let proved = fencer.fence(LIFE, &identity);
+    let proved = fencer.fence(INCARNATION, &identity);
     // The process that is left behind holds the pipe, and would do so for a minute.
     assert!(tokio::time::timeout(SECOND * 15, proved).await.unwrap().is_ok());
-    all_gone(mark.path().to_str().unwrap()).await;
+    await_no_process_with(marker.path().to_str().unwrap()).await;
 }
 
 #[tokio::test]
@@ -176,28 +182,35 @@ async fn long_output_of_a_fence_command_is_cut() {
     assert!(failed.contains(&format!("and {} bytes more", 5_000_000 - OUTPUT_MAX)), "{failed}");
 }
 
-fn chosen(used: FenceUse, command: Option<FenceCommand>) -> (NodeFencer, Arc<FenceLog>) {
+fn fencer_with_policy(
+    policy: FencePolicy,
+    command: Option<FenceCommand>,
+) -> (NodeFencer, Arc<FenceHistory>) {
     let method = command.map(FenceMethod::Command);
-    node_fencer(&FenceSettings { method, used, ..FenceSettings::default() })
+    node_fencer(&FenceSettings { method, policy, ..FenceSettings::default() })
 }
 
 /// The fencer of a node with the volumes 1 to 3.
-fn node_fencer(settings: &FenceSettings) -> (NodeFencer, Arc<FenceLog>) {
+fn node_fencer(settings: &FenceSettings) -> (NodeFencer, Arc<FenceHistory>) {
     let context = FenceContext::for_tests();
-    let log = Arc::clone(&context.log);
+    let log = Arc::clone(&context.history);
     (NodeFencer::new(settings, context), log)
 }
 
 #[tokio::test]
 async fn a_fence_program_that_has_vanished_is_reported_before_it_is_needed() {
-    let (fencer, _) = chosen(FenceUse::Command, Some(script("exit 1", Path::new("/"))));
+    let (fencer, _) =
+        fencer_with_policy(FencePolicy::AlwaysUseMethod, Some(script("exit 1", Path::new("/"))));
     assert_eq!(fencer.check().await, [""; 0]);
     let vanished =
         FenceCommand { program: "/nowhere/cut-off".into(), ..script("", Path::new("/")) };
-    let own = VolumeFence { method: FenceMethod::Command(vanished), used: FenceUse::Command };
-    let apart = [(VolumeId(2), own)].into();
-    let (fencer, log) = node_fencer(&FenceSettings { apart, ..FenceSettings::default() });
-    let checking = tokio::spawn(Arc::new(fencer).keep_checking());
+    let own = VolumeFence {
+        method: FenceMethod::Command(vanished),
+        policy: FencePolicy::AlwaysUseMethod,
+    };
+    let per_volume = [(VolumeId(2), own)].into();
+    let (fencer, log) = node_fencer(&FenceSettings { per_volume, ..FenceSettings::default() });
+    let checking = tokio::spawn(Arc::new(fencer).check_periodically());
     while log.troubles().is_empty() {
         tokio::task::yield_now().await;
     }
@@ -211,17 +224,24 @@ async fn the_fence_command_is_only_used_for_other_hosts_by_default() {
     let success = || Some(script("exit 0", Path::new("/")));
     let by_command = FenceProof::Command { exit_status: 0 };
     let elsewhere = identity();
-    let (fencer, _) = chosen(FenceUse::Process, success());
-    assert_eq!(fencer.fence(LIFE, &elsewhere, &[]).await.unwrap(), by_command);
-    let (fencer, log) = chosen(FenceUse::Process, None);
-    assert!(matches!(fencer.fence(LIFE, &elsewhere, &[]).await, Err(FenceError::NotMine(..))));
-    let FenceFailure { life, attempts, .. } = log.failures()[0].clone();
-    assert_eq!((life, attempts), (LIFE, 1), "who waits for a proof sees why there is none");
+    let (fencer, _) = fencer_with_policy(FencePolicy::KillLocalProcess, success());
+    assert_eq!(fencer.fence(INCARNATION, &elsewhere, &[]).await.unwrap(), by_command);
+    let (fencer, log) = fencer_with_policy(FencePolicy::KillLocalProcess, None);
+    assert!(matches!(
+        fencer.fence(INCARNATION, &elsewhere, &[]).await,
+        Err(FenceError::Unsupported(..))
+    ));
+    let FenceFailure { incarnation, attempts, .. } = log.failures()[0].clone();
+    assert_eq!(
+        (incarnation, attempts),
+        (INCARNATION, 1),
+        "who waits for a proof sees why there is none"
+    );
 
     // A process of this host, and the lock that it no longer holds.
     let scratch = TempDir::new().unwrap();
     let mut child = std::process::Command::new("/bin/sleep").arg("75.5").spawn().unwrap();
-    let start = process_start(child.id()).unwrap();
+    let start = process_start_time(child.id()).unwrap();
     let lock = scratch.path().join("lock");
     let boot = boot_id().unwrap();
     fs::write(&lock, format!("{boot} {} {start}\n", child.id())).unwrap();
@@ -232,17 +252,17 @@ async fn the_fence_command_is_only_used_for_other_hosts_by_default() {
         lock_path: lock.to_str().unwrap().to_owned(),
         ..identity()
     };
-    let (fencer, _) = chosen(FenceUse::Command, success());
-    assert_eq!(fencer.fence(LIFE, &here, &[]).await.unwrap(), by_command);
+    let (fencer, _) = fencer_with_policy(FencePolicy::AlwaysUseMethod, success());
+    assert_eq!(fencer.fence(INCARNATION, &here, &[]).await.unwrap(), by_command);
     assert!(child.try_wait().unwrap().is_none(), "the command was used instead of SIGKILL");
-    let (fencer, _) = chosen(FenceUse::Process, success());
-    let proof = fencer.fence(LIFE, &here, &[]).await.unwrap();
+    let (fencer, _) = fencer_with_policy(FencePolicy::KillLocalProcess, success());
+    let proof = fencer.fence(INCARNATION, &here, &[]).await.unwrap();
     assert_eq!(proof, FenceProof::ProcessEnded { pid: child.id(), lock_dropped: true });
     child.wait().unwrap();
 
     // If the end of the process cannot be observed, the command is run.
     let hidden = NodeIdentity { lock_path: "/nowhere".to_owned(), ..here };
-    assert_eq!(fencer.fence(LIFE_LATER, &hidden, &[]).await.unwrap(), by_command);
+    assert_eq!(fencer.fence(LATER_INCARNATION, &hidden, &[]).await.unwrap(), by_command);
 }
 
 #[tokio::test]
@@ -258,51 +278,56 @@ async fn no_fence_command_runs_against_a_host_that_has_rebooted() {
     let before = NodeIdentity {
         boot_id: "earlier".to_owned(),
         lock_path: lock.to_str().unwrap().to_owned(),
-        fenced_by_command: true,
+        requires_fence_command: true,
         ..identity()
     };
     // The declaration of the incarnation at its join counts, whatever the configuration contains now.
-    for used in [FenceUse::Command, FenceUse::Process] {
-        let (fencer, log) = chosen(used, Some(script(": >\"$0\"", &ran)));
+    for policy in [FencePolicy::AlwaysUseMethod, FencePolicy::KillLocalProcess] {
+        let (fencer, log) = fencer_with_policy(policy, Some(script(": >\"$0\"", &ran)));
         assert!(fencer.has_rebooted_since(&before) && !fencer.may_leave_running(&before, &[]));
-        let proof = fencer.fence(LIFE, &before, &[]).await.unwrap();
+        let proof = fencer.fence(INCARNATION, &before, &[]).await.unwrap();
         assert_eq!(proof, FenceProof::Command { exit_status: 0 }, "the log takes nothing else");
         assert!(!ran.exists(), "it would turn this host off");
-        assert_eq!(log.records()[0].means, FenceMeans::HostRebooted);
+        assert_eq!(log.records()[0].evidence, FenceEvidence::HostRebooted);
     }
-    let plain = NodeIdentity { fenced_by_command: false, ..before.clone() };
-    let (fencer, _) = chosen(FenceUse::Process, None);
-    assert_eq!(fencer.fence(LIFE, &plain, &[]).await.unwrap(), FenceProof::HostRebooted);
+    let plain = NodeIdentity { requires_fence_command: false, ..before.clone() };
+    let (fencer, _) = fencer_with_policy(FencePolicy::KillLocalProcess, None);
+    assert_eq!(fencer.fence(INCARNATION, &plain, &[]).await.unwrap(), FenceProof::HostRebooted);
 
     // The lock file of another host proves nothing about this one.
     fs::write(&lock, "earlier 4711 99 another-host\n").unwrap();
-    let (fencer, _) = chosen(FenceUse::Command, Some(script(": >\"$0\"", &ran)));
-    assert!(fencer.fence(LIFE, &before, &[]).await.is_ok() && ran.exists());
+    let (fencer, _) =
+        fencer_with_policy(FencePolicy::AlwaysUseMethod, Some(script(": >\"$0\"", &ran)));
+    assert!(fencer.fence(INCARNATION, &before, &[]).await.is_ok() && ran.exists());
 }
 
-const LIFE_LATER: NodeLife = NodeLife { incarnation: Incarnation(8), ..LIFE };
+const LATER_INCARNATION: NodeIncarnation =
+    NodeIncarnation { number: Incarnation(8), ..INCARNATION };
 
 #[tokio::test]
 async fn each_volume_is_fenced_by_its_own_command() {
     let scratch = TempDir::new().unwrap();
     let file = scratch.path().join("volumes");
-    let told = |exit| script(&format!("echo \"<$HOLDFAST_VOLUME>\" >>\"$0\"; exit {exit}"), &file);
+    let command =
+        |exit| script(&format!("echo \"<$HOLDFAST_VOLUME>\" >>\"$0\"; exit {exit}"), &file);
     let [one, two, three] = [1, 2, 3].map(VolumeId);
-    let own =
-        |exit| VolumeFence { method: FenceMethod::Command(told(exit)), used: FenceUse::Command };
-    let (chosen, log) = node_fencer(&FenceSettings {
-        method: Some(FenceMethod::Command(told(0))),
-        apart: [(two, own(1)), (three, own(0))].into(),
+    let own = |exit| VolumeFence {
+        method: FenceMethod::Command(command(exit)),
+        policy: FencePolicy::AlwaysUseMethod,
+    };
+    let (fencer, log) = node_fencer(&FenceSettings {
+        method: Some(FenceMethod::Command(command(0))),
+        per_volume: [(two, own(1)), (three, own(0))].into(),
         ..FenceSettings::default()
     });
 
-    assert_eq!(chosen.groups(&[one, two].into()), [vec![two], vec![one]]);
-    assert_eq!(chosen.groups(&[three].into()), [vec![three]]);
-    assert_eq!(chosen.groups(&[].into()), [vec![two], vec![three], vec![one]]);
+    assert_eq!(fencer.volume_groups(&[one, two].into()), [vec![two], vec![one]]);
+    assert_eq!(fencer.volume_groups(&[three].into()), [vec![three]]);
+    assert_eq!(fencer.volume_groups(&[].into()), [vec![two], vec![three], vec![one]]);
     let identity = identity();
-    assert!(chosen.fence(LIFE, &identity, &[two]).await.is_err());
-    assert!(chosen.fence(LIFE, &identity, &[one]).await.is_ok());
-    assert!(chosen.fence(LIFE, &identity, &[three]).await.is_ok());
+    assert!(fencer.fence(INCARNATION, &identity, &[two]).await.is_err());
+    assert!(fencer.fence(INCARNATION, &identity, &[one]).await.is_ok());
+    assert!(fencer.fence(INCARNATION, &identity, &[three]).await.is_ok());
     assert_eq!(fs::read_to_string(&file).unwrap(), "<2>\n<>\n<3>\n");
     let failures: Vec<_> = log.failures().iter().map(|failure| failure.volume).collect();
     assert_eq!(failures, [Some(two)], "what failed for one volume says nothing about another");

@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::VolumeId;
 
-use super::run::{CommandEnd, run};
+use super::run::{Termination, run};
 use crate::config::{FenceCommand, NodeConfig};
 
 /// Runs the command for the node of `config`, on its own host.
@@ -23,7 +23,9 @@ pub async fn unfence(
         ("HOLDFAST_TIMEOUT_SECONDS", command.timeout.as_secs().to_string()),
     ];
     match run(command, &environment).await {
-        (CommandEnd::Exited(0), _) => Ok(()),
-        (end, output) => Err(format!("{}: {end}; its output: {output}", command.program.display())),
+        (Termination::Exited(0), _) => Ok(()),
+        (termination, output) => {
+            Err(format!("{}: {termination}; its output: {output}", command.program.display()))
+        }
     }
 }

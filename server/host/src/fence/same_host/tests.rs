@@ -8,35 +8,35 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::clock::HostClock;
-use crate::fence::{Signal, boot_id, process_start};
-use crate::folder::{LifeLock, LifeStamp, NodeFolder};
+use crate::data_directory::{DataDirectory, IncarnationLock, ProcessStamp};
+use crate::fence::{Signal, boot_id, process_start_time};
 use crate::random::HostRandom;
 
-const FOLDER: &str = "HOLDFAST_TEST_LIFE_FOLDER";
+const DATA_DIRECTORY_VARIABLE: &str = "HOLDFAST_TEST_LIFE_FOLDER";
 
 /// Not a test of its own: the other tests start this function as their victim.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "a process that does nothing else")]
 fn victim() {
-    let Ok(folder) = std::env::var(FOLDER) else { return };
-    let stamp = LifeStamp::of_this_process().unwrap();
-    let lock = LifeLock::begin(&NodeFolder::at(folder), &stamp, &HostRandom).unwrap();
+    let Ok(directory) = std::env::var(DATA_DIRECTORY_VARIABLE) else { return };
+    let stamp = ProcessStamp::of_this_process().unwrap();
+    let lock = IncarnationLock::create(&DataDirectory::at(directory), &stamp, &HostRandom).unwrap();
     eprintln!("\nlock {}", lock.path().display());
     std::thread::sleep(Duration::from_secs(60));
 }
 
-struct Victim {
+struct VictimProcess {
     child: Child,
     identity: NodeIdentity,
 }
 
-impl Victim {
-    fn start(scratch: &TempDir) -> Victim {
-        std::fs::create_dir_all(NodeFolder::at(scratch.path()).lives()).unwrap();
+impl VictimProcess {
+    fn start(scratch: &TempDir) -> VictimProcess {
+        std::fs::create_dir_all(DataDirectory::at(scratch.path()).incarnation_locks()).unwrap();
         let (_, module) = module_path!().split_once("::").unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", &format!("{module}::victim"), "--nocapture"])
-            .env(FOLDER, scratch.path())
+            .env(DATA_DIRECTORY_VARIABLE, scratch.path())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
@@ -49,15 +49,15 @@ impl Victim {
         let identity = NodeIdentity {
             boot_id: boot_id().unwrap(),
             pid: child.id(),
-            process_start: process_start(child.id()).unwrap(),
+            process_start: process_start_time(child.id()).unwrap(),
             lock_path,
             ..NodeIdentity::default()
         };
-        Victim { child, identity }
+        VictimProcess { child, identity }
     }
 }
 
-impl Drop for Victim {
+impl Drop for VictimProcess {
     fn drop(&mut self) {
         // The test may have ended it already.
         let _ = self.child.kill();
@@ -65,91 +65,102 @@ impl Drop for Victim {
     }
 }
 
-fn fencer() -> (SameHostFencer, Arc<FenceLog>) {
-    let log = Arc::<FenceLog>::default();
-    (SameHostFencer::new(boot_id().unwrap(), Arc::new(HostClock), Arc::clone(&log)), log)
+fn fencer() -> (SameHostFencer, Arc<FenceHistory>) {
+    let history = Arc::<FenceHistory>::default();
+    (SameHostFencer::new(boot_id().unwrap(), Arc::new(HostClock), Arc::clone(&history)), history)
 }
 
 #[track_caller]
-fn process_end(record: &FenceRecord) -> ProcessEnd {
-    match record.means {
-        FenceMeans::Process(end) => end,
+fn exit_times(record: &FenceRecord) -> ProcessExitTimes {
+    match record.evidence {
+        FenceEvidence::Process(times) => times,
         ref other => panic!("{other:?}"),
     }
 }
 
-const LIFE: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(7) };
+const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(1), number: Incarnation(7) };
 
 #[tokio::test]
 async fn a_stopped_process_is_killed_and_its_end_is_recorded() {
     let scratch = TempDir::new().unwrap();
-    let victim = Victim::start(&scratch);
-    let (fencer, log) = fencer();
-    fencer.prepare(LIFE, &victim.identity);
-    Process::of_child(victim.child.id()).unwrap().send(Signal::STOP).unwrap();
+    let victim = VictimProcess::start(&scratch);
+    let (fencer, history) = fencer();
+    fencer.prepare(INCARNATION, &victim.identity);
+    ProcessHandle::of_child(victim.child.id()).unwrap().send_signal(Signal::STOP).unwrap();
 
-    let proof = fencer.fence(LIFE, &victim.identity).await.unwrap();
+    let proof = fencer.fence(INCARNATION, &victim.identity).await.unwrap();
     assert_eq!(proof, FenceProof::ProcessEnded { pid: victim.identity.pid, lock_dropped: true });
-    let record = &log.records()[0];
-    let end = process_end(record);
-    assert!(record.asked <= end.killed.unwrap());
-    assert!(end.killed <= end.exited && end.exited <= end.lock_dropped);
+    let record = &history.records()[0];
+    let times = exit_times(record);
+    assert!(record.requested_at <= times.killed_at.unwrap());
+    assert!(times.killed_at <= times.exited_at && times.exited_at <= times.lock_released_at);
 }
 
 #[tokio::test]
 async fn a_lock_file_that_was_missing_at_first_is_opened_later() {
     let scratch = TempDir::new().unwrap();
-    let victim = Victim::start(&scratch);
+    let victim = VictimProcess::start(&scratch);
     let (fencer, _) = fencer();
     let lock = std::path::PathBuf::from(&victim.identity.lock_path);
     let aside = lock.with_extension("aside");
     std::fs::rename(&lock, &aside).unwrap();
-    fencer.prepare(LIFE, &victim.identity);
-    assert!(matches!(fencer.fence(LIFE, &victim.identity).await, Err(FenceError::NoProof(..))));
+    fencer.prepare(INCARNATION, &victim.identity);
+    assert!(matches!(
+        fencer.fence(INCARNATION, &victim.identity).await,
+        Err(FenceError::NoProof(..))
+    ));
     std::fs::rename(&aside, &lock).unwrap();
-    assert!(fencer.fence(LIFE, &victim.identity).await.is_ok());
+    assert!(fencer.fence(INCARNATION, &victim.identity).await.is_ok());
 }
 
 #[tokio::test]
 async fn the_lock_alone_shows_and_proves_the_end_of_a_process() {
     let scratch = TempDir::new().unwrap();
-    let mut victim = Victim::start(&scratch);
+    let mut victim = VictimProcess::start(&scratch);
     let (watching, _) = fencer();
-    watching.prepare(LIFE, &victim.identity);
-    let alive =
-        tokio::time::timeout(Duration::from_millis(120), watching.ended(LIFE, &victim.identity));
+    watching.prepare(INCARNATION, &victim.identity);
+    let alive = tokio::time::timeout(
+        Duration::from_millis(120),
+        watching.await_termination(INCARNATION, &victim.identity),
+    );
     assert!(alive.await.is_err(), "it lives");
     victim.child.kill().unwrap();
     victim.child.wait().unwrap();
-    tokio::time::timeout(Duration::from_secs(5), watching.ended(LIFE, &victim.identity))
-        .await
-        .expect("its end is noticed");
+    tokio::time::timeout(
+        Duration::from_secs(5),
+        watching.await_termination(INCARNATION, &victim.identity),
+    )
+    .await
+    .expect("its end is noticed");
 
     // A fencer that has not seen the process alive has only the lock.
-    let (late, log) = fencer();
-    late.fence(LIFE, &victim.identity).await.unwrap();
-    assert_eq!(process_end(&log.records()[0]).killed, None);
+    let (late, history) = fencer();
+    late.fence(INCARNATION, &victim.identity).await.unwrap();
+    assert_eq!(exit_times(&history.records()[0]).killed_at, None);
 }
 
 #[tokio::test]
 async fn processes_that_cannot_be_identified_are_not_fenced() {
     let scratch = TempDir::new().unwrap();
-    let victim = Victim::start(&scratch);
-    let (fencer, log) = fencer();
+    let victim = VictimProcess::start(&scratch);
+    let (fencer, history) = fencer();
 
     let reused = NodeIdentity { process_start: 1, ..victim.identity.clone() };
-    assert!(matches!(fencer.fence(LIFE, &reused).await, Err(FenceError::NoProof(..))));
-    assert!(process_start(victim.child.id()).is_ok(), "another process is not killed");
+    assert!(matches!(fencer.fence(INCARNATION, &reused).await, Err(FenceError::NoProof(..))));
+    assert!(process_start_time(victim.child.id()).is_ok(), "another process is not killed");
 
     let elsewhere = NodeIdentity { boot_id: "another".to_owned(), ..victim.identity.clone() };
-    assert!(matches!(fencer.fence(LIFE, &elsewhere).await, Err(FenceError::NotMine(..))));
+    assert!(matches!(
+        fencer.fence(INCARNATION, &elsewhere).await,
+        Err(FenceError::Unsupported(..))
+    ));
 
     let own = NodeIdentity {
         pid: std::process::id(),
-        process_start: process_start(std::process::id()).unwrap(),
+        process_start: process_start_time(std::process::id()).unwrap(),
         ..victim.identity.clone()
     };
-    let other = NodeLife { incarnation: Incarnation(8), ..LIFE };
+    let other = NodeIncarnation { number: Incarnation(8), ..INCARNATION };
     assert!(matches!(fencer.fence(other, &own).await, Err(FenceError::NoProof(..))));
-    assert!(log.records().is_empty());
+    assert!(history.records().is_empty());
 }

@@ -40,22 +40,22 @@ impl WatchdogFeeder {
     ) -> io::Result<WatchdogFeeder> {
         let device = WatchdogDevice::arm(&settings.device, settings.timeout)?;
         tracing::info!(device = %settings.device.display(), "the watchdog device is armed");
-        WatchdogFeeder::start(device, move || lease.holds(clock.boot()))
+        WatchdogFeeder::start(device, move || lease.is_valid_at(clock.boot()))
     }
 
     pub(super) fn start(
         mut timer: impl WatchdogTimer,
-        lease_holds: impl Fn() -> bool + Send + 'static,
+        is_lease_valid: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<WatchdogFeeder> {
-        let (disarm, requests) = mpsc::channel();
+        let (disarm_sender, disarm_requests) = mpsc::channel();
         let feed = move || {
             loop {
-                if lease_holds()
+                if is_lease_valid()
                     && let Err(error) = timer.feed()
                 {
                     tracing::error!(%error, "cannot feed the watchdog device: it will reset this host");
                 }
-                match requests.recv_timeout(FEED_INTERVAL) {
+                match disarm_requests.recv_timeout(FEED_INTERVAL) {
                     Ok(()) => return timer.disarm(),
                     Err(RecvTimeoutError::Disconnected) => return Ok(()),
                     Err(RecvTimeoutError::Timeout) => {}
@@ -63,7 +63,7 @@ impl WatchdogFeeder {
             }
         };
         let thread = std::thread::Builder::new().name("watchdog-feeder".to_owned()).spawn(feed)?;
-        Ok(WatchdogFeeder { disarm, thread })
+        Ok(WatchdogFeeder { disarm: disarm_sender, thread })
     }
 
     /// Stops the timer. The caller has made sure that nothing on this host will write for this incarnation any more.

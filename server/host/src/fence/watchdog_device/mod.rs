@@ -11,11 +11,11 @@ mod tests;
 use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
-use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use rustix::fs::{Access, access};
 use tokio::time::{Instant, sleep_until};
 
-use super::history::{FenceMeans, FenceRecord};
+use super::history::{FenceEvidence, FenceRecord};
 use super::method::FenceContext;
 use crate::config::WatchdogSettings;
 pub use feeder::WatchdogFeeder;
@@ -25,7 +25,7 @@ pub use feeder::WatchdogFeeder;
 /// which does so when the process dies.
 const TIMEOUTS_UNTIL_RESET: u32 = 3;
 /// For timers that run slow, and for the reset itself.
-const MARGIN: Duration = Duration::from_secs(1);
+const RESET_MARGIN: Duration = Duration::from_secs(1);
 
 /// Waits for the watchdog devices of other hosts. It relies on what their nodes declared when they joined, and not on
 /// this node's configuration.
@@ -39,35 +39,40 @@ impl WatchdogFencer {
     }
 
     /// True if the incarnation has a watchdog device. One that shares this host's boot has evidently not been reset.
-    pub(super) fn covers(&self, identity: &NodeIdentity) -> bool {
+    pub(super) fn can_rely_on_reset(&self, identity: &NodeIdentity) -> bool {
         identity.watchdog_seconds > 0 && identity.boot_id != self.context.process.boot_id
     }
 
     /// A node that fences its own earlier incarnation does so before it joins, without a record in the log.
-    pub(super) fn is_own_node(&self, life: NodeLife) -> bool {
-        life.node == self.context.own
+    pub(super) fn is_own_node(&self, incarnation: NodeIncarnation) -> bool {
+        incarnation.node == self.context.own_node
     }
 
-    /// Returns when the host must have been reset. Since `lease_revoked`, the incarnation has had no lease, and the log
+    /// Returns when the host must have been reset. Since `lease_revoked_at`, the incarnation has had no lease, and the log
     /// has kept it from getting one.
     pub(super) async fn await_reset(
         &self,
-        life: NodeLife,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
-        lease_revoked: Instant,
+        lease_revoked_at: Instant,
     ) {
         let timeout = Duration::from_secs(identity.watchdog_seconds.into());
-        let wait = timeout * TIMEOUTS_UNTIL_RESET + MARGIN;
-        let asked = self.context.clock.wall().saturating_sub(lease_revoked.elapsed());
-        tracing::warn!(?life, ?wait, "waiting until the watchdog device has reset a node's host");
-        sleep_until(lease_revoked + wait).await;
-        let means = FenceMeans::Watchdog { ended: self.context.clock.wall() };
-        self.context.log.add(FenceRecord { life, pid: identity.pid, asked, means });
+        let wait = timeout * TIMEOUTS_UNTIL_RESET + RESET_MARGIN;
+        let requested_at = self.context.clock.wall().saturating_sub(lease_revoked_at.elapsed());
+        tracing::warn!(life = ?incarnation, ?wait, "waiting until the watchdog device has reset a node's host");
+        sleep_until(lease_revoked_at + wait).await;
+        let evidence = FenceEvidence::Watchdog { reset_by: self.context.clock.wall() };
+        self.context.history.record_proof(FenceRecord {
+            incarnation,
+            pid: identity.pid,
+            requested_at,
+            evidence,
+        });
     }
 }
 
 /// Tests whether this process could use the device. It is not opened, because that would arm it.
-pub(super) fn check(settings: &WatchdogSettings) -> Result<(), String> {
+pub(super) fn check_device(settings: &WatchdogSettings) -> Result<(), String> {
     let shown = settings.device.display();
     let metadata = settings.device.metadata().map_err(|error| {
         format!("watchdog {shown}: {error}; load its driver, or correct fence.watchdog.device")

@@ -13,7 +13,7 @@ use super::*;
 use crate::config::FenceSettings;
 use crate::fence::NodeFencer;
 
-const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
+const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 
 struct FakeTimer(mpsc::Sender<&'static str>);
 
@@ -30,13 +30,13 @@ impl WatchdogTimer for FakeTimer {
 /// What the timer sees if the checks of the lease have these results, and the feeder is then ended by `end`.
 fn timer_events(lease_checks: &[bool], end: fn(WatchdogFeeder)) -> Vec<&'static str> {
     let (events, seen) = mpsc::channel();
-    let (answers, questions) = mpsc::sync_channel(0);
-    let lease_holds = move || questions.recv().unwrap_or(false);
-    let feeder = WatchdogFeeder::start(FakeTimer(events), lease_holds).unwrap();
+    let (result_sender, results) = mpsc::sync_channel(0);
+    let is_lease_valid = move || results.recv().unwrap_or(false);
+    let feeder = WatchdogFeeder::start(FakeTimer(events), is_lease_valid).unwrap();
     for holds in lease_checks {
-        answers.send(*holds).unwrap();
+        result_sender.send(*holds).unwrap();
     }
-    drop(answers);
+    drop(result_sender);
     end(feeder);
     seen.iter().collect()
 }
@@ -56,7 +56,7 @@ fn identity() -> NodeIdentity {
     NodeIdentity {
         boot_id: "elsewhere".to_owned(),
         watchdog_seconds: 1,
-        fenced_by_command: true,
+        requires_fence_command: true,
         ..NodeIdentity::default()
     }
 }
@@ -66,11 +66,11 @@ async fn a_node_with_a_watchdog_device_is_fenced_after_three_timeouts() {
     let context = FenceContext::for_tests();
     let fencer = fencer_without_method(&context);
     assert!(fencer.may_leave_running(&identity(), &[]), "the log must revoke the lease first");
-    let begun = Instant::now();
-    let proof = fencer.fence(LIFE, &identity(), &[]).await.unwrap();
+    let started_at = Instant::now();
+    let proof = fencer.fence(INCARNATION, &identity(), &[]).await.unwrap();
     assert_eq!(proof, FenceProof::Command { exit_status: 0 });
-    assert!(begun.elapsed() >= Duration::from_secs(4));
-    assert!(matches!(context.log.records()[0].means, FenceMeans::Watchdog { .. }));
+    assert!(started_at.elapsed() >= Duration::from_secs(4));
+    assert!(matches!(context.history.records()[0].evidence, FenceEvidence::Watchdog { .. }));
 }
 
 #[tokio::test]
@@ -78,18 +78,18 @@ async fn waiting_proves_nothing_without_a_device_or_about_this_node_or_host() {
     let context = FenceContext::for_tests();
     let fencer = fencer_without_method(&context);
     let without_device = NodeIdentity { watchdog_seconds: 0, ..identity() };
-    assert!(fencer.fence(LIFE, &without_device, &[]).await.is_err());
-    let own_earlier_life = NodeLife { node: context.own, ..LIFE };
-    assert!(fencer.fence(own_earlier_life, &identity(), &[]).await.is_err());
+    assert!(fencer.fence(INCARNATION, &without_device, &[]).await.is_err());
+    let own_earlier_incarnation = NodeIncarnation { node: context.own_node, ..INCARNATION };
+    assert!(fencer.fence(own_earlier_incarnation, &identity(), &[]).await.is_err());
     let same_host = NodeIdentity { boot_id: context.process.boot_id.clone(), ..identity() };
-    assert!(!WatchdogFencer::new(context).covers(&same_host));
+    assert!(!WatchdogFencer::new(context).can_rely_on_reset(&same_host));
 }
 
 #[test]
 fn the_check_names_a_path_that_is_no_device() {
     let problem = |device: &str| {
         let timeout = Duration::from_secs(10);
-        check(&WatchdogSettings { device: PathBuf::from(device), timeout }).unwrap_err()
+        check_device(&WatchdogSettings { device: PathBuf::from(device), timeout }).unwrap_err()
     };
     assert!(problem("/nowhere/watchdog").contains("load its driver"));
     assert!(problem("/proc").contains("is not a device"));

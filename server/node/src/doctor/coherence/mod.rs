@@ -6,13 +6,13 @@
 //! They work in a folder of the volume that is hidden from clients. If there is no other node, both
 //! sides are on this one, which tests the storage's general abilities.
 
-mod bench;
-mod hand;
-mod judge;
+mod evaluation;
+mod executor;
 mod properties;
+mod side_state;
+mod test_directory;
 #[cfg(test)]
 mod tests;
-mod trial;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,53 +24,54 @@ use holdfast_proto::pb::doctor::MountReport;
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::types::{NodeId, VolumeId};
 
-pub use bench::Benches;
-pub use judge::{Fitness, fitness, judge, obstacle, remedy};
+pub use evaluation::{VolumeFitness, evaluate, first_step_error, fitness, remedy};
+pub use side_state::ExaminationSides;
 
-use super::answering::Seat;
+use executor::{NodeStepExecutor, StepError, StepExecutor, TestSide, steps};
+use test_directory::TestDirectory;
+
+use super::peer_requests::ExaminationSide;
 use crate::Node;
-use hand::{Hand, NodeHand, Side, Trouble, steps};
-use properties::{Observation, Pair, Property};
-use trial::Trial;
+use properties::{CoherenceProperty, PropertyObservation, SidePair};
 
 /// Shortens the test that clients of a new node wait for.
-const SHORT_RACE: Duration = Duration::from_secs(2);
+const SHORT_RACE_DURATION: Duration = Duration::from_secs(2);
 
 /// Result of an examination.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Examination {
+pub struct CoherenceReport {
     pub volume: VolumeId,
     /// The node that ran the examination.
     pub node: NodeId,
     /// What nodes on different hosts report about their mounts.
     pub mounts: BTreeMap<NodeId, MountReport>,
     /// Whether the other nodes see the folder that this one made.
-    pub trees: Vec<(NodeId, Result<bool, Trouble>)>,
+    pub directory_visibility: Vec<(NodeId, Result<bool, StepError>)>,
     /// Results for each pair of nodes, in both directions.
-    pub examined: Vec<Examined>,
+    pub results: Vec<PropertyResult>,
     /// True if every node that was to take part did so in everything.
     pub complete: bool,
     /// Why something may be left on the volume.
-    pub left: Option<String>,
+    pub cleanup_error: Option<String>,
 }
 
 /// Result for one property. The first node acts, and the second looks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Examined {
-    pub property: Property,
-    pub first: NodeId,
-    pub second: NodeId,
-    pub result: Result<Vec<Observation>, Trouble>,
+pub struct PropertyResult {
+    pub property: CoherenceProperty,
+    pub actor: NodeId,
+    pub observer: NodeId,
+    pub result: Result<Vec<PropertyObservation>, StepError>,
 }
 
 /// Number of nodes that have volumes.
-fn storage_nodes(node: &Node) -> usize {
-    node.cluster.members().iter().filter(|member| member.votes && !member.arbiter).count()
+fn storage_node_count(node: &Node) -> usize {
+    node.cluster.members().iter().filter(|member| member.is_voter && !member.is_arbiter).count()
 }
 
 /// Which nodes an examination includes, and when it ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Scope {
+pub enum ExaminationScope {
     /// Every other live node and every property, for an administrator who follows the progress.
     Cluster,
     /// One other node, until the first mistake.
@@ -78,10 +79,10 @@ pub enum Scope {
 }
 
 /// What is examined with one partner.
-struct Plan<'a> {
+struct ExaminationPlan<'a> {
     run: u64,
-    scope: Scope,
-    properties: Vec<Property>,
+    scope: ExaminationScope,
+    properties: Vec<CoherenceProperty>,
     /// Receives what is examined next.
     progress: &'a (dyn Fn(String) + Sync),
 }
@@ -90,103 +91,113 @@ struct Plan<'a> {
 ///
 /// # Errors
 /// This node itself cannot use the volume. The text is for operators.
-pub async fn examine(node: &Node, volume: VolumeId, scope: Scope) -> Result<Examination, String> {
+pub async fn examine(
+    node: &Node,
+    volume: VolumeId,
+    scope: ExaminationScope,
+) -> Result<CoherenceReport, String> {
     let run = node.random.next_u64();
-    let me = node.cluster.life().node;
+    let own_id = node.cluster.incarnation().node;
     let others = match scope {
-        Scope::Cluster => others(node, me),
-        Scope::Partner(partner) => vec![partner],
+        ExaminationScope::Cluster => others(node, own_id),
+        ExaminationScope::Partner(partner) => vec![partner],
     };
-    let mut found = Examination {
+    let mut report = CoherenceReport {
         volume,
-        node: me,
+        node: own_id,
         mounts: BTreeMap::new(),
-        trees: Vec::new(),
-        examined: Vec::new(),
-        complete: scope != Scope::Cluster || others.len() + 1 >= storage_nodes(node),
-        left: None,
+        directory_visibility: Vec::new(),
+        results: Vec::new(),
+        complete: scope != ExaminationScope::Cluster
+            || others.len() + 1 >= storage_node_count(node),
+        cleanup_error: None,
     };
-    let hand = |node_id, side| NodeHand {
+    let executor = |node_id, side| NodeStepExecutor {
         cluster: &*node.cluster,
         node: node_id,
-        seat: Seat { volume, run, side },
+        side: ExaminationSide { volume, run, side },
     };
-    let report = (scope == Scope::Cluster).then(|| node.coherence.begin_examination(volume));
-    let progress = |activity: String| report.iter().for_each(|report| report.set(&activity));
-    for inspected in with_separate_mounts(node, me, &others) {
+    let progress_report = (scope == ExaminationScope::Cluster)
+        .then(|| node.coherence_status.begin_examination(volume));
+    let progress = |activity: String| {
+        progress_report.iter().for_each(|progress_report| progress_report.set(&activity))
+    };
+    for inspected in nodes_with_separate_mounts(node, own_id, &others) {
         progress(format!("mount of node {}", inspected.0));
-        inspect_mount(&mut found, &hand(inspected, 0)).await;
+        inspect_mount(&mut report, &executor(inspected, 0)).await;
     }
-    if scope != Scope::Cluster && fitness(&found) != Fitness::Fit {
-        return Ok(found);
+    if scope != ExaminationScope::Cluster && fitness(&report) != VolumeFitness::Fit {
+        return Ok(report);
     }
     progress("creating the test directory".to_owned());
-    let trial = Trial::begin(node, volume, run).await?;
-    let own = hand(me, 0);
-    match own.take(steps::enter()).await {
+    let test_directory = TestDirectory::create(node, volume, run).await?;
+    let own = executor(own_id, 0);
+    match own.execute(steps::enter()).await {
         Ok(Kind::Done(_)) => {
             // If there is no other node, both sides are on this one.
-            let partners = if others.is_empty() { vec![(me, 1)] } else { with_side(&others) };
+            let partners = if others.is_empty() { vec![(own_id, 1)] } else { with_side(&others) };
             for (partner, side) in partners {
-                let properties = Property::known_to(known_version(node, partner));
-                let plan = Plan { run, scope, properties, progress: &progress };
-                with_partner(&mut found, &plan, &own, &hand(partner, side)).await;
+                let properties = CoherenceProperty::supported_by(supported_version(node, partner));
+                let plan = ExaminationPlan { run, scope, properties, progress: &progress };
+                examine_with_partner(&mut report, &plan, &own, &executor(partner, side)).await;
             }
         }
-        Ok(_) => found.trees.push((me, Ok(false))),
-        Err(trouble) => found.trees.push((me, Err(trouble))),
+        Ok(_) => report.directory_visibility.push((own_id, Ok(false))),
+        Err(error) => report.directory_visibility.push((own_id, Err(error))),
     }
     progress("removing the test directory".to_owned());
     leave(&own).await;
-    found.complete &= !found.was_interrupted();
-    found.left = trial.end(node).await.err();
-    Ok(found)
+    report.complete &= !report.was_interrupted();
+    report.cleanup_error = test_directory.clean_up(node).await.err();
+    Ok(report)
 }
 
 /// The newest version of the state machine that a node supports, which also determines the steps that it knows.
-fn known_version(node: &Node, other: NodeId) -> u32 {
+fn supported_version(node: &Node, other: NodeId) -> u32 {
     node.cluster
         .state()
         .node(other)
-        .map_or(version::FIRST, |record| record.identity.known_version())
+        .map_or(version::FIRST, |record| record.identity.supported_version())
 }
 
 /// The nodes whose mounts have to be inspected: none if all share a host, and so its caches.
-fn with_separate_mounts(node: &Node, me: NodeId, others: &[NodeId]) -> Vec<NodeId> {
+fn nodes_with_separate_mounts(node: &Node, own_id: NodeId, others: &[NodeId]) -> Vec<NodeId> {
     let state = node.cluster.state();
     let host = |id: NodeId| state.node(id).map(|record| &record.identity.boot_id);
-    if others.iter().all(|other| host(*other) == host(me)) {
+    if others.iter().all(|other| host(*other) == host(own_id)) {
         return Vec::new();
     }
-    let all = others.iter().copied().chain([me]);
-    all.filter(|id| known_version(node, *id) >= version::COHERENCE).collect()
+    let all = others.iter().copied().chain([own_id]);
+    all.filter(|id| supported_version(node, *id) >= version::COHERENCE).collect()
 }
 
-async fn inspect_mount(found: &mut Examination, hand: &NodeHand<'_>) {
-    let trouble = match hand.take(steps::inspect_mount()).await {
+async fn inspect_mount(examination: &mut CoherenceReport, executor: &NodeStepExecutor<'_>) {
+    let error = match executor.execute(steps::inspect_mount()).await {
         Ok(Kind::Mount(report)) => {
-            found.mounts.insert(hand.node, report);
+            examination.mounts.insert(executor.node, report);
             return;
         }
-        Ok(other) => Trouble::Storage(format!("unexpected answer {other:?}")),
-        Err(trouble) => trouble,
+        Ok(other) => StepError::Storage(format!("unexpected answer {other:?}")),
+        Err(error) => error,
     };
-    found.trees.push((hand.node, Err(trouble)));
+    examination.directory_visibility.push((executor.node, Err(error)));
 }
 
-impl Examination {
+impl CoherenceReport {
     /// True if a node did not answer.
     fn was_interrupted(&self) -> bool {
-        let silent = |trouble: &Trouble| matches!(trouble, Trouble::Silent(_));
-        self.trees.iter().any(|(_, sees)| sees.as_ref().is_err_and(silent))
-            || self.examined.iter().any(|one| one.result.as_ref().is_err_and(silent))
+        let is_no_reply = |error: &StepError| matches!(error, StepError::NoReply(_));
+        self.directory_visibility
+            .iter()
+            .any(|(_, sees_directory)| sees_directory.as_ref().is_err_and(is_no_reply))
+            || self.results.iter().any(|one| one.result.as_ref().is_err_and(is_no_reply))
     }
 }
 
-fn others(node: &Node, me: NodeId) -> Vec<NodeId> {
+fn others(node: &Node, own_id: NodeId) -> Vec<NodeId> {
     let state = node.cluster.state();
     let live = state.nodes().filter(|(_, record)| record.status == NodeStatus::Live);
-    live.map(|(id, _)| id).filter(|id| *id != me).collect()
+    live.map(|(id, _)| id).filter(|id| *id != own_id).collect()
 }
 
 fn with_side(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
@@ -194,80 +205,87 @@ fn with_side(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
 }
 
 /// Lets one partner enter, and examines every property with it in both directions.
-async fn with_partner(
-    found: &mut Examination,
-    plan: &Plan<'_>,
-    own: &NodeHand<'_>,
-    partner: &NodeHand<'_>,
+async fn examine_with_partner(
+    report: &mut CoherenceReport,
+    plan: &ExaminationPlan<'_>,
+    own: &NodeStepExecutor<'_>,
+    partner: &NodeStepExecutor<'_>,
 ) {
     let nodes = (own.node, partner.node);
-    let sees = match partner.take(steps::enter()).await {
+    let sees_directory = match partner.execute(steps::enter()).await {
         Ok(Kind::Done(_)) => Ok(true),
         Ok(_) => Ok(false),
-        Err(trouble) => Err(trouble),
+        Err(error) => Err(error),
     };
-    let entered = sees == Ok(true);
+    let entered = sees_directory == Ok(true);
     if nodes.0 != nodes.1 {
-        found.trees.push((nodes.1, sees));
-    } else if let Err(trouble) = sees {
-        found.trees.push((nodes.1, Err(trouble)));
+        report.directory_visibility.push((nodes.1, sees_directory));
+    } else if let Err(error) = sees_directory {
+        report.directory_visibility.push((nodes.1, Err(error)));
     }
     if entered {
-        found.examined.extend(both_ways(own, partner, nodes, plan).await);
+        report.results.extend(examine_both_directions(own, partner, nodes, plan).await);
     }
     leave(partner).await;
 }
 
 /// Examines properties between two sides, each in both directions.
-async fn both_ways(
-    one: &dyn Hand,
-    other: &dyn Hand,
-    (first, second): (NodeId, NodeId),
-    plan: &Plan<'_>,
-) -> Vec<Examined> {
-    let mut examined: Vec<Examined> = Vec::new();
-    let there = (Side(one), Side(other), first, second, format!("{}a", second.0));
-    let back = (Side(other), Side(one), second, first, format!("{}b", second.0));
+async fn examine_both_directions(
+    one: &dyn StepExecutor,
+    other: &dyn StepExecutor,
+    (actor, observer): (NodeId, NodeId),
+    plan: &ExaminationPlan<'_>,
+) -> Vec<PropertyResult> {
+    let mut results: Vec<PropertyResult> = Vec::new();
+    let forward = (TestSide(one), TestSide(other), actor, observer, format!("{}a", observer.0));
+    let backward = (TestSide(other), TestSide(one), observer, actor, format!("{}b", observer.0));
     let race_duration = match plan.scope {
-        Scope::Cluster => Duration::MAX,
-        Scope::Partner(_) => SHORT_RACE,
+        ExaminationScope::Cluster => Duration::MAX,
+        ExaminationScope::Partner(_) => SHORT_RACE_DURATION,
     };
-    let mut silent: Option<Trouble> = None;
-    for (acts, looks, first, second, tag) in [there, back] {
-        let pair = Pair { first: acts, second: looks, tag: &tag, run: plan.run, race_duration };
+    let mut no_reply: Option<StepError> = None;
+    for (actor_side, observer_side, actor, observer, tag) in [forward, backward] {
+        let pair = SidePair {
+            actor: actor_side,
+            observer: observer_side,
+            tag: &tag,
+            run: plan.run,
+            race_duration,
+        };
         for property in plan.properties.iter().copied() {
             (plan.progress)(format!(
                 "{}, node {} to node {} ({} of {} for this pair)",
                 property.name(),
-                first.0,
-                second.0,
-                examined.len() + 1,
+                actor.0,
+                observer.0,
+                results.len() + 1,
                 plan.properties.len() * 2
             ));
-            let result = match &silent {
+            let result = match &no_reply {
                 // The node will not answer further steps either.
-                Some(trouble) => Err(trouble.clone()),
+                Some(error) => Err(error.clone()),
                 None => properties::examine(property, &pair).await,
             };
-            if let Err(trouble @ Trouble::Silent(_)) = &result {
-                silent = Some(trouble.clone());
+            if let Err(error @ StepError::NoReply(_)) = &result {
+                no_reply = Some(error.clone());
             }
-            let one = Examined { property, first, second, result };
-            let is_decided = plan.scope != Scope::Cluster && judge::has_mistake(&one);
-            examined.push(one);
+            let one = PropertyResult { property, actor, observer, result };
+            let is_decided =
+                plan.scope != ExaminationScope::Cluster && evaluation::has_violation(&one);
+            results.push(one);
             if is_decided {
-                return examined;
+                return results;
             }
         }
     }
-    examined
+    results
 }
 
 /// Lets a side close its descriptors. A side that does not answer closes them once it is idle.
-async fn leave(hand: &NodeHand<'_>) {
-    if let Err(trouble) = hand.take(steps::leave()).await {
+async fn leave(executor: &NodeStepExecutor<'_>) {
+    if let Err(error) = executor.execute(steps::leave()).await {
         tracing::debug!(
-            ?trouble, node = %hand.node,
+            trouble = ?error, node = %executor.node,
             "cannot tell a node that its examination has ended"
         );
     }
@@ -277,7 +295,11 @@ async fn leave(hand: &NodeHand<'_>) {
 ///
 /// # Errors
 /// Fails for the same reasons as [`examine`].
-pub async fn examine_to_the_end(node: Arc<Node>, volume: VolumeId) -> Result<Examination, String> {
-    let examining = tokio::spawn(async move { examine(&node, volume, Scope::Cluster).await });
+pub async fn examine_detached(
+    node: Arc<Node>,
+    volume: VolumeId,
+) -> Result<CoherenceReport, String> {
+    let examining =
+        tokio::spawn(async move { examine(&node, volume, ExaminationScope::Cluster).await });
     examining.await.unwrap_or_else(|error| Err(error.to_string()))
 }

@@ -8,7 +8,7 @@
 //! waits only for the storage and the node lease. So every use ends, and with it every wait.
 
 mod budget;
-mod reach;
+mod file_access;
 mod unsynced;
 
 use std::collections::BTreeSet;
@@ -23,24 +23,26 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tracing::warn;
 
-use crate::opens::gate::{Gate, Io};
-use budget::{After, Budget, Share, Way};
-pub use reach::{InUse, Unreached, enter, enter_after_break, enter_beside, keep, look};
+use crate::opens::gate::{IoGate, IoKind};
+use budget::{Acquisition, DescriptorBudget, Eviction, ReleaseAction};
+pub use file_access::{
+    FileAccessError, FileGuard, adopt_file, enter, enter_after_break, stat, try_enter_nested,
+};
 use unsynced::UnsyncedWrites;
 
 /// The descriptors of one node's opens.
-pub struct Descriptors {
-    budget: Mutex<Budget<Opened>>,
+pub struct DescriptorPool {
+    budget: Mutex<DescriptorBudget<OpenedFile>>,
     /// Lets one task at a time make room, in the order in which they came.
-    turn: Semaphore,
+    eviction_lock: Semaphore,
     /// Signalled when a descriptor was opened, or a use has ended.
     changed: Notify,
     /// The log contains the warning that there are too few descriptors.
-    said: AtomicBool,
+    exhaustion_logged: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
-struct Opened {
+struct OpenedFile {
     open: OpenRef,
     file: Arc<dyn VfsFile>,
     unsynced: Arc<UnsyncedWrites>,
@@ -48,8 +50,8 @@ struct Opened {
 
 /// The descriptor of one open, whose file may be open or closed at the moment.
 #[derive(Debug)]
-pub struct Descriptor {
-    all: Arc<Descriptors>,
+pub struct OpenDescriptor {
+    pool: Arc<DescriptorPool>,
     open: OpenRef,
     /// The open's number on this node.
     number: u64,
@@ -60,76 +62,82 @@ pub struct Descriptor {
     /// closed.
     unsynced: Arc<UnsyncedWrites>,
     /// Clients that cache the listing of the file's directory may have to be notified of changes.
-    listed: AtomicBool,
+    listing_is_stale: AtomicBool,
     /// Changes made through the open, which its end reports to watches on the directory.
-    changed: AtomicU32,
+    changes: AtomicU32,
     /// Changes made since the last report while the open lasts.
-    unreported: AtomicU32,
-    /// The open is queued for a report of `unreported`.
+    unreported_changes: AtomicU32,
+    /// The open is queued for a report of `unreported_changes`.
     report_is_queued: AtomicBool,
 }
 
 /// A use of a descriptor, or of the room reserved for one.
-struct Lent<'a> {
-    all: &'a Descriptors,
+struct DescriptorGuard<'a> {
+    pool: &'a DescriptorPool,
     number: u64,
-    opened: Option<Opened>,
-    /// Permit of [`Descriptor::opening`], held until the file is open.
+    opened: Option<OpenedFile>,
+    /// Permit of [`OpenDescriptor::opening`], held until the file is open.
     _opening: Option<SemaphorePermit<'a>>,
-    after: After,
+    release_action: ReleaseAction,
 }
 
-impl Descriptors {
+impl DescriptorPool {
     /// Creates a table with at most `limit` open descriptors at a time.
-    pub fn new(limit: usize) -> Descriptors {
-        Descriptors {
-            budget: Mutex::new(Budget::new(limit)),
-            turn: Semaphore::new(1),
+    pub fn new(limit: usize) -> DescriptorPool {
+        DescriptorPool {
+            budget: Mutex::new(DescriptorBudget::new(limit)),
+            eviction_lock: Semaphore::new(1),
             changed: Notify::new(),
-            said: AtomicBool::new(false),
+            exhaustion_logged: AtomicBool::new(false),
         }
     }
 
-    fn lent(&self, number: u64, opened: Option<Opened>) -> Lent<'_> {
-        Lent { all: self, number, opened, _opening: None, after: After::Idle }
+    fn guard(&self, number: u64, opened: Option<OpenedFile>) -> DescriptorGuard<'_> {
+        DescriptorGuard {
+            pool: self,
+            number,
+            opened,
+            _opening: None,
+            release_action: ReleaseAction::MarkIdle,
+        }
     }
 
     /// Begins a use of the descriptor, if that is possible at once.
-    fn begin(&self, number: u64) -> Option<Lent<'_>> {
-        match self.budget.lock().begin(number) {
-            Share::Here(opened) => Some(self.lent(number, Some(opened))),
-            Share::Room => Some(self.lent(number, None)),
-            Share::Nothing => None,
+    fn try_acquire(&self, number: u64) -> Option<DescriptorGuard<'_>> {
+        match self.budget.lock().acquire(number) {
+            Acquisition::Open(opened) => Some(self.guard(number, Some(opened))),
+            Acquisition::Reserved => Some(self.guard(number, None)),
+            Acquisition::Unavailable => None,
         }
     }
 
     /// Begins a use of the descriptor, and waits for room if necessary.
-    async fn lend(&self, number: u64, gate: &Gate) -> VfsResult<Lent<'_>> {
-        if let Some(lent) = self.begin(number) {
-            return Ok(lent);
+    async fn acquire(&self, number: u64, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
+        if let Some(guard) = self.try_acquire(number) {
+            return Ok(guard);
         }
-        let _turn = self.turn.acquire().await;
+        let _eviction_lock = self.eviction_lock.acquire().await;
         let mut unreachable = BTreeSet::new();
         loop {
-            if let Some(lent) = self.begin(number) {
-                return Ok(lent);
+            if let Some(guard) = self.try_acquire(number) {
+                return Ok(guard);
             }
-            let way = self.budget.lock().make_room(number);
-            match way {
-                Way::Close(other, opened) => {
-                    let idle = self.lent(other, Some(opened));
+            let eviction = self.budget.lock().choose_eviction(number);
+            match eviction {
+                Eviction::Close(other, opened) => {
+                    let idle = self.guard(other, Some(opened));
                     if unreachable.contains(&other) {
                         // All others were tried since.
                         return Err(VfsError::Unavailable);
                     }
-                    if idle.give_up(gate).await.is_err() {
+                    if idle.evict(gate).await.is_err() {
                         unreachable.insert(other);
                     }
                 }
                 // A use that has ended since the check is not missed: `Notify` stores its wake-up.
-                Way::Wait => self.changed.notified().await,
-                Way::None => {
-                    self.run_out();
+                Eviction::Wait => self.changed.notified().await,
+                Eviction::Impossible => {
+                    self.log_exhaustion();
                     return Err(VfsError::TooManyOpenFiles);
                 }
             }
@@ -137,8 +145,8 @@ impl Descriptors {
     }
 
     /// Logs, once, that there are too few descriptors.
-    fn run_out(&self) {
-        if !self.said.swap(true, Ordering::Relaxed) {
+    fn log_exhaustion(&self) {
+        if !self.exhaustion_logged.swap(true, Ordering::Relaxed) {
             warn!(
                 "out of file descriptors: requests on files fail until some are closed. Raise the \
                  limit (ulimit -n)"
@@ -147,64 +155,64 @@ impl Descriptors {
     }
 }
 
-impl Descriptor {
+impl OpenDescriptor {
     /// Creates the descriptor of an open that this node knows by `number`. The file is not opened
     /// yet. If the open was served before, unknown changes may have been made through it.
-    pub fn new(all: &Arc<Descriptors>, number: u64, open: OpenRef) -> Descriptor {
-        let listed = AtomicBool::new(open.generation > 1);
-        let all = Arc::clone(all);
+    pub fn new(pool: &Arc<DescriptorPool>, number: u64, open: OpenRef) -> OpenDescriptor {
+        let listing_is_stale = AtomicBool::new(open.generation > 1);
+        let pool = Arc::clone(pool);
         let unsynced = Arc::default();
         let opening = Semaphore::new(1);
-        Descriptor {
-            all,
+        OpenDescriptor {
+            pool,
             open,
             number,
             opening,
             unsynced,
-            listed,
-            changed: AtomicU32::new(0),
-            unreported: AtomicU32::new(0),
+            listing_is_stale,
+            changes: AtomicU32::new(0),
+            unreported_changes: AtomicU32::new(0),
             report_is_queued: AtomicBool::new(false),
         }
     }
 
     /// Records that the storage has changed the file's data, and whether the change is stable. Must
     /// be called before the operation leaves the gate: a task that drains the open reads this next.
-    pub fn note_change(&self, stable: bool) {
-        self.note_changed(CompletionFilter::SIZE | CompletionFilter::LAST_WRITE);
+    pub fn record_data_change(&self, stable: bool) {
+        self.record_changes(CompletionFilter::SIZE | CompletionFilter::LAST_WRITE);
         if !stable {
-            self.unsynced.add();
+            self.unsynced.record_write();
         }
-        self.note_listed();
+        self.mark_listing_stale();
     }
 
     /// Records that clients that cache the listing of the file's directory have to be notified, at
     /// the close at the latest.
-    pub fn note_listed(&self) {
-        self.listed.store(true, Ordering::Release);
+    pub fn mark_listing_stale(&self) {
+        self.listing_is_stale.store(true, Ordering::Release);
     }
 
     /// Records that the clients concerned are about to be notified of all changes so far.
-    pub fn begin_telling(&self) {
-        self.listed.store(false, Ordering::Release);
+    pub fn clear_listing_stale(&self) {
+        self.listing_is_stale.store(false, Ordering::Release);
     }
 
     /// True if clients may have to be notified of a changed directory listing.
-    pub fn is_listed(&self) -> bool {
-        self.listed.load(Ordering::Acquire)
+    pub fn is_listing_stale(&self) -> bool {
+        self.listing_is_stale.load(Ordering::Acquire)
     }
 
     /// Records what the storage has changed, for watches on the directory. Must be called before the
     /// operation leaves the gate, but after the change: a report may follow at any moment.
-    pub fn note_changed(&self, changed: CompletionFilter) {
-        self.changed.fetch_or(changed.0, Ordering::AcqRel);
-        self.unreported.fetch_or(changed.0, Ordering::SeqCst);
+    pub fn record_changes(&self, changed: CompletionFilter) {
+        self.changes.fetch_or(changed.0, Ordering::AcqRel);
+        self.unreported_changes.fetch_or(changed.0, Ordering::SeqCst);
     }
 
     /// True if there are changes to report and the open is not queued for that. The caller then has
     /// to queue it.
     pub fn claim_report(&self) -> bool {
-        self.unreported.load(Ordering::SeqCst) != 0
+        self.unreported_changes.load(Ordering::SeqCst) != 0
             && !self.report_is_queued.swap(true, Ordering::SeqCst)
     }
 
@@ -212,12 +220,12 @@ impl Descriptor {
     /// reports them once more ([MS-FSA] 2.1.5.5).
     pub fn take_unreported(&self) -> CompletionFilter {
         self.report_is_queued.store(false, Ordering::SeqCst);
-        CompletionFilter(self.unreported.swap(0, Ordering::SeqCst))
+        CompletionFilter(self.unreported_changes.swap(0, Ordering::SeqCst))
     }
 
     /// Takes the recorded changes. The caller has to notify the watches.
-    pub fn take_changed(&self) -> CompletionFilter {
-        CompletionFilter(self.changed.swap(0, Ordering::AcqRel))
+    pub fn take_changes(&self) -> CompletionFilter {
+        CompletionFilter(self.changes.swap(0, Ordering::AcqRel))
     }
 
     /// True if data was written through the open that may not be stable.
@@ -227,8 +235,8 @@ impl Descriptor {
 
     /// Makes data stable that was written through the open. The caller must have passed the gate.
     pub async fn sync(&self) -> VfsResult<()> {
-        let lent = self.all.begin(self.number);
-        match lent.as_ref().and_then(|lent| lent.opened.as_ref()) {
+        let guard = self.pool.try_acquire(self.number);
+        match guard.as_ref().and_then(|guard| guard.opened.as_ref()) {
             Some(opened) => opened.sync().await,
             None => Ok(()),
         }
@@ -236,100 +244,100 @@ impl Descriptor {
 
     /// Closes the file until its next use, unless it is in use or that would lose something. Fails if the storage cannot be
     /// reached.
-    pub async fn close_if_idle(&self, gate: &Gate) -> VfsResult<()> {
-        match self.lend_open() {
-            Some(lent) => lent.give_up(gate).await,
+    pub async fn close_if_idle(&self, gate: &IoGate) -> VfsResult<()> {
+        match self.acquire_if_open() {
+            Some(guard) => guard.evict(gate).await,
             None => Ok(()),
         }
     }
 
     /// True if the file is open at the moment.
     pub fn is_open(&self) -> bool {
-        self.all.budget.lock().has(self.number)
+        self.pool.budget.lock().is_open(self.number)
     }
 
-    async fn lend(&self, gate: &Gate) -> VfsResult<Lent<'_>> {
-        if let Some(lent) = self.lend_open() {
-            return Ok(lent);
+    async fn acquire(&self, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
+        if let Some(guard) = self.acquire_if_open() {
+            return Ok(guard);
         }
         // The semaphore is never closed.
         let opening = self.opening.acquire().await.ok();
-        let mut lent = self.all.lend(self.number, gate).await?;
-        if lent.opened.is_none() {
-            lent._opening = opening;
+        let mut guard = self.pool.acquire(self.number, gate).await?;
+        if guard.opened.is_none() {
+            guard._opening = opening;
         }
-        Ok(lent)
+        Ok(guard)
     }
 
     /// Begins a use, if there is room.
-    fn begin(&self) -> Option<Lent<'_>> {
-        self.all.begin(self.number)
+    fn try_acquire(&self) -> Option<DescriptorGuard<'_>> {
+        self.pool.try_acquire(self.number)
     }
 
     /// Begins a use if the file is open already.
-    fn lend_open(&self) -> Option<Lent<'_>> {
-        self.begin().filter(|lent| lent.opened.is_some())
+    fn acquire_if_open(&self) -> Option<DescriptorGuard<'_>> {
+        self.try_acquire().filter(|guard| guard.opened.is_some())
     }
 
     /// Puts the opened file into the room that was reserved.
-    fn fill(&self, lent: &mut Lent<'_>, file: Arc<dyn VfsFile>) {
-        let opened = Opened { open: self.open, file, unsynced: Arc::clone(&self.unsynced) };
-        self.all.budget.lock().opened(self.number, opened.clone());
-        lent.opened = Some(opened);
-        lent._opening = None;
-        self.all.changed.notify_one();
+    fn fill(&self, guard: &mut DescriptorGuard<'_>, file: Arc<dyn VfsFile>) {
+        let opened = OpenedFile { open: self.open, file, unsynced: Arc::clone(&self.unsynced) };
+        self.pool.budget.lock().fill(self.number, opened.clone());
+        guard.opened = Some(opened);
+        guard._opening = None;
+        self.pool.changed.notify_one();
     }
 }
 
-impl Drop for Descriptor {
+impl Drop for OpenDescriptor {
     fn drop(&mut self) {
-        let closed = self.all.budget.lock().forget(self.number);
+        let closed = self.pool.budget.lock().remove(self.number);
         drop(closed);
-        self.all.changed.notify_one();
+        self.pool.changed.notify_one();
     }
 }
 
-impl Lent<'_> {
+impl DescriptorGuard<'_> {
     /// Closes the descriptor to make room for another one, if its file can be opened again. Fails if
     /// the storage cannot be reached. The descriptor then stays, and may be closed later.
-    async fn give_up(mut self, gate: &Gate) -> VfsResult<()> {
+    async fn evict(mut self, gate: &IoGate) -> VfsResult<()> {
         let Some(opened) = &self.opened else { return Ok(()) };
-        let can_go = match gate.enter(opened.open, opened.file.key(), &Io::Other).await {
-            Ok(_permit) => opened.can_be_opened_again().await?,
+        let can_close = match gate.enter(opened.open, opened.file.key(), &IoKind::Other).await {
+            Ok(_permit) => opened.can_be_reopened().await?,
             // The open is ending, and its last sync may need this descriptor.
             Err(_) => !opened.unsynced.any(),
         };
-        self.after = if can_go { After::Closed } else { After::Kept };
+        self.release_action = if can_close { ReleaseAction::Close } else { ReleaseAction::Pin };
         Ok(())
     }
 }
 
-impl Drop for Lent<'_> {
+impl Drop for DescriptorGuard<'_> {
     fn drop(&mut self) {
         let opened = self.opened.take();
-        let mut budget = self.all.budget.lock();
+        let mut budget = self.pool.budget.lock();
         // Data was written during the sync. The end of the open has to find the descriptor, to sync
         // again.
         let unsynced = opened.as_ref().is_some_and(|it| it.unsynced.any());
-        if self.after == After::Closed && unsynced {
-            self.after = After::Idle;
+        if self.release_action == ReleaseAction::Close && unsynced {
+            self.release_action = ReleaseAction::MarkIdle;
         }
-        let closed = budget.end(self.number, self.after);
+        let closed = budget.release(self.number, self.release_action);
         drop(budget);
         drop((opened, closed));
-        self.all.changed.notify_one();
+        self.pool.changed.notify_one();
     }
 }
 
-impl Opened {
+impl OpenedFile {
     async fn sync(&self) -> VfsResult<()> {
-        self.unsynced.cover(self.file.sync()).await
+        self.unsynced.track_sync(self.file.sync()).await
     }
 
     /// True if closing the descriptor loses nothing. A write error that only this descriptor can
     /// report must not get lost. A file whose name was removed on the host exists only as long as
     /// it is open. Fails if the storage cannot be reached.
-    async fn can_be_opened_again(&self) -> VfsResult<bool> {
+    async fn can_be_reopened(&self) -> VfsResult<bool> {
         let has_name = async {
             if self.unsynced.any() {
                 self.sync().await?;
@@ -343,7 +351,7 @@ impl Opened {
     }
 }
 
-impl fmt::Debug for Descriptors {
+impl fmt::Debug for DescriptorPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Descriptors").finish_non_exhaustive()
     }

@@ -16,7 +16,7 @@ pub(super) struct UnsyncedWrites {
 
 impl UnsyncedWrites {
     /// Records a write that the storage has carried out and not made stable.
-    pub fn add(&self) {
+    pub fn record_write(&self) {
         self.written.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -27,13 +27,13 @@ impl UnsyncedWrites {
     }
 
     /// Runs a sync of the file, and records which writes it has made stable.
-    pub async fn cover(&self, sync: impl Future<Output = VfsResult<()>>) -> VfsResult<()> {
+    pub async fn track_sync(&self, sync: impl Future<Output = VfsResult<()>>) -> VfsResult<()> {
         let written_before = self.written.load(Ordering::Acquire);
         let result = sync.await;
         match result {
             Ok(()) => _ = self.synced.fetch_max(written_before, Ordering::AcqRel),
             // Linux reports a write error to only one of several syncs that run at the same time.
-            Err(_) => self.add(),
+            Err(_) => self.record_write(),
         }
         result
     }
@@ -51,22 +51,22 @@ mod tests {
     fn one_write() -> UnsyncedWrites {
         let writes = UnsyncedWrites::default();
         assert!(!writes.any());
-        writes.add();
+        writes.record_write();
         writes
     }
 
     #[test]
     fn a_write_is_unsynced_until_a_sync_has_succeeded() {
         let writes = one_write();
-        let mut under_way = Box::pin(writes.cover(pending()));
-        assert_eq!((&mut under_way).now_or_never(), None);
+        let mut in_progress = Box::pin(writes.track_sync(pending()));
+        assert_eq!((&mut in_progress).now_or_never(), None);
         assert!(writes.any());
-        drop(under_way);
+        drop(in_progress);
         assert!(writes.any());
         let failed = Err(VfsError::Unavailable);
-        assert_eq!(writes.cover(ready(failed.clone())).now_or_never(), Some(failed));
+        assert_eq!(writes.track_sync(ready(failed.clone())).now_or_never(), Some(failed));
         assert!(writes.any());
-        assert_eq!(writes.cover(ready(Ok(()))).now_or_never(), Some(Ok(())));
+        assert_eq!(writes.track_sync(ready(Ok(()))).now_or_never(), Some(Ok(())));
         assert!(!writes.any());
     }
 
@@ -74,10 +74,10 @@ mod tests {
     fn a_sync_does_not_cover_a_write_that_ends_meanwhile() {
         let writes = one_write();
         let sync = async {
-            writes.add();
+            writes.record_write();
             Ok(())
         };
-        assert_eq!(writes.cover(sync).now_or_never(), Some(Ok(())));
+        assert_eq!(writes.track_sync(sync).now_or_never(), Some(Ok(())));
         assert!(writes.any());
     }
 }

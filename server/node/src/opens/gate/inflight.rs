@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Default)]
-struct Tables {
-    next: u64,
+struct InflightTables {
+    last_ticket: u64,
     /// Tickets in flight for each file, oldest first.
-    files: BTreeMap<FileKey, BTreeSet<u64>>,
-    opens: BTreeMap<OpenId, usize>,
+    tickets_by_file: BTreeMap<FileKey, BTreeSet<u64>>,
+    count_by_open: BTreeMap<OpenId, usize>,
     /// When each ticket in flight began, on the boot clock.
-    started: BTreeMap<u64, Duration>,
+    started_at: BTreeMap<u64, Duration>,
     /// For each barrier that waits, by file and log index: the last ticket before it.
     barriers: BTreeMap<(FileKey, u64), u64>,
     sealed: BTreeSet<OpenRef>,
@@ -28,29 +28,32 @@ struct Tables {
     waiters: usize,
 }
 
-impl Tables {
-    /// True if no operation on the file is in flight whose ticket is `last` or older.
-    fn is_drained(&self, file: FileKey, last: u64) -> bool {
-        self.files.get(&file).and_then(|set| set.first()).is_none_or(|first| *first > last)
+impl InflightTables {
+    /// True if no operation on the file is in flight whose ticket is `last_ticket` or older.
+    fn is_drained(&self, file: FileKey, last_ticket: u64) -> bool {
+        self.tickets_by_file
+            .get(&file)
+            .and_then(|tickets| tickets.first())
+            .is_none_or(|first| *first > last_ticket)
     }
 }
 
 /// Operations in flight on one node.
 #[derive(Default)]
-pub(super) struct Inflight {
-    tables: Mutex<Tables>,
+pub(super) struct InflightOperations {
+    tables: Mutex<InflightTables>,
     ended: Notify,
 }
 
 /// One operation in flight.
-pub(super) struct Ticket {
-    inflight: Arc<Inflight>,
+pub(super) struct InflightTicket {
+    inflight: Arc<InflightOperations>,
     open: Option<OpenId>,
     file: Option<FileKey>,
     number: u64,
 }
 
-impl Inflight {
+impl InflightOperations {
     /// Counts an operation in flight. `file` is given if reads and writes of the file by others
     /// matter to the operation. A step of the node itself has no open.
     pub(super) fn begin(
@@ -58,25 +61,25 @@ impl Inflight {
         open: Option<OpenId>,
         file: Option<FileKey>,
         now: Duration,
-    ) -> Ticket {
+    ) -> InflightTicket {
         let mut tables = self.tables.lock();
-        tables.next += 1;
-        let number = tables.next;
+        tables.last_ticket += 1;
+        let number = tables.last_ticket;
         if let Some(file) = file {
-            tables.files.entry(file).or_default().insert(number);
+            tables.tickets_by_file.entry(file).or_default().insert(number);
         }
         if let Some(open) = open {
-            *tables.opens.entry(open).or_default() += 1;
+            *tables.count_by_open.entry(open).or_default() += 1;
         }
-        tables.started.insert(number, now);
-        Ticket { inflight: Arc::clone(self), open, file, number }
+        tables.started_at.insert(number, now);
+        InflightTicket { inflight: Arc::clone(self), open, file, number }
     }
 
     pub(super) fn seal(&self, open: OpenRef) {
         self.tables.lock().sealed.insert(open);
     }
 
-    pub(super) fn keep_seals(&self, keep: impl Fn(OpenRef) -> bool) {
+    pub(super) fn retain_seals(&self, keep: impl Fn(OpenRef) -> bool) {
         self.tables.lock().sealed.retain(|open| keep(*open));
     }
 
@@ -85,29 +88,29 @@ impl Inflight {
     }
 
     pub(super) async fn drain_open(&self, open: OpenId) {
-        self.wait_until(|tables| !tables.opens.contains_key(&open)).await;
+        self.wait_until(|tables| !tables.count_by_open.contains_key(&open)).await;
     }
 
     /// Waits for the operations on the file that began before the first call for the grant at `index`. On slow storage a
     /// busy file always has newer ones.
     pub(super) async fn drain_file(&self, file: FileKey, index: u64) {
-        let last = {
+        let last_ticket = {
             let mut tables = self.tables.lock();
             let mut barriers = std::mem::take(&mut tables.barriers);
-            let last = *barriers.entry((file, index)).or_insert(tables.next);
-            barriers.retain(|(file, _), last| !tables.is_drained(*file, *last));
+            let last_ticket = *barriers.entry((file, index)).or_insert(tables.last_ticket);
+            barriers.retain(|(file, _), last_ticket| !tables.is_drained(*file, *last_ticket));
             tables.barriers = barriers;
-            last
+            last_ticket
         };
-        self.wait_until(|tables| tables.is_drained(file, last)).await;
+        self.wait_until(|tables| tables.is_drained(file, last_ticket)).await;
     }
 
     /// When the oldest operation in flight began.
     pub(super) fn oldest_start(&self) -> Option<Duration> {
-        self.tables.lock().started.first_key_value().map(|(_, started)| *started)
+        self.tables.lock().started_at.first_key_value().map(|(_, started)| *started)
     }
 
-    async fn wait_until(&self, done: impl Fn(&Tables) -> bool) {
+    async fn wait_until(&self, is_done: impl Fn(&InflightTables) -> bool) {
         loop {
             // Registered before the check, so that an end in between is not missed.
             let ended = self.ended.notified();
@@ -115,12 +118,12 @@ impl Inflight {
             ended.as_mut().enable();
             {
                 let mut tables = self.tables.lock();
-                if done(&tables) {
+                if is_done(&tables) {
                     return;
                 }
                 tables.waiters += 1;
             }
-            let _leave = Waiting { inflight: self };
+            let _waiter = DrainWaiter { inflight: self };
             ended.await;
         }
     }
@@ -129,20 +132,20 @@ impl Inflight {
         let wake = {
             let mut tables = self.tables.lock();
             if let Some(file) = file
-                && let Some(set) = tables.files.get_mut(&file)
+                && let Some(tickets) = tables.tickets_by_file.get_mut(&file)
             {
-                set.remove(&number);
-                if set.is_empty() {
-                    tables.files.remove(&file);
+                tickets.remove(&number);
+                if tickets.is_empty() {
+                    tables.tickets_by_file.remove(&file);
                 }
             }
-            tables.started.remove(&number);
+            tables.started_at.remove(&number);
             if let Some(open) = open
-                && let Some(count) = tables.opens.get_mut(&open)
+                && let Some(count) = tables.count_by_open.get_mut(&open)
             {
                 *count -= 1;
                 if *count == 0 {
-                    tables.opens.remove(&open);
+                    tables.count_by_open.remove(&open);
                 }
             }
             tables.waiters > 0
@@ -153,18 +156,18 @@ impl Inflight {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for InflightTicket {
     fn drop(&mut self) {
         self.inflight.end(self.open, self.file, self.number);
     }
 }
 
 /// Counts a waiting task out, however its wait ends.
-struct Waiting<'a> {
-    inflight: &'a Inflight,
+struct DrainWaiter<'a> {
+    inflight: &'a InflightOperations,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for DrainWaiter<'_> {
     fn drop(&mut self) {
         self.inflight.tables.lock().waiters -= 1;
     }
@@ -176,7 +179,7 @@ mod tests {
 
     use super::*;
 
-    fn begin(inflight: &Arc<Inflight>, open: u64, of_file: u128) -> Ticket {
+    fn begin(inflight: &Arc<InflightOperations>, open: u64, of_file: u128) -> InflightTicket {
         inflight.begin(Some(OpenId(open)), Some(file(of_file)), Duration::ZERO)
     }
 
@@ -186,7 +189,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_drain_waits_for_older_operations_only() {
-        let inflight = Arc::<Inflight>::default();
+        let inflight = Arc::<InflightOperations>::default();
         let older = begin(&inflight, 1, 1);
         let drain = tokio::spawn({
             let inflight = Arc::clone(&inflight);
@@ -201,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_repeated_barrier_does_not_wait_for_operations_that_began_since() {
-        let inflight = Arc::<Inflight>::default();
+        let inflight = Arc::<InflightOperations>::default();
         let older = begin(&inflight, 1, 1);
         assert_eq!(inflight.drain_file(file(1), 7).now_or_never(), None);
         let _newer = begin(&inflight, 2, 1);
@@ -212,7 +215,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_open_drains_when_its_last_operation_ends() {
-        let inflight = Arc::<Inflight>::default();
+        let inflight = Arc::<InflightOperations>::default();
         let first = begin(&inflight, 1, 1);
         let second = begin(&inflight, 1, 2);
         let drain = tokio::spawn({

@@ -29,14 +29,14 @@ use holdfast_cluster::handle::{Cluster, NodeLease};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::FileKey;
 
-use inflight::{Inflight, Ticket};
+use inflight::{InflightOperations, InflightTicket};
 
 /// What an operation is about to do to a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Io {
+pub enum IoKind {
     /// Reads these bytes.
     Read(Range<u64>),
     /// Changes these bytes.
@@ -69,32 +69,32 @@ pub enum GateError {
 }
 
 /// How often a waiting operation checks whether the node lease was renewed.
-const RENEWAL_POLL: Duration = Duration::from_millis(5);
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One node's gate.
-pub struct Gate {
+pub struct IoGate {
     cluster: Arc<dyn Cluster>,
-    lease: Arc<NodeLease>,
+    node_lease: Arc<NodeLease>,
     clock: Arc<dyn Clock>,
-    inflight: Arc<Inflight>,
+    inflight: Arc<InflightOperations>,
     /// This incarnation is ending: nothing enters any more.
     closed: AtomicBool,
     /// Number of operations between entering and leaving. The watchdog reads it.
-    storage_operations: Arc<AtomicUsize>,
+    operation_count: Arc<AtomicUsize>,
 }
 
 /// Permission for an operation that has passed the gate. The operation counts as in flight until
 /// this is dropped.
 #[must_use]
-pub struct Permit {
+pub struct IoPermit {
     open: OpenRef,
-    _ticket: Ticket,
-    operations: Arc<AtomicUsize>,
+    _ticket: InflightTicket,
+    operation_count: Arc<AtomicUsize>,
 }
 
-impl Drop for Permit {
+impl Drop for IoPermit {
     fn drop(&mut self) {
-        self.operations.fetch_sub(1, Ordering::AcqRel);
+        self.operation_count.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -102,73 +102,78 @@ impl Drop for Permit {
 /// dropped.
 #[must_use]
 pub struct NodePermit {
-    _ticket: Ticket,
-    operations: Arc<AtomicUsize>,
+    _ticket: InflightTicket,
+    operation_count: Arc<AtomicUsize>,
 }
 
 impl Drop for NodePermit {
     fn drop(&mut self) {
-        self.operations.fetch_sub(1, Ordering::AcqRel);
+        self.operation_count.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-impl Gate {
+impl IoGate {
     /// A gate over the local replica and this node's lease.
-    pub fn new(cluster: Arc<dyn Cluster>, clock: Arc<dyn Clock>) -> Gate {
-        let lease = Arc::clone(cluster.node_lease());
-        Gate {
+    pub fn new(cluster: Arc<dyn Cluster>, clock: Arc<dyn Clock>) -> IoGate {
+        let node_lease = Arc::clone(cluster.node_lease());
+        IoGate {
             cluster,
-            lease,
+            node_lease,
             clock,
             inflight: Arc::default(),
             closed: AtomicBool::new(false),
-            storage_operations: Arc::default(),
+            operation_count: Arc::default(),
         }
     }
 
     /// Waits until the node lease holds, then lets an operation pass if it has the rights for `io`.
-    pub async fn enter(&self, open: OpenRef, file: FileKey, io: &Io) -> Result<Permit, GateError> {
-        self.pass(open, file, io, false).await
+    pub async fn enter(
+        &self,
+        open: OpenRef,
+        file: FileKey,
+        io: &IoKind,
+    ) -> Result<IoPermit, GateError> {
+        self.wait_and_enter(open, file, io, false).await
     }
 
-    /// Like [`Gate::enter`], for an operation that has submitted `BreakForIo`. The operation may be
+    /// Like [`IoGate::enter`], for an operation that has submitted `BreakForIo`. The operation may be
     /// answered only after the clients named in the outcome were notified.
     pub async fn enter_after_break(
         &self,
         open: OpenRef,
         file: FileKey,
-        io: &Io,
-    ) -> Result<Permit, GateError> {
-        self.pass(open, file, io, true).await
+        io: &IoKind,
+    ) -> Result<IoPermit, GateError> {
+        self.wait_and_enter(open, file, io, true).await
     }
 
-    /// Like [`Gate::enter`], for a caller that is in flight already and so must not wait. None if
+    /// Like [`IoGate::enter`], for a caller that is in flight already and so must not wait. None if
     /// the node lease does not hold at the moment.
-    pub fn enter_beside(
+    pub fn try_enter_nested(
         &self,
         open: OpenRef,
         file: FileKey,
-        io: &Io,
-    ) -> Result<Option<Permit>, GateError> {
+        io: &IoKind,
+    ) -> Result<Option<IoPermit>, GateError> {
         self.try_enter(open, file, io, false)
     }
 
-    async fn pass(
+    async fn wait_and_enter(
         &self,
         open: OpenRef,
         file: FileKey,
-        io: &Io,
-        told: bool,
-    ) -> Result<Permit, GateError> {
-        self.wait_for_lease().await?;
+        io: &IoKind,
+        breaks_submitted: bool,
+    ) -> Result<IoPermit, GateError> {
+        self.wait_for_node_lease().await?;
         gap::pass(Gap::Queued).await;
         loop {
-            match self.try_enter(open, file, io, told)? {
+            match self.try_enter(open, file, io, breaks_submitted)? {
                 Some(permit) => {
                     gap::pass(Gap::GateToStorage).await;
                     return Ok(permit);
                 }
-                None => self.wait_for_lease().await?,
+                None => self.wait_for_node_lease().await?,
             }
         }
     }
@@ -178,26 +183,28 @@ impl Gate {
         &self,
         open: OpenRef,
         file: FileKey,
-        io: &Io,
-        told: bool,
-    ) -> Result<Option<Permit>, GateError> {
+        io: &IoKind,
+        breaks_submitted: bool,
+    ) -> Result<Option<IoPermit>, GateError> {
         // Counted first: a drain that begins after this line waits for the operation.
         let ticket = self.inflight.begin(
             Some(open.open),
-            (*io != Io::Other).then_some(file),
+            (*io != IoKind::Other).then_some(file),
             self.clock.boot(),
         );
-        self.storage_operations.fetch_add(1, Ordering::AcqRel);
+        self.operation_count.fetch_add(1, Ordering::AcqRel);
         let permit =
-            Permit { open, _ticket: ticket, operations: Arc::clone(&self.storage_operations) };
-        self.check_open()?;
-        self.check_owner(open)?;
-        if !planted::is(PlantedBug::LeaseCheckedAtEnqueue) && !self.lease.holds(self.clock.boot()) {
+            IoPermit { open, _ticket: ticket, operation_count: Arc::clone(&self.operation_count) };
+        self.check_not_closed()?;
+        self.check_seal_and_owner(open)?;
+        if !planted::is(PlantedBug::LeaseCheckedAtEnqueue)
+            && !self.node_lease.is_valid_at(self.clock.boot())
+        {
             sometimes!("operation_waits_for_the_node_lease");
             return Ok(None);
         }
         let state = self.cluster.state();
-        let allowed = rights::check(&state, open.open, file, io, told);
+        let allowed = rights::check_locks_and_leases(&state, open.open, file, io, breaks_submitted);
         sometimes!("operation_meets_a_foreign_lock", allowed == Err(GateError::Locked));
         sometimes!("operation_has_to_break_leases", allowed == Err(GateError::MustBreak));
         allowed?;
@@ -205,19 +212,19 @@ impl Gate {
     }
 
     /// Lets a step of the node itself pass: a decided duty, or the storage step of an intent. Needs
-    /// the node lease, and a state that still assigns the step to this node (`is_ours`).
+    /// the node lease, and a state that still assigns the step to this node (`is_assigned_here`).
     pub async fn enter_for_node(
         &self,
-        is_ours: impl Fn(&State) -> bool,
+        is_assigned_here: impl Fn(&ClusterState) -> bool,
     ) -> Result<NodePermit, GateError> {
         loop {
-            self.wait_for_lease().await?;
-            self.storage_operations.fetch_add(1, Ordering::AcqRel);
+            self.wait_for_node_lease().await?;
+            self.operation_count.fetch_add(1, Ordering::AcqRel);
             let _ticket = self.inflight.begin(None, None, self.clock.boot());
-            let permit = NodePermit { _ticket, operations: Arc::clone(&self.storage_operations) };
-            self.check_open()?;
-            if self.lease.holds(self.clock.boot()) {
-                return if is_ours(&self.cluster.state()) {
+            let permit = NodePermit { _ticket, operation_count: Arc::clone(&self.operation_count) };
+            self.check_not_closed()?;
+            if self.node_lease.is_valid_at(self.clock.boot()) {
+                return if is_assigned_here(&self.cluster.state()) {
                     Ok(permit)
                 } else {
                     Err(GateError::Lost)
@@ -228,15 +235,15 @@ impl Gate {
 
     /// Lets a lookup of names pass, which concerns no open. A node without its lease could not send
     /// the result to a client, and must leave the storage alone.
-    pub async fn enter_to_look(&self) -> Result<NodePermit, GateError> {
+    pub async fn enter_for_lookup(&self) -> Result<NodePermit, GateError> {
         self.enter_for_node(|_| true).await
     }
 
     /// Lets the last storage step for a sealed and drained open pass, as long as this node owns the
     /// open.
     pub async fn enter_sealed(&self, open: OpenRef) -> Result<NodePermit, GateError> {
-        let life = self.cluster.life();
-        self.enter_for_node(|state| rights::owns(state, open, life)).await
+        let incarnation = self.cluster.incarnation();
+        self.enter_for_node(|state| rights::owns(state, open, incarnation)).await
     }
 
     /// Closes the gate because this incarnation ends: nothing enters any more. Operations in flight
@@ -246,51 +253,51 @@ impl Gate {
     }
 
     /// Called after the operation is counted: a task that closes the gate waits for the count.
-    fn check_open(&self) -> Result<(), GateError> {
+    fn check_not_closed(&self) -> Result<(), GateError> {
         if self.closed.load(Ordering::SeqCst) { Err(GateError::Ended) } else { Ok(()) }
     }
 
     /// Ends an operation, and returns once its result may be sent. A node whose lease is not
     /// renewed sends nothing.
-    pub async fn leave(&self, permit: Permit) -> Result<(), GateError> {
+    pub async fn leave(&self, permit: IoPermit) -> Result<(), GateError> {
         gap::pass(Gap::StorageToGate).await;
         let open = permit.open;
         // The storage has answered. The remaining steps concern the response alone.
         drop(permit);
-        self.wait_to_answer(open).await?;
+        self.wait_until_may_respond(open).await?;
         gap::pass(Gap::GateToReply).await;
         Ok(())
     }
 
     /// Waits until a response about the open may be written to the socket. Fails if the response is
     /// void. The connection's writer makes this check last.
-    pub async fn wait_to_answer(&self, open: OpenRef) -> Result<(), GateError> {
-        while !self.may_answer(open)? {
-            tokio::time::sleep(RENEWAL_POLL).await;
+    pub async fn wait_until_may_respond(&self, open: OpenRef) -> Result<(), GateError> {
+        while !self.may_respond(open)? {
+            tokio::time::sleep(RENEWAL_POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Waits until this node may send anything to clients. Without its lease a node sends nothing:
     /// its replica may be out of date, and other nodes may have taken over.
-    pub async fn wait_to_speak(&self) -> Result<(), GateError> {
+    pub async fn wait_until_may_send(&self) -> Result<(), GateError> {
         match planted::is(PlantedBug::ReplyAfterLeaseEnd) {
             true => Ok(()),
-            false => self.wait_for_lease().await,
+            false => self.wait_for_node_lease().await,
         }
     }
 
     /// True if a response about the open may be written to the socket now. False if the node lease
     /// has to be renewed first.
-    fn may_answer(&self, open: OpenRef) -> Result<bool, GateError> {
+    fn may_respond(&self, open: OpenRef) -> Result<bool, GateError> {
         if planted::is(PlantedBug::ReplyAfterLeaseEnd) {
             return Ok(true);
         }
-        if self.lease.is_fenced() {
+        if self.node_lease.is_fenced() {
             return Err(GateError::Ended);
         }
         // Checked first: without its lease a node's replica may be out of date.
-        if !self.lease.holds(self.clock.boot()) {
+        if !self.node_lease.is_valid_at(self.clock.boot()) {
             sometimes!("answer_waits_for_the_node_lease");
             return Ok(false);
         }
@@ -313,10 +320,10 @@ impl Gate {
 
     /// Forgets the seals of opens that this node no longer owns. They are not needed again: a node
     /// that gets one of these opens gets a new generation.
-    pub fn forget_seals(&self) {
+    pub fn prune_seals(&self) {
         let state = self.cluster.state();
-        let life = self.cluster.life();
-        self.inflight.keep_seals(|open| rights::owns(&state, open, life));
+        let incarnation = self.cluster.incarnation();
+        self.inflight.retain_seals(|open| rights::owns(&state, open, incarnation));
     }
 
     /// Waits until no operation is in flight for the open. The open must be sealed before.
@@ -337,11 +344,11 @@ impl Gate {
     }
 
     /// Number of operations between entering and leaving.
-    pub fn operations(&self) -> Arc<AtomicUsize> {
-        Arc::clone(&self.storage_operations)
+    pub fn operation_count(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.operation_count)
     }
 
-    fn check_owner(&self, open: OpenRef) -> Result<(), GateError> {
+    fn check_seal_and_owner(&self, open: OpenRef) -> Result<(), GateError> {
         if self.inflight.is_sealed(open) {
             // A CLOSE, or the end of the session, is being written to the log.
             sometimes!("operation_comes_after_the_seal");
@@ -353,7 +360,7 @@ impl Gate {
     fn check_generation(&self, open: OpenRef) -> Result<(), GateError> {
         let state = self.cluster.state();
         // No other node can take over a transient open.
-        if open.is_transient() || rights::owns(&state, open, self.cluster.life()) {
+        if open.is_transient() || rights::owns(&state, open, self.cluster.incarnation()) {
             Ok(())
         } else if state.open(open.open).is_none() {
             Err(GateError::Closed)
@@ -363,15 +370,15 @@ impl Gate {
         }
     }
 
-    async fn wait_for_lease(&self) -> Result<(), GateError> {
+    async fn wait_for_node_lease(&self) -> Result<(), GateError> {
         loop {
-            if self.lease.is_fenced() {
+            if self.node_lease.is_fenced() {
                 return Err(GateError::Ended);
             }
-            if self.lease.holds(self.clock.boot()) {
+            if self.node_lease.is_valid_at(self.clock.boot()) {
                 return Ok(());
             }
-            tokio::time::sleep(RENEWAL_POLL).await;
+            tokio::time::sleep(RENEWAL_POLL_INTERVAL).await;
         }
     }
 }

@@ -1,42 +1,42 @@
 //! The gate's checks against the replica.
 
-use holdfast_cluster::command::{NodeLife, OpenRef};
+use holdfast_cluster::command::{NodeIncarnation, OpenRef};
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_cluster::state::{Open, State};
+use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_proto::types::{FileKey, OpenId};
 
-use super::{GateError, Io};
+use super::{GateError, IoKind};
 
 /// True if the open, in this generation, is bound to this incarnation.
-pub(super) fn owns(state: &State, open: OpenRef, life: NodeLife) -> bool {
+pub(super) fn owns(state: &ClusterState, open: OpenRef, incarnation: NodeIncarnation) -> bool {
     state
-        .open_at(open)
+        .open_by_ref(open)
         .and_then(|open| open.bound_to())
-        .is_some_and(|(owner, _session)| owner == life)
+        .is_some_and(|(owner, _session)| owner == incarnation)
 }
 
 /// True if another open of the file is served by the same life, and so maybe cached by its client.
-fn is_cached_here(state: &State, open: OpenId, file: FileKey) -> bool {
-    let life = |open: &Open| open.bound_to().map(|(life, _)| life);
-    let own = state.open(open).and_then(life);
+fn is_open_twice_on_same_node(state: &ClusterState, open: OpenId, file: FileKey) -> bool {
+    let owner_of = |open: &Open| open.bound_to().map(|(owner_of, _)| owner_of);
+    let own = state.open(open).and_then(owner_of);
     let mut opens = state.file(file).into_iter().flat_map(|file| file.opens());
-    opens.any(|other| other.id != open && life(other) == own)
+    opens.any(|other| other.id != open && owner_of(other) == own)
 }
 
-/// Checks byte-range locks and leases. `told` is set if the caller itself waits until the clients
+/// Checks byte-range locks and leases. `breaks_submitted` is set if the caller itself waits until the clients
 /// whose leases are breaking were notified.
-pub(super) fn check(
-    state: &State,
+pub(super) fn check_locks_and_leases(
+    state: &ClusterState,
     open: OpenId,
     file: FileKey,
-    io: &Io,
-    told: bool,
+    io: &IoKind,
+    breaks_submitted: bool,
 ) -> Result<(), GateError> {
     let (range, writes) = match io {
-        Io::Read(range) => (Some(range), false),
-        Io::Write(range) => (Some(range), true),
-        Io::Resize => (None, true),
-        Io::Other => return Ok(()),
+        IoKind::Read(range) => (Some(range), false),
+        IoKind::Write(range) => (Some(range), true),
+        IoKind::Resize => (None, true),
+        IoKind::Other => return Ok(()),
     };
     if let Some(range) = range.filter(|_| writes || !planted::is(PlantedBug::ReadsIgnoreLocks)) {
         let length = range.end.saturating_sub(range.start);
@@ -46,14 +46,14 @@ pub(super) fn check(
     }
     if writes
         && planted::is(PlantedBug::ForeignWritesBreakNothing)
-        && !is_cached_here(state, open, file)
+        && !is_open_twice_on_same_node(state, open, file)
     {
         return Ok(());
     }
-    if writes && state.foreign_read_leases(file, open) {
+    if writes && state.has_read_leases_to_break(file, open) {
         return Err(GateError::MustBreak);
     }
-    if writes && !told && state.foreign_untold_leases(file, open) {
+    if writes && !breaks_submitted && state.has_unsent_read_breaks(file, open) {
         return Err(GateError::MustBreak);
     }
     Ok(())

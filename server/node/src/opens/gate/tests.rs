@@ -17,9 +17,9 @@ async fn a_closed_gate_lets_nothing_in() {
     assert_eq!(gate.enter_for_node(|_| false).await.err(), Some(GateError::Lost));
     gate.close();
     assert_eq!(gate.enter_for_node(|_| true).await.err(), Some(GateError::Ended));
-    assert_eq!(gate.operations().load(Ordering::Acquire), 1, "who was in is waited for");
+    assert_eq!(gate.operation_count().load(Ordering::Acquire), 1, "who was in is waited for");
     drop(inside);
-    assert_eq!(gate.operations().load(Ordering::Acquire), 0);
+    assert_eq!(gate.operation_count().load(Ordering::Acquire), 0);
 }
 
 #[tokio::test]
@@ -29,6 +29,6 @@ async fn a_seal_applies_to_one_generation_of_an_open() {
     node.gate.seal(generation(1));
     assert!(node.gate.is_sealed(generation(1)));
     assert!(!node.gate.is_sealed(generation(2)), "a late question seals no later generation");
-    node.gate.forget_seals();
+    node.gate.prune_seals();
     assert!(!node.gate.is_sealed(generation(1)), "nobody here owns it");
 }

@@ -8,16 +8,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::testing::{self, LocalCluster};
+use crate::testing::{self, SingleNodeCluster};
 
 const VOLUME: VolumeId = VolumeId(1);
 
-/// Hands each test to the [`Bench`], which decides its result.
-struct ScriptedTest(UnboundedSender<oneshot::Sender<TestResult>>);
+/// Hands each test to the [`KeeperFixture`], which decides its result.
+struct ScriptedTest(UnboundedSender<oneshot::Sender<CoherenceTestResult>>);
 
 #[async_trait]
 impl CoherenceTest for ScriptedTest {
-    async fn run(&self, _: &Node, _: VolumeId, _: NodeId) -> TestResult {
+    async fn run(&self, _: &Node, _: VolumeId, _: NodeId) -> CoherenceTestResult {
         let (reply, result) = oneshot::channel();
         self.0.send(reply).unwrap();
         match result.await {
@@ -27,15 +27,15 @@ impl CoherenceTest for ScriptedTest {
     }
 }
 
-struct Bench {
+struct KeeperFixture {
     node: Arc<Node>,
-    tests: UnboundedReceiver<oneshot::Sender<TestResult>>,
+    tests: UnboundedReceiver<oneshot::Sender<CoherenceTestResult>>,
     _tasks: JoinHandle<()>,
 }
 
-impl Bench {
+impl KeeperFixture {
     /// Nodes 2 and 3 have passed the test with each other. `prepare` runs before the task starts.
-    fn new(prepare: impl FnOnce(&LocalCluster)) -> Bench {
+    fn new(prepare: impl FnOnce(&SingleNodeCluster)) -> KeeperFixture {
         let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
         let (node, cluster) = testing::node(BTreeMap::from([(VOLUME, volume)]));
         for (id, host) in [(NodeId(2), "two"), (NodeId(3), "three")] {
@@ -47,30 +47,30 @@ impl Bench {
         prepare(&cluster);
         let (sender, tests) = unbounded_channel();
         let tasks = start_with(&node, Arc::new(ScriptedTest(sender)));
-        Bench { node, tests, _tasks: tasks }
+        KeeperFixture { node, tests, _tasks: tasks }
     }
 
     /// Waits until the next test begins. The node has then acted on the previous one.
-    async fn next_test(&mut self) -> oneshot::Sender<TestResult> {
+    async fn next_test(&mut self) -> oneshot::Sender<CoherenceTestResult> {
         let test = self.tests.recv().await.unwrap();
         sleep(POLL_INTERVAL * 3).await;
         test
     }
 
-    async fn finish_test(&mut self, result: TestResult) {
+    async fn finish_test(&mut self, result: CoherenceTestResult) {
         self.next_test().await.send(result).unwrap();
     }
 
     fn serves(&self) -> bool {
-        self.node.storage.serves(VOLUME)
+        self.node.storage_health.serves(VOLUME)
     }
 
-    fn refusal(&self) -> String {
-        self.node.storage.troubles(self.node.clock.boot()).remove(0).why
+    fn withheld_reason(&self) -> String {
+        self.node.storage_health.troubles(self.node.clock.boot()).remove(0).reason
     }
 
-    async fn until(&self, holds: impl Fn(&Bench) -> bool) {
-        while !holds(self) {
+    async fn until(&self, condition: impl Fn(&KeeperFixture) -> bool) {
+        while !condition(self) {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -81,58 +81,62 @@ fn passed_with_node_2() -> Command {
     Command::RecordCoherence { volume: VOLUME, result }
 }
 
-fn has_passed_before(cluster: &LocalCluster) {
+fn has_passed_before(cluster: &SingleNodeCluster) {
     cluster.apply(Command::RecordCoherence { volume: VOLUME, result: None });
     assert_eq!(cluster.apply(passed_with_node_2()), Outcome::Done);
 }
 
-fn failure() -> TestResult {
-    TestResult::Failed("stale data. Remedy: actimeo=0".to_owned())
+fn failure() -> CoherenceTestResult {
+    CoherenceTestResult::Failed("stale data. Remedy: actimeo=0".to_owned())
 }
 
 #[tokio::test]
 async fn a_new_host_serves_only_after_a_complete_test() {
-    let mut bench = Bench::new(|_| {});
-    assert!(!bench.serves(), "withheld before any client can connect");
-    bench.finish_test(TestResult::Incomplete("node 2 does not answer".to_owned())).await;
-    let second = bench.next_test().await;
-    assert!(bench.refusal().contains("node 2 does not answer"));
-    second.send(TestResult::Passed).unwrap();
-    bench.until(Bench::serves).await;
-    assert!(bench.node.cluster.state().may_serve_volume(VOLUME, NodeId(1)));
+    let mut fixture = KeeperFixture::new(|_| {});
+    assert!(!fixture.serves(), "withheld before any client can connect");
+    fixture.finish_test(CoherenceTestResult::Incomplete("node 2 does not answer".to_owned())).await;
+    let second = fixture.next_test().await;
+    assert!(fixture.withheld_reason().contains("node 2 does not answer"));
+    second.send(CoherenceTestResult::Passed).unwrap();
+    fixture.until(KeeperFixture::serves).await;
+    assert!(fixture.node.cluster.state().may_serve_volume(VOLUME, NodeId(1)));
 }
 
 #[tokio::test]
 async fn a_failure_names_the_remedy_and_is_reversed_only_by_two_successes_in_a_row() {
-    let mut bench = Bench::new(|_| {});
-    for result in [failure(), TestResult::Passed, failure(), TestResult::Passed] {
-        bench.finish_test(result).await;
+    let mut fixture = KeeperFixture::new(|_| {});
+    for result in [failure(), CoherenceTestResult::Passed, failure(), CoherenceTestResult::Passed] {
+        fixture.finish_test(result).await;
     }
-    let confirmation = bench.next_test().await;
-    assert!(bench.refusal().ends_with("Remedy: actimeo=0"), "{}", bench.refusal());
-    confirmation.send(TestResult::Passed).unwrap();
-    bench.until(Bench::serves).await;
+    let confirmation = fixture.next_test().await;
+    assert!(
+        fixture.withheld_reason().ends_with("Remedy: actimeo=0"),
+        "{}",
+        fixture.withheld_reason()
+    );
+    confirmation.send(CoherenceTestResult::Passed).unwrap();
+    fixture.until(KeeperFixture::serves).await;
 }
 
 #[tokio::test]
 async fn a_host_that_has_passed_serves_at_once_and_until_it_fails_twice() {
-    let mut bench = Bench::new(has_passed_before);
-    assert!(bench.serves());
-    bench.finish_test(failure()).await;
-    let confirmation = bench.next_test().await;
-    assert!(bench.serves());
+    let mut fixture = KeeperFixture::new(has_passed_before);
+    assert!(fixture.serves());
+    fixture.finish_test(failure()).await;
+    let confirmation = fixture.next_test().await;
+    assert!(fixture.serves());
     confirmation.send(failure()).unwrap();
-    bench.until(|bench| !bench.serves()).await;
-    assert!(!bench.node.cluster.state().may_serve_volume(VOLUME, NodeId(1)));
+    fixture.until(|fixture| !fixture.serves()).await;
+    assert!(!fixture.node.cluster.state().may_serve_volume(VOLUME, NodeId(1)));
 }
 
 #[tokio::test]
 async fn a_volume_that_fails_the_doctor_is_tested_again() {
-    let mut bench = Bench::new(has_passed_before);
-    bench.finish_test(TestResult::Passed).await;
+    let mut fixture = KeeperFixture::new(has_passed_before);
+    fixture.finish_test(CoherenceTestResult::Passed).await;
     let unfit = Command::JudgeVolume { volume: VOLUME, unfit: Some("stale data".to_owned()) };
-    assert_eq!(bench.node.cluster.submit(unfit).await, Ok(Outcome::Done));
-    bench.finish_test(failure()).await;
-    bench.finish_test(failure()).await;
-    bench.until(|bench| !bench.serves()).await;
+    assert_eq!(fixture.node.cluster.submit(unfit).await, Ok(Outcome::Done));
+    fixture.finish_test(failure()).await;
+    fixture.finish_test(failure()).await;
+    fixture.until(|fixture| !fixture.serves()).await;
 }

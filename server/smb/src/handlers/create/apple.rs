@@ -14,12 +14,13 @@ const MODEL: &str = "Holdfast";
 
 /// Answers the topics that the client asks for. FULL_SYNC is reported because a FLUSH always makes
 /// data stable on the medium. Names are compared without case.
-pub(super) fn answer(asked: AppleQuery) -> AppleAnswer {
-    let is_asked = |topic| asked.topics.contains(topic);
+pub(super) fn response_context(query: AppleQuery) -> AppleAnswer {
+    let is_requested = |topic| query.topics.contains(topic);
     AppleAnswer {
-        capabilities: is_asked(AppleTopics::SERVER_CAPABILITIES).then_some(AppleCapabilities::NONE),
-        volume: is_asked(AppleTopics::VOLUME_CAPABILITIES)
+        capabilities: is_requested(AppleTopics::SERVER_CAPABILITIES)
+            .then_some(AppleCapabilities::NONE),
+        volume: is_requested(AppleTopics::VOLUME_CAPABILITIES)
             .then_some(AppleVolumeCapabilities::FULL_SYNC),
-        model: is_asked(AppleTopics::MODEL).then(|| MODEL.to_owned()),
+        model: is_requested(AppleTopics::MODEL).then(|| MODEL.to_owned()),
     }
 }

@@ -6,12 +6,12 @@
 //! the path that it stands for. So no path leads out of the share, whatever is moved or replaced
 //! meanwhile. At worst, another place in the share is found than was meant.
 
-use holdfast_node::session::{LocalOpen, Tree};
+use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
 use holdfast_vfs::{
-    Entry, FileKind, FileStat, Issuer, LinkTarget, Resolved, VfsError, VfsResult, VolumePath,
-    foreign_names,
+    DirEntry, FileKind, FileStat, IoIssuer, LinkTarget, ResolvedPath, VfsError, VfsResult,
+    VolumePath, name_translation,
 };
 
 /// Maximum number of links on one path, including those that other links lead to. Linux has the
@@ -20,66 +20,68 @@ const LINKS_MAX: usize = 40;
 
 /// What to do with a link at the end of a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AtTheEnd {
+pub enum FinalLink {
     Follow,
     /// Return the link itself.
-    Stay,
+    NoFollow,
 }
 
 /// A path below a share without links of the storage, except for one at its end that the client
 /// asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Followed {
+pub struct LinkFreePath {
     pub path: Vec<String>,
-    pub is_link: bool,
+    pub ends_in_link: bool,
 }
 
 /// Follows the links on a path below the share. A path whose links lead out of the share, or in a
 /// circle, is not found.
 pub async fn follow(
-    tree: &Tree,
-    by: Issuer,
+    tree: &DiskTree,
+    issuer: IoIssuer,
     path: &[String],
-    at_the_end: AtTheEnd,
-) -> VfsResult<Followed> {
+    final_link: FinalLink,
+) -> VfsResult<LinkFreePath> {
     // Number of components at the end that are as the client sent them.
-    let mut said = path.len();
+    let mut client_components = path.len();
     let mut path = path.to_vec();
-    let mut links = 0;
+    let mut links_followed = 0;
     loop {
         // Links before a `..` decide which directory is above, so they are followed first.
-        let up = path.iter().position(|part| part == "..");
-        let walked = &path[..up.unwrap_or(path.len())];
-        let found = first_link(tree, by, walked).await?;
-        match (found, up) {
-            (None, None) => return Ok(Followed { path, is_link: false }),
+        let parent_index = path.iter().position(|part| part == "..");
+        let walked = &path[..parent_index.unwrap_or(path.len())];
+        let found = first_link(tree, issuer, walked).await?;
+        match (found, parent_index) {
+            (None, None) => return Ok(LinkFreePath { path, ends_in_link: false }),
             // The path leads out of the share.
             (None, Some(0)) => return Err(VfsError::PathNotFound),
-            (None, Some(up)) => {
-                path.drain(up - 1..=up);
+            (None, Some(parent_index)) => {
+                path.drain(parent_index - 1..=parent_index);
             }
-            (Some((at, link)), None)
-                if at + 1 == path.len()
-                    && at_the_end == AtTheEnd::Stay
-                    && is_of_the_storage(&link) =>
+            (Some((index, link)), None)
+                if index + 1 == path.len()
+                    && final_link == FinalLink::NoFollow
+                    && is_host_symlink(&link) =>
             {
-                return Ok(Followed { path, is_link: true });
+                return Ok(LinkFreePath { path, ends_in_link: true });
             }
-            (Some((at, link)), _) if !is_of_the_storage(&link) && path.len() - at <= said => {
-                return Ok(Followed { path, is_link: false });
+            (Some((index, link)), _)
+                if !is_host_symlink(&link) && path.len() - index <= client_components =>
+            {
+                return Ok(LinkFreePath { path, ends_in_link: false });
             }
-            (Some((at, link)), _) => {
-                links += 1;
-                said = said.min(path.len() - at - 1);
-                let nowhere = match at + 1 == path.len() {
+            (Some((index, link)), _) => {
+                links_followed += 1;
+                client_components = client_components.min(path.len() - index - 1);
+                let not_found = match index + 1 == path.len() {
                     true => VfsError::NotFound,
                     false => VfsError::PathNotFound,
                 };
-                let target = target_of(tree, by, &link).await?;
-                match target.filter(|_| links <= LINKS_MAX) {
-                    Some(Target::FromHere(target)) => path.splice(at..=at, target),
-                    Some(Target::FromRoot(target)) => path.splice(..=at, target),
-                    None => return Err(nowhere),
+                let target = read_target(tree, issuer, &link).await?;
+                match target.filter(|_| links_followed <= LINKS_MAX) {
+                    Some(TargetPath::Relative(target)) => path.splice(index..=index, target),
+                    Some(TargetPath::FromShareRoot(target)) => path.splice(..=index, target),
+                    None => return Err(not_found),
                 };
             }
         }
@@ -88,12 +90,16 @@ pub async fn follow(
 
 /// Resolves a path at whose end a name is about to be created. Follows links if the share is set to
 /// do so. A missing name is not certain: the storage checks it again once it is reserved.
-pub async fn resolve_new_name(tree: &Tree, by: Issuer, path: &[String]) -> VfsResult<Resolved> {
+pub async fn resolve_new_name(
+    tree: &DiskTree,
+    issuer: IoIssuer,
+    path: &[String],
+) -> VfsResult<ResolvedPath> {
     let parts: Vec<&str> = path.iter().map(String::as_str).collect();
-    match tree.volume.resolve_rename_target(by, &tree.root, &parts).await {
+    match tree.volume.resolve_rename_target(issuer, &tree.root, &parts).await {
         Err(VfsError::ReparsePointInPath { .. }) if tree.settings.follow_links => {
-            let followed = follow(tree, by, path, AtTheEnd::Stay).await?;
-            resolve(tree, by, &followed.path).await
+            let followed = follow(tree, issuer, path, FinalLink::NoFollow).await?;
+            resolve(tree, issuer, &followed.path).await
         }
         resolved => resolved,
     }
@@ -101,98 +107,117 @@ pub async fn resolve_new_name(tree: &Tree, by: Issuer, path: &[String]) -> VfsRe
 
 /// Returns what a link in a directory leads to, under the link's own name. None if it leads to
 /// nothing within the share. `dir` is the directory's path from the root of the volume.
-pub async fn led_to(tree: &Tree, by: Issuer, dir: &str, link: &Entry) -> Option<Entry> {
+pub async fn target_entry(
+    tree: &DiskTree,
+    issuer: IoIssuer,
+    dir: &str,
+    link: &DirEntry,
+) -> Option<DirEntry> {
     let dir = VolumePath::parse(dir).ok()?;
-    let mut path = below(tree, dir.as_str())?;
-    path.push(foreign_names::told(&link.name).into_owned());
-    let path = follow(tree, by, &path, AtTheEnd::Follow).await.ok()?.path;
+    let mut path = relative_to_share(tree, dir.as_str())?;
+    path.push(name_translation::to_client_name(&link.name).into_owned());
+    let path = follow(tree, issuer, &path, FinalLink::Follow).await.ok()?.path;
     let found = match path.is_empty() {
         true => {
-            let stat = tree.volume.stat(by, &tree.root.place()).await.ok()?;
-            Entry { name: String::new(), stat, ea_size: 0 }
+            let stat = tree.volume.stat(issuer, &tree.root.file_ref()).await.ok()?;
+            DirEntry { name: String::new(), stat, ea_size: 0 }
         }
-        false => resolve(tree, by, &path).await.ok()?.leaf?,
+        false => resolve(tree, issuer, &path).await.ok()?.leaf?,
     };
-    Some(Entry { name: link.name.clone(), ..found })
+    Some(DirEntry { name: link.name.clone(), ..found })
 }
 
 /// True if a path leads to a directory, through any number of links.
-pub async fn is_to_dir(tree: &Tree, by: Issuer, path: &[String]) -> bool {
-    let Ok(followed) = follow(tree, by, path, AtTheEnd::Follow).await else { return false };
-    let is_dir = |leaf: Entry| leaf.stat.kind == FileKind::Directory;
+pub async fn leads_to_directory(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> bool {
+    let Ok(followed) = follow(tree, issuer, path, FinalLink::Follow).await else { return false };
+    let is_dir = |leaf: DirEntry| leaf.stat.kind == FileKind::Directory;
     followed.path.is_empty()
-        || resolve(tree, by, &followed.path).await.is_ok_and(|found| found.leaf.is_some_and(is_dir))
+        || resolve(tree, issuer, &followed.path)
+            .await
+            .is_ok_and(|found| found.leaf.is_some_and(is_dir))
 }
 
 /// Metadata of an open link as its client gets it. A link to a directory is a directory, too, like
 /// links of Windows: otherwise Windows would not enter it.
-pub async fn as_told(tree: &Tree, by: Issuer, open: &LocalOpen, stat: FileStat) -> FileStat {
+pub async fn client_stat(
+    tree: &DiskTree,
+    issuer: IoIssuer,
+    open: &LocalOpen,
+    stat: FileStat,
+) -> FileStat {
     if !tree.settings.follow_links || stat.kind != FileKind::Symlink {
         return stat;
     }
-    let place = open.state.lock().place.path.clone();
-    let Some(path) = below(tree, &place) else { return stat };
-    match is_to_dir(tree, by, &path).await {
+    let volume_path = open.state.lock().location.path.clone();
+    let Some(path) = relative_to_share(tree, &volume_path) else { return stat };
+    match leads_to_directory(tree, issuer, &path).await {
         true => FileStat { attributes: stat.attributes | FileAttributes::DIRECTORY, ..stat },
         false => stat,
     }
 }
 
-async fn resolve(tree: &Tree, by: Issuer, path: &[String]) -> VfsResult<Resolved> {
+async fn resolve(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> VfsResult<ResolvedPath> {
     let parts: Vec<&str> = path.iter().map(String::as_str).collect();
-    tree.volume.resolve(by, &tree.root, &parts).await
+    tree.volume.resolve(issuer, &tree.root, &parts).await
 }
 
 /// The first link on a path, and the index of its component.
 async fn first_link(
-    tree: &Tree,
-    by: Issuer,
+    tree: &DiskTree,
+    issuer: IoIssuer,
     path: &[String],
-) -> VfsResult<Option<(usize, Resolved)>> {
+) -> VfsResult<Option<(usize, ResolvedPath)>> {
     if path.is_empty() {
         return Ok(None);
     }
-    let (at, resolved) = match resolve(tree, by, path).await {
+    let (index, resolved) = match resolve(tree, issuer, path).await {
         Err(VfsError::ReparsePointInPath { component, .. }) => {
-            (component, resolve(tree, by, &path[..=component]).await?)
+            (component, resolve(tree, issuer, &path[..=component]).await?)
         }
         resolved => (path.len() - 1, resolved?),
     };
-    let is_link = |leaf: &Entry| leaf.stat.reparse_tag == ReparseTag::SYMLINK;
-    Ok(resolved.leaf.as_ref().is_some_and(is_link).then_some((at, resolved)))
+    let is_link = |leaf: &DirEntry| leaf.stat.reparse_tag == ReparseTag::SYMLINK;
+    Ok(resolved.leaf.as_ref().is_some_and(is_link).then_some((index, resolved)))
 }
 
-fn is_of_the_storage(link: &Resolved) -> bool {
+fn is_host_symlink(link: &ResolvedPath) -> bool {
     link.leaf.as_ref().is_some_and(|leaf| leaf.stat.kind == FileKind::Symlink)
 }
 
 /// Target of a link, as components of a path, which may contain `..`.
-enum Target {
+enum TargetPath {
     /// Relative to the directory that contains the link.
-    FromHere(Vec<String>),
+    Relative(Vec<String>),
     /// Relative to the root of the share.
-    FromRoot(Vec<String>),
+    FromShareRoot(Vec<String>),
 }
 
 /// Reads the target of a link. `None` if it leads out of the share, or to a place that only clients
 /// know.
-async fn target_of(tree: &Tree, by: Issuer, link: &Resolved) -> VfsResult<Option<Target>> {
+async fn read_target(
+    tree: &DiskTree,
+    issuer: IoIssuer,
+    link: &ResolvedPath,
+) -> VfsResult<Option<TargetPath>> {
     let kind = link.leaf.as_ref().map(|leaf| leaf.stat.kind);
-    let (Some(FileKind::Symlink), Some(place)) = (kind, link.place()) else {
+    let (Some(FileKind::Symlink), Some(location)) = (kind, link.file_ref()) else {
         // Made by a client: a file that contains its target.
-        let made = link.reparse_point.as_ref().and_then(|point| point.as_symbolic_link());
-        let made = made.filter(|made| made.relative);
-        return Ok(made.map(|made| Target::FromHere(parts(&made.substitute_name, '\\'))));
+        let client_link = link.reparse_point.as_ref().and_then(|point| point.as_symbolic_link());
+        let client_link = client_link.filter(|client_link| client_link.relative);
+        return Ok(client_link
+            .map(|client_link| TargetPath::Relative(parts(&client_link.substitute_name, '\\'))));
     };
-    Ok(match tree.volume.read_link(by, &place).await? {
-        LinkTarget::Relative(target) => Some(Target::FromHere(parts(&target, '/'))),
-        LinkTarget::InVolume(target) => below(tree, &target).map(Target::FromRoot),
-        LinkTarget::Elsewhere => None,
+    Ok(match tree.volume.read_link(issuer, &location).await? {
+        LinkTarget::Relative(target) => Some(TargetPath::Relative(parts(&target, '/'))),
+        LinkTarget::InVolume(target) => {
+            relative_to_share(tree, &target).map(TargetPath::FromShareRoot)
+        }
+        LinkTarget::OutsideVolume => None,
     })
 }
 
 /// Converts a path from the root of the volume to one from the root of the share, if it lies there.
-fn below(tree: &Tree, path: &str) -> Option<Vec<String>> {
+fn relative_to_share(tree: &DiskTree, path: &str) -> Option<Vec<String>> {
     let mut path = parts(path, '/').into_iter();
     let root = parts(tree.root.path.as_str(), '/');
     root.iter().all(|part| path.next().as_ref() == Some(part)).then(|| path.collect())
@@ -200,5 +225,5 @@ fn below(tree: &Tree, path: &str) -> Option<Vec<String>> {
 
 fn parts(path: &str, separator: char) -> Vec<String> {
     let parts = path.split(separator).filter(|part| !matches!(*part, "" | "."));
-    parts.map(|part| foreign_names::told(part).into_owned()).collect()
+    parts.map(|part| name_translation::to_client_name(part).into_owned()).collect()
 }

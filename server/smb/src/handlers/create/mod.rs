@@ -31,7 +31,7 @@ use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, Dialect};
 
 use crate::handlers::audit;
-use plan::{Asker, Plan};
+use plan::{CreateCaller, CreatePlan};
 
 /// Serves a CREATE on a share of files, with the rights that the share grants now. Each future has its own allocation,
 /// so that requests are not copied once more for the audit log.
@@ -45,10 +45,10 @@ pub fn handle(ctx: RequestContext, request: CreateRequest) -> BoxFuture<'static,
 }
 
 async fn serve_audited(ctx: RequestContext, request: CreateRequest) -> HandlerResult {
-    let asked = audit::Asked::of(&request);
-    let answered = serve(ctx.clone(), request).await;
-    audit::note_create(&ctx, asked, &answered);
-    answered
+    let audited = audit::AuditedCreate::from_request(&request);
+    let result = serve(ctx.clone(), request).await;
+    audit::record_create(&ctx, audited, &result);
+    result
 }
 
 async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult {
@@ -56,30 +56,32 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     if request.contexts.apple.is_some() {
-        ctx.session.note_aapl();
+        ctx.session.record_aapl();
     }
     let negotiated = ctx.connection.negotiated();
     if negotiated.is_none_or(|negotiated| !negotiated.is_smb3()) {
         // 3.3.5.9.11: before 3.0 there is no version 2 of a lease.
         request.contexts.lease.take_if(|lease| lease.v2.is_some());
     }
-    let ctx = previous_version::enter(ctx, &mut request).await?;
-    let asker = Asker {
+    let ctx = previous_version::switch_to_snapshot(ctx, &mut request).await?;
+    let caller = CreateCaller {
         session: ctx.session.id,
         client_guid: ctx.session.client_guid,
         owner: &ctx.session.sid,
-        administrator: ctx.session.token().is_administrator(),
-        leasing: negotiated.as_ref().is_some_and(|negotiated| negotiated.leasing),
-        persistence: negotiated.as_ref().is_some_and(|negotiated| negotiated.persistent_handles),
+        is_administrator: ctx.session.token().is_administrator(),
+        supports_leasing: negotiated.as_ref().is_some_and(|negotiated| negotiated.leasing),
+        supports_persistent_handles: negotiated
+            .as_ref()
+            .is_some_and(|negotiated| negotiated.persistent_handles),
         dialect: negotiated.map_or(Dialect::SMB_2_0_2, |negotiated| negotiated.dialect),
         channel_sequence: ctx.info.channel_sequence,
-        replay: ctx.info.replay,
+        is_replay: ctx.info.replay,
     };
-    match plan::plan(&request, &asker, &ctx.tree)? {
-        Plan::Open(plan) => {
-            replay::note_used(&ctx, &plan).await?;
+    match plan::plan(&request, &caller, &ctx.tree)? {
+        CreatePlan::Open(plan) => {
+            replay::record_used_opens(&ctx, &plan).await?;
             open_path::run(&ctx, &plan).await
         }
-        Plan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
+        CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
     }
 }

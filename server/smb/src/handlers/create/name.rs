@@ -3,7 +3,7 @@
 use holdfast_node::request::nt_status;
 use holdfast_proto::NtStatus;
 use holdfast_vfs::name_rules::{MAX_NAME_BYTES, MAX_NAME_UNITS, MAX_STREAM_NAME};
-use holdfast_vfs::{MAX_DEPTH, NameRefusal, check_name, check_stream_name};
+use holdfast_vfs::{MAX_DEPTH, NameError, check_name, check_stream_name};
 
 /// The stream type of a file's data ([MS-FSCC] 2.1.5.4).
 pub const DATA_TYPE: &str = "$DATA";
@@ -52,7 +52,8 @@ pub fn parse(name: &str) -> Result<ParsedName, NtStatus> {
     }
     check_dots(&components)?;
     for component in &components {
-        check_name(component).map_err(|refusal| refused(component, refusal, MAX_NAME_BYTES))?;
+        check_name(component)
+            .map_err(|refusal| refusal_status(component, refusal, MAX_NAME_BYTES))?;
     }
     components.extend(stream);
     Ok(ParsedName { components, ending })
@@ -98,8 +99,8 @@ fn without_directory_suffix(component: &str) -> &str {
 /// More than 255 characters make a name invalid ([MS-FSCC] 2.1.5). A valid name may still be too
 /// long for the storage, which counts bytes. Users only learn that it is too long, so the log says
 /// by how much.
-fn refused(name: &str, refusal: NameRefusal, most: usize) -> NtStatus {
-    if refusal == NameRefusal::TooLong {
+fn refusal_status(name: &str, refusal: NameError, most: usize) -> NtStatus {
+    if refusal == NameError::TooLong {
         let characters = name.encode_utf16().count();
         if characters > MAX_NAME_UNITS {
             return NtStatus::OBJECT_NAME_INVALID;
@@ -113,14 +114,14 @@ fn refused(name: &str, refusal: NameRefusal, most: usize) -> NtStatus {
             "refused a name: it has too many bytes in UTF-8"
         );
     }
-    nt_status::of_name_refusal(refusal)
+    nt_status::from_name_refusal(refusal)
 }
 
 /// 3.3.5.9: `.` and `..` are refused, not resolved. A path that leads out of its share gets a
 /// status of its own (seen with Windows).
 fn check_dots(components: &[String]) -> Result<(), NtStatus> {
     let mut depth = 0_usize;
-    let mut resolved = true;
+    let mut has_no_dots = true;
     for component in components {
         match component.as_str() {
             ".." => depth = depth.checked_sub(1).ok_or(NtStatus::OBJECT_PATH_SYNTAX_BAD)?,
@@ -130,9 +131,9 @@ fn check_dots(components: &[String]) -> Result<(), NtStatus> {
                 continue;
             }
         }
-        resolved = false;
+        has_no_dots = false;
     }
-    if resolved { Ok(()) } else { Err(NtStatus::INVALID_PARAMETER) }
+    if has_no_dots { Ok(()) } else { Err(NtStatus::INVALID_PARAMETER) }
 }
 
 /// Parses `:name` or `:name:$DATA` as `:name`, and `::$DATA` as the file's own data. Other types of
@@ -147,7 +148,7 @@ pub fn stream(text: &str) -> Result<Option<String>, NtStatus> {
         Some(_) => return Err(NtStatus::OBJECT_NAME_INVALID),
     };
     let name = stream.strip_prefix(':').unwrap_or(stream);
-    check_stream_name(stream).map_err(|refusal| refused(name, refusal, MAX_STREAM_NAME))?;
+    check_stream_name(stream).map_err(|refusal| refusal_status(name, refusal, MAX_STREAM_NAME))?;
     Ok(Some(stream.to_owned()))
 }
 

@@ -2,33 +2,33 @@
 
 use std::sync::{Arc, Weak};
 
-use holdfast_cluster::command::{Command, OpenTerms, Place};
+use holdfast_cluster::command::{Command, FileLocation, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::state::{State, TransientOpen};
+use holdfast_cluster::state::{ClusterState, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_node::change_notify::directory_leases;
 use holdfast_node::peers::open_owner::BoundOpen;
-use holdfast_node::request::submit::Settled;
-use holdfast_node::request::{Failure, OpenUse, RequestContext};
+use holdfast_node::request::submit::FinalOutcome;
+use holdfast_node::request::{CompoundOpenUse, RequestContext, RequestFailure};
 use holdfast_proto::types::LeaseState;
-use holdfast_vfs::{Entry, FileKind, FileStat};
+use holdfast_vfs::{DirEntry, FileKind, FileStat};
 
-use super::open_path::{Attempt, refuse_unless_stale};
+use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay};
 
 /// The file that was found under the name.
-pub(super) struct Found {
+pub(super) struct ExistingFile {
     pub stat: FileStat,
-    pub place: Place,
+    pub location: FileLocation,
     pub observed: Option<ObservedEntry>,
 }
 
 /// A file's complete entry, and the replica as it was before the storage returned the entry.
 pub(super) struct ObservedEntry {
-    pub entry: Entry,
-    pub state: Weak<State>,
+    pub entry: DirEntry,
+    pub state: Weak<ClusterState>,
 }
 
 impl ObservedEntry {
@@ -40,12 +40,12 @@ impl ObservedEntry {
     }
 }
 
-impl Found {
+impl ExistingFile {
     /// The terms of a CREATE that opens or overwrites the file.
     pub fn terms(&self, ctx: &RequestContext, plan: &OpenPlan) -> OpenTerms {
-        let has_names = self.stat.kind != FileKind::Directory && self.stat.links > 1;
-        let linked = has_names && ctx.node.cluster.state().version() >= DELEGATION;
-        OpenTerms { linked, ..terms_for(ctx, plan, self.stat.kind == FileKind::Directory) }
+        let has_several_links = self.stat.kind != FileKind::Directory && self.stat.links > 1;
+        let has_hard_links = has_several_links && ctx.node.cluster.state().version() >= DELEGATION;
+        OpenTerms { has_hard_links, ..terms_for(ctx, plan, self.stat.kind == FileKind::Directory) }
     }
 }
 
@@ -64,32 +64,40 @@ pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: boo
 pub(super) async fn run(
     ctx: &RequestContext,
     plan: &OpenPlan,
-    found: &Found,
-) -> Result<Attempt, Failure> {
+    existing: &ExistingFile,
+) -> Result<CreateAttempt, RequestFailure> {
     let command = Command::OpenFile {
-        terms: found.terms(ctx, plan),
-        file: found.stat.key,
-        place: found.place.clone(),
-        directory: found.stat.kind == FileKind::Directory,
+        terms: existing.terms(ctx, plan),
+        file: existing.stat.key,
+        location: existing.location.clone(),
+        directory: existing.stat.kind == FileKind::Directory,
     };
-    if let Some(open) = TransientOpen::of(&command).filter(|_| ctx.info.open_use != OpenUse::Other)
-        && ctx.node.cluster.allows_transient(&command).await?
+    if let Some(open) = TransientOpen::from_command(&command)
+        .filter(|_| ctx.info.open_use != CompoundOpenUse::Other)
+        && ctx.node.cluster.allows_transient_open(&command).await?
     {
-        let grant = open.grant(ctx.node.next_volatile());
-        let known = found.observed.as_ref().and_then(|observed| observed.if_current(ctx));
-        return Box::pin(register_open::finish_with(ctx, grant, plan.answers, known)).await;
+        let grant = open.grant(ctx.node.next_volatile_id());
+        let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
+        return Box::pin(register_open::register_and_respond_with(
+            ctx,
+            grant,
+            plan.response_options,
+            known,
+        ))
+        .await;
     }
-    let repeatable = plan.terms.create_guid.is_some();
-    match app_instance::decide(ctx, command, repeatable).await? {
-        Settled::Refused(refusal) => {
-            Box::pin(refuse_unless_stale(ctx, refusal, &found.place, Some(found.stat.key))).await
+    let is_replayable = plan.terms.create_guid.is_some();
+    match app_instance::submit_create(ctx, command, is_replayable).await? {
+        FinalOutcome::Refused(refusal) => {
+            Box::pin(refuse_unless_stale(ctx, refusal, &existing.location, Some(existing.stat.key)))
+                .await
         }
-        Settled::Decided(Outcome::Granted(grant)) => {
-            Box::pin(replay::finish(ctx, *grant, plan.answers)).await
+        FinalOutcome::Decided(Outcome::Granted(grant)) => {
+            Box::pin(replay::respond_with_grant(ctx, *grant, plan.response_options)).await
         }
-        Settled::Decided(Outcome::OwnedBy { open, owner, session }) => {
-            Box::pin(replay::claim(ctx, BoundOpen { open, owner, session })).await
+        FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {
+            Box::pin(replay::take_over_open(ctx, BoundOpen { open, owner, session })).await
         }
-        Settled::Decided(other) => Err(register_open::unexpected("an open", &other)),
+        FinalOutcome::Decided(other) => Err(register_open::unexpected_outcome("an open", &other)),
     }
 }

@@ -4,42 +4,42 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::{OpenTerms, Place};
-use holdfast_cluster::outcome::Refusal;
-use holdfast_cluster::state::{Open, State};
-use holdfast_node::request::{Failure, HandlerResult, OpenUse, RequestContext};
-use holdfast_node::session::Tree;
-use holdfast_node::{duties, places};
+use holdfast_cluster::command::{FileLocation, OpenTerms};
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::{ClusterState, Open};
+use holdfast_node::request::{CompoundOpenUse, HandlerResult, RequestContext, RequestFailure};
+use holdfast_node::session::DiskTree;
+use holdfast_node::{duties, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileKey, ShareAccess,
 };
-use holdfast_vfs::unix_rights::security_of_share;
-use holdfast_vfs::{Entry, FileKind, FileStat, OpenAccess, Resolved, VfsError};
+use holdfast_vfs::unix_rights::share_root_descriptor;
+use holdfast_vfs::{DirEntry, FileKind, FileStat, OpenAccess, ResolvedPath, VfsError};
 
-use super::links::{self, AtTheEnd};
-use super::open_existing::{self, Found, ObservedEntry};
+use super::links::{self, FinalLink};
+use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
-use super::rights::{self, Rights};
+use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, stream, symlink};
 
 /// How often a name that keeps changing is looked up.
-const LOOKS_MAX: usize = 16;
+const LOOKUPS_MAX: usize = 16;
 
 /// Result of one attempt.
-pub(super) enum Attempt {
-    Answered(HandlerResult),
+pub(super) enum CreateAttempt {
+    Finished(HandlerResult),
     /// The name denotes another file by now.
-    LookAgain,
+    RetryLookup,
 }
 
 /// Serves a CREATE that makes a new open.
 pub async fn run(ctx: &RequestContext, plan: &OpenPlan) -> HandlerResult {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..LOOKUPS_MAX {
         match attempt(ctx, plan).await? {
-            Attempt::Answered(answer) => return answer,
-            Attempt::LookAgain => {}
+            CreateAttempt::Finished(result) => return result,
+            CreateAttempt::RetryLookup => {}
         }
     }
     Err(NtStatus::FILE_NOT_AVAILABLE.into())
@@ -47,21 +47,24 @@ pub async fn run(ctx: &RequestContext, plan: &OpenPlan) -> HandlerResult {
 
 /// Makes one attempt. If a link has stopped it and the server follows links on this share, the path
 /// is tried again without links.
-async fn attempt(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attempt, Failure> {
-    const STOPS: [NtStatus; 3] =
+async fn attempt(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttempt, RequestFailure> {
+    const LINK_STATUSES: [NtStatus; 3] =
         [NtStatus::STOPPED_ON_SYMLINK, NtStatus::ACCESS_DENIED, NtStatus::NOT_A_DIRECTORY];
-    let attempted = attempt_as_told(ctx, plan).await;
-    let is_stopped = |failure: &Failure| matches!(failure, Failure::Status { status, .. } if STOPS.contains(status));
-    if !ctx.tree.settings.follow_links || !attempted.as_ref().is_err_and(is_stopped) {
-        return attempted;
+    let result = attempt_without_following_links(ctx, plan).await;
+    let may_be_caused_by_link = |failure: &RequestFailure| matches!(failure, RequestFailure::Status { status, .. } if LINK_STATUSES.contains(status));
+    if !ctx.tree.settings.follow_links || !result.as_ref().is_err_and(may_be_caused_by_link) {
+        return result;
     }
     match followed(ctx, plan).await? {
-        Some(plan) => Box::pin(attempt_as_told(ctx, &plan)).await,
-        None => attempted,
+        Some(plan) => Box::pin(attempt_without_following_links(ctx, &plan)).await,
+        None => result,
     }
 }
 
-async fn attempt_as_told(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attempt, Failure> {
+async fn attempt_without_following_links(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+) -> Result<CreateAttempt, RequestFailure> {
     if plan.components.is_empty() {
         return Box::pin(open_root(ctx, plan)).await;
     }
@@ -72,43 +75,44 @@ async fn attempt_as_told(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attemp
     let mut resolved = resolve(ctx, plan, &plan.components).await?;
     if let Some(leaf) = &resolved.leaf {
         let observed = state.map(|state| ObservedEntry { entry: leaf.clone(), state });
-        return existing(ctx, plan, &resolved, leaf, observed).await;
+        return open_or_overwrite(ctx, plan, &resolved, leaf, observed).await;
     }
-    if let Some(name) = ctx.node.tunnel.long_name(resolved.parent.key, &resolved.name) {
+    if let Some(name) = ctx.node.tunnel_cache.long_name(resolved.parent.key, &resolved.name) {
         resolved.name = name;
     }
-    Box::pin(missing(ctx, plan, &resolved)).await
+    Box::pin(create_missing(ctx, plan, &resolved)).await
 }
 
-/// Handles the cluster's refusal of a CREATE for which `place` denoted `target`. A refusal that depends on the file
+/// Handles the cluster's refusal of a CREATE for which `location` denoted `target`. A refusal that depends on the file
 /// counts only if the name still denotes it: other clients may have created, moved or deleted it since the lookup.
 pub(super) async fn refuse_unless_stale(
     ctx: &RequestContext,
-    refusal: Refusal,
-    place: &Place,
+    refusal: CommandRefusal,
+    location: &FileLocation,
     target: Option<FileKey>,
-) -> Result<Attempt, Failure> {
+) -> Result<CreateAttempt, RequestFailure> {
     let is_stale = match refusal {
-        Refusal::PlaceChanged => true,
-        Refusal::SharingViolation
-        | Refusal::FileNotAvailable
-        | Refusal::DeletePending
-        | Refusal::InvalidParameter => {
-            target != Some(ctx.tree.root.key) && !still_denotes(ctx, place, target).await?
+        CommandRefusal::PlaceChanged => true,
+        CommandRefusal::SharingViolation
+        | CommandRefusal::FileNotAvailable
+        | CommandRefusal::DeletePending
+        | CommandRefusal::InvalidParameter => {
+            target != Some(ctx.tree.root.key)
+                && !name_still_refers_to(ctx, location, target).await?
         }
         _ => false,
     };
-    if is_stale { Ok(Attempt::LookAgain) } else { Err(refusal.into()) }
+    if is_stale { Ok(CreateAttempt::RetryLookup) } else { Err(refusal.into()) }
 }
 
-async fn still_denotes(
+async fn name_still_refers_to(
     ctx: &RequestContext,
-    place: &Place,
+    location: &FileLocation,
     target: Option<FileKey>,
-) -> Result<bool, Failure> {
-    let dir = places::parent_dir(place)?;
-    let _permit = ctx.node.gate.enter_to_look().await?;
-    match ctx.tree.volume.lookup(ctx.node.issuer(), &dir, place.name()).await {
+) -> Result<bool, RequestFailure> {
+    let dir = locations::parent_dir(location)?;
+    let _permit = ctx.node.gate.enter_for_lookup().await?;
+    match ctx.tree.volume.lookup(ctx.node.issuer(), &dir, location.name()).await {
         Err(error) if error.is_gone() => Ok(false),
         entry => Ok(entry?.map(|entry| entry.stat.key) == target),
     }
@@ -116,31 +120,36 @@ async fn still_denotes(
 
 /// True if the file's directory entry answers this CREATE and the rest of its compound.
 fn needs_only_entry(ctx: &RequestContext, plan: &OpenPlan) -> bool {
-    ctx.info.open_use == OpenUse::EntryQueried
+    ctx.info.open_use == CompoundOpenUse::EntryQueried
         && !plan.terms.disposition.creates()
-        && plan.answers.max_access.is_none()
+        && plan.response_options.max_access.is_none()
 }
 
 /// Returns the plan with a path that has no links; `None` if there were none. Deleting or renaming
 /// a link concerns the link itself. A link also occupies its name, if a file is to be created
 /// there.
-async fn followed(ctx: &RequestContext, plan: &OpenPlan) -> Result<Option<OpenPlan>, Failure> {
+async fn followed(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+) -> Result<Option<OpenPlan>, RequestFailure> {
     let (path, stream) = match plan.stream() {
         Some((name, path)) => (path, Some(name)),
         None => (&plan.components[..], None),
     };
     let mut options = plan.terms.create_options;
-    let itself = options.contains(CreateOptions::OPEN_REPARSE_POINT)
-        || plan.concerns_the_name()
+    let opens_link_itself = options.contains(CreateOptions::OPEN_REPARSE_POINT)
+        || plan.is_only_for_delete_or_rename()
         || plan.terms.disposition == CreateDisposition::CREATE;
-    let at_the_end = if itself && stream.is_none() { AtTheEnd::Stay } else { AtTheEnd::Follow };
+    let final_link =
+        if opens_link_itself && stream.is_none() { FinalLink::NoFollow } else { FinalLink::Follow };
     let tree = &ctx.tree;
-    let by = ctx.node.issuer();
-    let permit = ctx.node.gate.enter_to_look().await?;
-    let mut followed = links::follow(tree, by, path, at_the_end).await?;
-    if followed.is_link {
+    let issuer = ctx.node.issuer();
+    let permit = ctx.node.gate.enter_for_lookup().await?;
+    let mut followed = links::follow(tree, issuer, path, final_link).await?;
+    if followed.ends_in_link {
         options |= CreateOptions::OPEN_REPARSE_POINT;
-        if options.contains(CreateOptions::DIRECTORY_FILE) && links::is_to_dir(tree, by, path).await
+        if options.contains(CreateOptions::DIRECTORY_FILE)
+            && links::leads_to_directory(tree, issuer, path).await
         {
             options = options.without(CreateOptions::DIRECTORY_FILE);
         }
@@ -164,39 +173,39 @@ pub(super) async fn resolve(
     ctx: &RequestContext,
     plan: &OpenPlan,
     path: &[String],
-) -> Result<Resolved, Failure> {
+) -> Result<ResolvedPath, RequestFailure> {
     let components: Vec<&str> = path.iter().map(String::as_str).collect();
     let volume = &ctx.tree.volume;
-    let by = ctx.node.issuer();
+    let issuer = ctx.node.issuer();
     let root = &ctx.tree.root;
-    let permit = ctx.node.gate.enter_to_look().await?;
+    let permit = ctx.node.gate.enter_for_lookup().await?;
     let resolved = match plan.terms.disposition.creates() {
-        true => volume.resolve_new(by, root, &components).await,
+        true => volume.resolve_for_create(issuer, root, &components).await,
         false if needs_only_entry(ctx, plan) => {
-            volume.resolve_with_ea_size(by, root, &components).await
+            volume.resolve_with_ea_size(issuer, root, &components).await
         }
-        false => volume.resolve(by, root, &components).await,
+        false => volume.resolve(issuer, root, &components).await,
     };
     drop(permit);
     let resolved = match resolved {
         Err(VfsError::ReparsePointInPath { component, point }) => {
-            return Err(symlink::stopped(&plan.name, component, point.as_ref()));
+            return Err(symlink::reparse_point_failure(&plan.name, component, point.as_ref()));
         }
         resolved => resolved?,
     };
-    let itself = plan.terms.create_options.contains(CreateOptions::OPEN_REPARSE_POINT)
-        || resolved.reparse_point.is_none() && plan.concerns_the_name();
+    let opens_link_itself = plan.terms.create_options.contains(CreateOptions::OPEN_REPARSE_POINT)
+        || resolved.reparse_point.is_none() && plan.is_only_for_delete_or_rename();
     match &resolved.leaf {
-        Some(leaf) if leaf.stat.reparse_tag != ReparseTag::NONE && !itself => {
+        Some(leaf) if leaf.stat.reparse_tag != ReparseTag::NONE && !opens_link_itself => {
             let point = resolved.reparse_point.as_ref();
-            Err(symlink::stopped(&plan.name, path.len() - 1, point))
+            Err(symlink::reparse_point_failure(&plan.name, path.len() - 1, point))
         }
         _ => Ok(resolved),
     }
 }
 
 /// Opens the share's own directory, which can neither be created nor deleted.
-async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attempt, Failure> {
+async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttempt, RequestFailure> {
     check_kind(FileKind::Directory, &plan.terms)?;
     if plan.terms.disposition == CreateDisposition::CREATE {
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
@@ -204,83 +213,84 @@ async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attempt, Fai
     if plan.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE) {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    let permit = ctx.node.gate.enter_to_look().await?;
+    let permit = ctx.node.gate.enter_for_lookup().await?;
     let handle = ctx
         .tree
         .volume
-        .open(ctx.node.issuer(), &ctx.tree.root.place(), OpenAccess::METADATA)
+        .open(ctx.node.issuer(), &ctx.tree.root.file_ref(), OpenAccess::METADATA)
         .await?;
     let stat = handle.stat().await?;
-    let kept = security_of_share(handle.security().await?);
+    let stored_descriptor = share_root_descriptor(handle.security_descriptor().await?);
     drop(permit);
-    let rights = Rights::of_root(kept.as_ref(), ctx.session.token())?;
-    let access = rights::grant(rights, &stat, plan, ctx.tree.maximal_access)?;
-    let found = Found { stat, place: places::of_root(&ctx.tree.root), observed: None };
-    Box::pin(open_existing::run(ctx, &plan.granted(access), &found)).await
+    let rights = EffectiveRights::of_root(stored_descriptor.as_ref(), ctx.session.token())?;
+    let access = rights::grant_access(rights, &stat, plan, ctx.tree.maximal_access)?;
+    let existing =
+        ExistingFile { stat, location: locations::of_share_root(&ctx.tree.root), observed: None };
+    Box::pin(open_existing::run(ctx, &plan.with_access(access), &existing)).await
 }
 
-pub(super) async fn existing(
+pub(super) async fn open_or_overwrite(
     ctx: &RequestContext,
     plan: &OpenPlan,
-    resolved: &Resolved,
-    leaf: &Entry,
+    resolved: &ResolvedPath,
+    leaf: &DirEntry,
     observed: Option<ObservedEntry>,
-) -> Result<Attempt, Failure> {
+) -> Result<CreateAttempt, RequestFailure> {
     let terms = &plan.terms;
     check_kind(leaf.stat.kind, terms)?;
     if leaf.stat.kind == FileKind::File {
-        plan.check_name_of_file()?;
+        plan.check_trailing_backslash()?;
     }
-    let place = places::child(&resolved.parent, &leaf.name);
-    let found = Found { stat: leaf.stat, place, observed };
+    let location = locations::child(&resolved.parent, &leaf.name);
+    let existing = ExistingFile { stat: leaf.stat, location, observed };
     if terms.disposition == CreateDisposition::CREATE {
         // Only the cluster knows whether an earlier sending of this request has made the file.
         if terms.create_guid.is_some() && terms.replay {
-            return Box::pin(create_or_overwrite::run(ctx, plan, resolved, Some(&found))).await;
+            return Box::pin(create_or_overwrite::run(ctx, plan, resolved, Some(&existing))).await;
         }
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
     }
     let granted = check_attributes(&leaf.stat, plan).and_then(|()| {
-        let rights = Rights::below(&resolved.security, ctx.session.token())?;
-        Ok(rights::grant(rights, &leaf.stat, plan, ctx.tree.maximal_access)?)
+        let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
+        Ok(rights::grant_access(rights, &leaf.stat, plan, ctx.tree.maximal_access)?)
     });
     let plan = match granted {
-        Ok(access) => plan.granted(access),
-        Err(refused) if terms.replay && terms.create_guid.is_some() => {
-            return Box::pin(made_before(ctx, plan, resolved, &found, refused)).await;
+        Ok(access) => plan.with_access(access),
+        Err(denial) if terms.replay && terms.create_guid.is_some() => {
+            return Box::pin(attach_to_replayed_open(ctx, plan, resolved, &existing, denial)).await;
         }
-        Err(refused) => return Err(refused),
+        Err(denial) => return Err(denial),
     };
     if terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE) && !terms.replay {
-        duties::check_removable(&ctx.node, &found.place, found.stat.key).await?;
+        duties::check_removable(&ctx.node, &existing.location, existing.stat.key).await?;
     }
     if !terms.disposition.overwrites() {
-        return Box::pin(open_existing::run(ctx, &plan, &found)).await;
+        return Box::pin(open_existing::run(ctx, &plan, &existing)).await;
     }
-    let attempt = Box::pin(create_or_overwrite::run(ctx, &plan, resolved, Some(&found))).await;
-    let violation = Failure::from(NtStatus::SHARING_VIOLATION);
+    let attempt = Box::pin(create_or_overwrite::run(ctx, &plan, resolved, Some(&existing))).await;
+    let violation = RequestFailure::from(NtStatus::SHARING_VIOLATION);
     if attempt.as_ref().is_err_and(|failure| *failure == violation)
-        && is_opened_instead(&ctx.node.cluster.state(), &plan.terms, leaf.stat.key)
+        && opens_instead_of_overwriting(&ctx.node.cluster.state(), &plan.terms, leaf.stat.key)
     {
         let terms = OpenTerms { disposition: CreateDisposition::OPEN, ..plan.terms.clone() };
         let plan = OpenPlan { terms, ..plan.into_owned() };
-        return Box::pin(open_existing::run(ctx, &plan, &found)).await;
+        return Box::pin(open_existing::run(ctx, &plan, &existing)).await;
     }
     attempt
 }
 
 /// 3.3.5.9 <315>: if an open on a continuously available share excludes writers, a client that does
 /// not want to write still gets the file. It is then not overwritten.
-fn is_opened_instead(state: &State, terms: &OpenTerms, file: FileKey) -> bool {
+fn opens_instead_of_overwriting(state: &ClusterState, terms: &OpenTerms, file: FileKey) -> bool {
     const WRITES: AccessMask = AccessMask(
         AccessMask::WRITE_DATA.0 | AccessMask::APPEND_DATA.0 | AccessMask::GENERIC_WRITE.0,
     );
-    let keeps_out = |open: &Open| {
+    let excludes_writers = |open: &Open| {
         !open.share_access.contains(ShareAccess::WRITE)
             && state.share(open.share).is_some_and(|share| share.settings.continuously_available)
     };
     !terms.desired_access_raw.intersects(WRITES)
-        && state.file(file).is_some_and(|file| file.opens().any(keeps_out))
+        && state.file(file).is_some_and(|file| file.opens().any(excludes_writers))
 }
 
 /// Answers a repeated CREATE whose first sending has made an open, or is about to. The attributes
@@ -288,39 +298,39 @@ fn is_opened_instead(state: &State, terms: &OpenTerms, file: FileKey) -> bool {
 ///
 /// Only the log knows whether there is such an open, and it must not make another one. So the
 /// command requests FILE_CREATE, which never opens an existing file.
-async fn made_before(
+async fn attach_to_replayed_open(
     ctx: &RequestContext,
     plan: &OpenPlan,
-    resolved: &Resolved,
-    found: &Found,
-    refused: Failure,
-) -> Result<Attempt, Failure> {
+    resolved: &ResolvedPath,
+    existing: &ExistingFile,
+    denial: RequestFailure,
+) -> Result<CreateAttempt, RequestFailure> {
     let terms = OpenTerms { disposition: CreateDisposition::CREATE, ..plan.terms.clone() };
     let plan = OpenPlan { terms, ..plan.clone() };
-    let collision = Failure::from(NtStatus::OBJECT_NAME_COLLISION);
-    match create_or_overwrite::run(ctx, &plan, resolved, Some(found)).await {
-        Err(failure) if failure == collision => Err(refused),
-        answered => answered,
+    let collision = RequestFailure::from(NtStatus::OBJECT_NAME_COLLISION);
+    match create_or_overwrite::run(ctx, &plan, resolved, Some(existing)).await {
+        Err(failure) if failure == collision => Err(denial),
+        result => result,
     }
 }
 
-async fn missing(
+async fn create_missing(
     ctx: &RequestContext,
     plan: &OpenPlan,
-    resolved: &Resolved,
-) -> Result<Attempt, Failure> {
+    resolved: &ResolvedPath,
+) -> Result<CreateAttempt, RequestFailure> {
     let root = ctx.tree.root.key;
     if !plan.terms.disposition.creates()
-        && ctx.session.new_names.wait_known(root, &plan.components).await
+        && ctx.session.pending_renames.wait_until_settled(root, &plan.components).await
     {
-        return Ok(Attempt::LookAgain);
+        return Ok(CreateAttempt::RetryLookup);
     }
     check_creation(ctx, plan, resolved)?;
     create_or_overwrite::run(ctx, plan, resolved, None).await
 }
 
 /// Refuses to add files, streams or names on a share that lets the user only read.
-pub(in crate::handlers) fn check_share_addition(tree: &Tree) -> Result<(), NtStatus> {
+pub(in crate::handlers) fn check_share_writable(tree: &DiskTree) -> Result<(), NtStatus> {
     match tree.maximal_access.contains(AccessMask::WRITE_DATA) {
         true => Ok(()),
         false => Err(NtStatus::ACCESS_DENIED),
@@ -331,13 +341,13 @@ pub(in crate::handlers) fn check_share_addition(tree: &Tree) -> Result<(), NtSta
 pub(super) fn check_creation(
     ctx: &RequestContext,
     plan: &OpenPlan,
-    resolved: &Resolved,
-) -> Result<(), Failure> {
+    resolved: &ResolvedPath,
+) -> Result<(), RequestFailure> {
     if !plan.terms.disposition.creates() {
         return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
     }
-    plan.check_name_of_file()?;
-    check_share_addition(&ctx.tree)?;
+    plan.check_trailing_backslash()?;
+    check_share_writable(&ctx.tree)?;
     let attributes = plan.terms.file_attributes;
     if attributes.contains(FileAttributes::READONLY)
         && plan.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
@@ -345,8 +355,8 @@ pub(super) fn check_creation(
         return Err(NtStatus::CANNOT_DELETE.into());
     }
     let directory = plan.terms.create_options.contains(CreateOptions::DIRECTORY_FILE);
-    let rights = Rights::below(&resolved.security, ctx.session.token())?;
-    rights.with(plan.privileges).check_addition(directory)?;
+    let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
+    rights.with_privileges(plan.privileges).check_may_add_entry(directory)?;
     Ok(())
 }
 
@@ -376,11 +386,11 @@ fn check_kind(kind: FileKind, terms: &OpenTerms) -> Result<(), NtStatus> {
 
 /// [MS-FSA] 2.1.5.1.2.1: what READONLY, HIDDEN and SYSTEM forbid. Overwriting a stream does not
 /// change the attributes.
-pub(super) fn check_attributes(stat: &FileStat, plan: &OpenPlan) -> Result<(), Failure> {
-    const CHANGES: AccessMask = AccessMask(0x0000_0006);
+pub(super) fn check_attributes(stat: &FileStat, plan: &OpenPlan) -> Result<(), RequestFailure> {
+    const WRITE_ACCESS: AccessMask = AccessMask(0x0000_0006);
     let terms = &plan.terms;
     if stat.is_read_only_file() {
-        if plan.desired.intersects(CHANGES) || terms.disposition.overwrites() {
+        if plan.desired_access.intersects(WRITE_ACCESS) || terms.disposition.overwrites() {
             return Err(NtStatus::ACCESS_DENIED.into());
         }
         if terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE) {

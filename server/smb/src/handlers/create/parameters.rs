@@ -4,22 +4,22 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileAttributes};
-use holdfast_vfs::KEPT_ATTRIBUTES;
+use holdfast_vfs::SETTABLE_ATTRIBUTES;
 
 use super::name::NameEnding;
 
 /// Options that are refused because they have no meaning. Other unknown ones are ignored, as
 /// clients expect.
-const NO_OPTIONS: CreateOptions = CreateOptions(0xFF00_0000);
+const INVALID_OPTIONS: CreateOptions = CreateOptions(0xFF00_0000);
 /// Options that are not supported: OPEN_BY_FILE_ID, RESERVE_OPFILTER, and 0x80, which Windows calls
 /// CREATE_TREE_CONNECTION.
-const UNSERVED_OPTIONS: CreateOptions =
+const UNSUPPORTED_OPTIONS: CreateOptions =
     CreateOptions(CreateOptions::OPEN_BY_FILE_ID.0 | CreateOptions::RESERVE_OPFILTER.0 | 0x80);
 /// Options that are valid together with DIRECTORY_FILE ([MS-FSA]: ValidDirectoryCreateOptions).
 const DIRECTORY_OPTIONS: CreateOptions = CreateOptions(0x00A1_F533);
 /// The attributes that [MS-FSCC] 2.6 defines. Those that are not supported are ignored: programs
 /// that copy a file pass on whatever attributes its source has.
-const DEFINED_ATTRIBUTES: FileAttributes = KEPT_ATTRIBUTES
+const DEFINED_ATTRIBUTES: FileAttributes = SETTABLE_ATTRIBUTES
     .union(FileAttributes::DIRECTORY)
     .union(FileAttributes::NORMAL)
     .union(FileAttributes::SPARSE_FILE)
@@ -33,7 +33,7 @@ const DEFINED_ATTRIBUTES: FileAttributes = KEPT_ATTRIBUTES
     .union(FileAttributes::UNPINNED)
     .union(FileAttributes::RECALL_ON_DATA_ACCESS);
 /// Access rights that have no meaning.
-const NO_ACCESS: AccessMask = AccessMask(0x0CE0_FE00);
+const INVALID_ACCESS: AccessMask = AccessMask(0x0CE0_FE00);
 
 /// Refuses parameters that contradict each other, or that are not supported.
 pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
@@ -43,17 +43,18 @@ pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
     let options = request.create_options;
     let disposition = request.create_disposition;
     let directory = options.contains(CreateOptions::DIRECTORY_FILE);
-    let misfit =
-        directory && (options.contains(CreateOptions::NON_DIRECTORY_FILE) || needs_file(request));
-    if misfit
-        || options.intersects(NO_OPTIONS)
+    let contradicts_directory = directory
+        && (options.contains(CreateOptions::NON_DIRECTORY_FILE)
+            || is_only_valid_for_files(request));
+    if contradicts_directory
+        || options.intersects(INVALID_OPTIONS)
         || disposition.0 > CreateDisposition::OVERWRITE_IF.0
         || request.share_access.bits() & !0x7 != 0
         || !DEFINED_ATTRIBUTES.contains(request.file_attributes)
     {
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    if options.intersects(UNSERVED_OPTIONS) {
+    if options.intersects(UNSUPPORTED_OPTIONS) {
         return Err(NtStatus::NOT_SUPPORTED);
     }
     if directory && !options.without(DIRECTORY_OPTIONS).is_empty() {
@@ -81,13 +82,15 @@ pub fn check_ending(request: &CreateRequest, ending: NameEnding) -> Result<(), N
         NameEnding::DataStream if options.contains(CreateOptions::DIRECTORY_FILE) => {
             Err(NtStatus::NOT_A_DIRECTORY)
         }
-        NameEnding::DirectoryIndex if needs_file(request) => Err(NtStatus::INVALID_PARAMETER),
+        NameEnding::DirectoryIndex if is_only_valid_for_files(request) => {
+            Err(NtStatus::INVALID_PARAMETER)
+        }
         _ => Ok(()),
     }
 }
 
 /// True for a disposition or an attribute that no directory can have.
-fn needs_file(request: &CreateRequest) -> bool {
+fn is_only_valid_for_files(request: &CreateRequest) -> bool {
     request.create_disposition.overwrites()
         || request.file_attributes.contains(FileAttributes::TEMPORARY)
 }
@@ -104,7 +107,7 @@ pub fn desired_access(
         true => request.desired_access.without(AccessMask::APPEND_DATA),
         false => request.desired_access,
     };
-    if desired.is_empty() || desired.intersects(NO_ACCESS) {
+    if desired.is_empty() || desired.intersects(INVALID_ACCESS) {
         return Err(NtStatus::ACCESS_DENIED);
     }
     // [MS-DTYP] 2.5.3.2: no security descriptor grants this right.
@@ -166,20 +169,23 @@ mod tests {
 
     #[test]
     fn access_that_is_asked_for() {
-        let ask = |access, options| {
+        let desired = |access, options| {
             let request = CreateRequest { desired_access: access, ..request(options) };
             super::desired_access(&request, AccessMask::NONE)
         };
         let unbuffered = CreateOptions::NO_INTERMEDIATE_BUFFERING;
         let appending = AccessMask::APPEND_DATA;
-        assert_eq!(ask(appending, CreateOptions::NONE), Ok(appending));
-        assert_eq!(ask(appending, unbuffered), Err(NtStatus::ACCESS_DENIED));
-        assert_eq!(ask(appending | AccessMask::READ_DATA, unbuffered), Ok(AccessMask::READ_DATA));
+        assert_eq!(desired(appending, CreateOptions::NONE), Ok(appending));
+        assert_eq!(desired(appending, unbuffered), Err(NtStatus::ACCESS_DENIED));
+        assert_eq!(
+            desired(appending | AccessMask::READ_DATA, unbuffered),
+            Ok(AccessMask::READ_DATA)
+        );
         let deleting = CreateOptions::DELETE_ON_CLOSE;
-        assert_eq!(ask(AccessMask::READ_DATA, deleting), Err(NtStatus::INVALID_PARAMETER));
-        assert_eq!(ask(AccessMask::GENERIC_ALL, deleting), Ok(AccessMask::FILE_ALL));
+        assert_eq!(desired(AccessMask::READ_DATA, deleting), Err(NtStatus::INVALID_PARAMETER));
+        assert_eq!(desired(AccessMask::GENERIC_ALL, deleting), Ok(AccessMask::FILE_ALL));
         for nothing in [AccessMask::NONE, AccessMask(0x0400_0000), AccessMask(0x0800_0000)] {
-            assert_eq!(ask(nothing, CreateOptions::NONE), Err(NtStatus::ACCESS_DENIED));
+            assert_eq!(desired(nothing, CreateOptions::NONE), Err(NtStatus::ACCESS_DENIED));
         }
     }
 }

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Durability, LeaseRequest, OpenTerms};
-use holdfast_node::session::Tree;
+use holdfast_cluster::command::{LeaseRequest, OpenDurability, OpenTerms};
+use holdfast_node::session::DiskTree;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::{
@@ -16,10 +16,10 @@ use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileId,
     LeaseState, OplockLevel, SessionId, Sid,
 };
-use holdfast_vfs::{KEPT_ATTRIBUTES, is_stream};
+use holdfast_vfs::{SETTABLE_ATTRIBUTES, is_stream};
 
 use super::name::{NameEnding, ParsedName};
-use super::rights::Granted;
+use super::rights::GrantedAccess;
 use super::{app_instance, name, parameters, privileges};
 
 /// Timeout of a durable open whose request leaves it to the server, in milliseconds.
@@ -32,23 +32,23 @@ const CONTEXT_NAME_MIN: usize = 4;
 const DURABLE_MAX_MILLIS: u64 = 300_000;
 
 /// The properties of a client that count for its CREATE.
-pub struct Asker<'a> {
+pub struct CreateCaller<'a> {
     pub session: SessionId,
     pub client_guid: ClientGuid,
     pub owner: &'a Sid,
-    pub administrator: bool,
+    pub is_administrator: bool,
     /// The server has granted the client SMB2_GLOBAL_CAP_LEASING.
-    pub leasing: bool,
+    pub supports_leasing: bool,
     /// The client offered SMB2_GLOBAL_CAP_PERSISTENT_HANDLES.
-    pub persistence: bool,
+    pub supports_persistent_handles: bool,
     pub dialect: Dialect,
     pub channel_sequence: u16,
-    pub replay: bool,
+    pub is_replay: bool,
 }
 
 /// What a CREATE leads to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Plan {
+pub enum CreatePlan {
     Open(Box<OpenPlan>),
     Reconnect(Box<ReconnectPlan>),
 }
@@ -63,11 +63,11 @@ pub struct OpenPlan {
     pub ending: NameEnding,
     pub terms: OpenTerms,
     /// The effective DesiredAccess, with MAXIMUM_ALLOWED if that was requested.
-    pub desired: AccessMask,
+    pub desired_access: AccessMask,
     /// Rights that are granted whatever security descriptors say.
     pub privileges: AccessMask,
-    pub new_file: NewFile,
-    pub answers: Answers,
+    pub new_file: NewFileContexts,
+    pub response_options: ResponseOptions,
 }
 
 impl OpenPlan {
@@ -79,7 +79,7 @@ impl OpenPlan {
 
     /// Refuses a name with a trailing backslash for a file, which exists or is to be created. With
     /// FILE_DIRECTORY_FILE, other rules apply ([MS-FSA] 2.1.5.1, phase 7).
-    pub fn check_name_of_file(&self) -> Result<(), NtStatus> {
+    pub fn check_trailing_backslash(&self) -> Result<(), NtStatus> {
         let wants_directory = self.terms.create_options.contains(CreateOptions::DIRECTORY_FILE);
         if self.ending == NameEnding::Backslash && !wants_directory {
             return Err(NtStatus::OBJECT_NAME_INVALID);
@@ -88,7 +88,7 @@ impl OpenPlan {
     }
 
     /// True if the open can only serve to delete or rename a name, or to read metadata.
-    pub fn concerns_the_name(&self) -> bool {
+    pub fn is_only_for_delete_or_rename(&self) -> bool {
         const CONTENT: AccessMask = AccessMask(
             AccessMask::READ_DATA.0
                 | AccessMask::WRITE_DATA.0
@@ -97,15 +97,18 @@ impl OpenPlan {
                 | AccessMask::MAXIMUM_ALLOWED.0,
         );
         let options = self.terms.create_options;
-        let deletes = self.desired.contains(AccessMask::DELETE)
+        let deletes = self.desired_access.contains(AccessMask::DELETE)
             || options.contains(CreateOptions::DELETE_ON_CLOSE);
         deletes
-            && !self.desired.intersects(CONTENT)
+            && !self.desired_access.intersects(CONTENT)
             && self.terms.disposition == CreateDisposition::OPEN
     }
 
     /// Returns the plan with the access that the user is granted on the file that was found.
-    pub fn granted(&self, Granted { access, may_read }: Granted) -> Cow<'_, OpenPlan> {
+    pub fn with_access(
+        &self,
+        GrantedAccess { access, may_read }: GrantedAccess,
+    ) -> Cow<'_, OpenPlan> {
         if access == self.terms.access && may_read == self.terms.may_read {
             return Cow::Borrowed(self);
         }
@@ -116,7 +119,7 @@ impl OpenPlan {
 
 /// Properties that a new file gets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct NewFile {
+pub struct NewFileContexts {
     pub allocation: u64,
     /// A list of extended attributes, not parsed yet. For an existing file it has no meaning, even
     /// if it is invalid (3.3.5.9.1).
@@ -127,10 +130,10 @@ pub struct NewFile {
 
 /// Optional parts of the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Answers {
+pub struct ResponseOptions {
     pub max_access: Option<QueryMaximalAccess>,
     pub on_disk_id: bool,
-    pub durable: DurableAnswer,
+    pub durable: DurableContextVersion,
     /// RequestedOplockLevel: the response to a repeated CREATE reports no higher level.
     pub oplock: OplockLevel,
     pub apple: Option<AppleQuery>,
@@ -138,7 +141,7 @@ pub struct Answers {
 
 /// The context by which the client requests a durable open. The response uses the same one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum DurableAnswer {
+pub enum DurableContextVersion {
     #[default]
     None,
     /// DHnQ.
@@ -156,31 +159,35 @@ pub struct ReconnectPlan {
     pub persistent: bool,
     pub lease: Option<LeaseRequest>,
     pub components: Vec<String>,
-    pub answers: Answers,
+    pub response_options: ResponseOptions,
 }
 
 /// Plans a request, or refuses it because of its parameters.
-pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<Plan, NtStatus> {
+pub fn plan(
+    request: &CreateRequest,
+    caller: &CreateCaller<'_>,
+    tree: &DiskTree,
+) -> Result<CreatePlan, NtStatus> {
     let contexts = &request.contexts;
     check_contexts(request)?;
-    if let Some(reconnect) = reconnect(request, asker) {
-        return Ok(Plan::Reconnect(Box::new(reconnect)));
+    if let Some(reconnect) = reconnect(request, caller) {
+        return Ok(CreatePlan::Reconnect(Box::new(reconnect)));
     }
     let ParsedName { components, ending } = name::parse(&request.name)?;
-    let privileges = match asker.administrator {
+    let privileges = match caller.is_administrator {
         true => privileges::of_administrator(request, tree.maximal_access),
         false => AccessMask::NONE,
     };
-    let desired = parameters::desired_access(request, privileges)?;
+    let desired_access = parameters::desired_access(request, privileges)?;
     parameters::check(request)?;
-    let access = granted_access(desired, tree.maximal_access, privileges)?;
+    let access = granted_access(desired_access, tree.maximal_access, privileges)?;
     parameters::check_ending(request, ending)?;
     let durable = contexts.durable_request_v2.as_ref();
-    let durable_v1 = contexts.durable_request.is_some() && asks_to_keep(request, asker);
+    let durable_v1 = contexts.durable_request.is_some() && requests_handle_caching(request, caller);
     let terms = OpenTerms {
-        session: asker.session,
-        client_guid: asker.client_guid,
-        owner: asker.owner.clone(),
+        session: caller.session,
+        client_guid: caller.client_guid,
+        owner: caller.owner.clone(),
         share: tree.share,
         desired_access_raw: request.desired_access,
         access,
@@ -188,45 +195,54 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
         disposition: request.create_disposition,
         create_options_raw: request.create_options,
         create_options: effective_options(request.create_options, tree, ending),
-        file_attributes: request.file_attributes & KEPT_ATTRIBUTES,
+        file_attributes: request.file_attributes & SETTABLE_ATTRIBUTES,
         durability: match durable_v1 {
-            true => Durability::Durable { timeout_millis: DURABLE_V1_MILLIS },
-            false => durability(durable, asker, tree),
+            true => OpenDurability::Durable { timeout_millis: DURABLE_V1_MILLIS },
+            false => durability(durable, caller, tree),
         },
         create_guid: durable.map(|durable| durable.create_guid),
-        replay: asker.replay,
-        lease: lease_request(request, asker),
+        replay: caller.is_replay,
+        lease: lease_request(request, caller),
         oplock: oplock(request.requested_oplock_level).0,
-        channel_sequence: asker.channel_sequence,
+        channel_sequence: caller.channel_sequence,
         continuously_available: tree.settings.continuously_available,
-        app_instance: app_instance::instance(contexts, asker.dialect),
+        app_instance: app_instance::from_contexts(contexts, caller.dialect),
         may_read: false,
-        linked: false,
+        has_hard_links: false,
     };
-    let new_file = NewFile {
+    let new_file = NewFileContexts {
         allocation: contexts.allocation_size.map_or(0, |size| size.allocation_size),
         extended_attributes: contexts.ext_attributes.as_ref().map(|list| list.data.clone()),
-        security: contexts.security_descriptor.as_ref().map(|given| given.data.clone()),
+        security: contexts.security_descriptor.as_ref().map(|descriptor| descriptor.data.clone()),
     };
-    let answers = Answers {
+    let response_options = ResponseOptions {
         max_access: contexts.max_access,
         on_disk_id: contexts.query_on_disk_id.is_some(),
         durable: match (durable_v1, durable) {
-            (true, _) => DurableAnswer::V1,
-            (false, Some(_)) => DurableAnswer::V2,
-            (false, None) => DurableAnswer::None,
+            (true, _) => DurableContextVersion::V1,
+            (false, Some(_)) => DurableContextVersion::V2,
+            (false, None) => DurableContextVersion::None,
         },
         oplock: oplock(request.requested_oplock_level),
         apple: contexts.apple,
     };
     let name = request.name.clone();
-    let plan = OpenPlan { name, components, ending, terms, desired, privileges, new_file, answers };
-    Ok(Plan::Open(Box::new(plan)))
+    let plan = OpenPlan {
+        name,
+        components,
+        ending,
+        terms,
+        desired_access,
+        privileges,
+        new_file,
+        response_options,
+    };
+    Ok(CreatePlan::Open(Box::new(plan)))
 }
 
 /// Plans a reconnect. Of the rest of the request only the lease's key counts, and with it the name
 /// (3.3.5.9.7, 3.3.5.9.12).
-fn reconnect(request: &CreateRequest, asker: &Asker<'_>) -> Option<ReconnectPlan> {
+fn reconnect(request: &CreateRequest, caller: &CreateCaller<'_>) -> Option<ReconnectPlan> {
     let contexts = &request.contexts;
     let (file_id, create_guid, persistent) =
         match (&contexts.durable_reconnect_v2, &contexts.durable_reconnect) {
@@ -234,10 +250,10 @@ fn reconnect(request: &CreateRequest, asker: &Asker<'_>) -> Option<ReconnectPlan
             (None, Some(v1)) => (v1.file_id, None, false),
             (None, None) => return None,
         };
-    let answers = Answers {
+    let response_options = ResponseOptions {
         max_access: contexts.max_access,
         on_disk_id: false,
-        durable: DurableAnswer::None,
+        durable: DurableContextVersion::None,
         oplock: OplockLevel::BATCH,
         apple: contexts.apple,
     };
@@ -245,22 +261,22 @@ fn reconnect(request: &CreateRequest, asker: &Asker<'_>) -> Option<ReconnectPlan
         file_id,
         create_guid,
         persistent,
-        lease: contexts.lease.as_ref().filter(|_| asker.leasing).map(read_lease),
+        lease: contexts.lease.as_ref().filter(|_| caller.supports_leasing).map(parse_lease_context),
         // No file has an invalid name, so the path then matches no open.
         components: name::parse(&request.name).map(|name| name.components).unwrap_or_default(),
-        answers,
+        response_options,
     })
 }
 
 /// 3.3.5.9: context names have a minimum length. 3.3.5.9.6, .7, .10, .12: some durable contexts
 /// exclude each other.
 fn check_contexts(request: &CreateRequest) -> Result<(), NtStatus> {
-    let c = &request.contexts;
-    if c.unknown.iter().any(|context| context.tag.0.len() < CONTEXT_NAME_MIN) {
+    let contexts = &request.contexts;
+    if contexts.unknown.iter().any(|context| context.tag.0.len() < CONTEXT_NAME_MIN) {
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    let v1 = c.durable_request.is_some() || c.durable_reconnect.is_some();
-    let v2 = [c.durable_request_v2.is_some(), c.durable_reconnect_v2.is_some()];
+    let v1 = contexts.durable_request.is_some() || contexts.durable_reconnect.is_some();
+    let v2 = [contexts.durable_request_v2.is_some(), contexts.durable_reconnect_v2.is_some()];
     match v2 {
         [true, true] => Err(NtStatus::INVALID_PARAMETER),
         [true, false] | [false, true] if v1 => Err(NtStatus::INVALID_PARAMETER),
@@ -275,16 +291,16 @@ fn granted_access(
     maximal: AccessMask,
     privileges: AccessMask,
 ) -> Result<AccessMask, NtStatus> {
-    let asked = desired.without(AccessMask::MAXIMUM_ALLOWED);
-    if !(maximal | privileges).contains(asked) {
+    let requested = desired.without(AccessMask::MAXIMUM_ALLOWED);
+    if !(maximal | privileges).contains(requested) {
         return Err(NtStatus::ACCESS_DENIED);
     }
-    Ok(if desired.contains(AccessMask::MAXIMUM_ALLOWED) { asked | maximal } else { asked })
+    Ok(if desired.contains(AccessMask::MAXIMUM_ALLOWED) { requested | maximal } else { requested })
 }
 
 /// CreateOptions with those that the server forces. A continuously available share forces
 /// write-through (3.3.5.9). A stream type in the name decides between file and directory.
-fn effective_options(raw: CreateOptions, tree: &Tree, ending: NameEnding) -> CreateOptions {
+fn effective_options(raw: CreateOptions, tree: &DiskTree, ending: NameEnding) -> CreateOptions {
     let mut options = raw;
     if tree.settings.continuously_available {
         options |= CreateOptions::WRITE_THROUGH;
@@ -306,33 +322,39 @@ fn is_persistent(flags: DurableHandleFlags) -> bool {
 /// lease has HANDLE, which the cluster decides.
 fn durability(
     durable: Option<&DurableHandleRequestV2>,
-    asker: &Asker<'_>,
-    tree: &Tree,
-) -> Durability {
-    let Some(durable) = durable else { return Durability::None };
-    let asked = u64::from(durable.timeout).min(DURABLE_MAX_MILLIS);
-    let or = |default: u64| if asked == 0 { default } else { asked };
-    if is_persistent(durable.flags) && asker.persistence && tree.settings.continuously_available {
-        return Durability::Persistent { timeout_millis: or(tree.settings.ca_timeout_millis) };
+    caller: &CreateCaller<'_>,
+    tree: &DiskTree,
+) -> OpenDurability {
+    let Some(durable) = durable else { return OpenDurability::None };
+    let requested_millis = u64::from(durable.timeout).min(DURABLE_MAX_MILLIS);
+    let requested_or =
+        |default: u64| if requested_millis == 0 { default } else { requested_millis };
+    if is_persistent(durable.flags)
+        && caller.supports_persistent_handles
+        && tree.settings.continuously_available
+    {
+        return OpenDurability::Persistent {
+            timeout_millis: requested_or(tree.settings.ca_timeout_millis),
+        };
     }
-    Durability::Durable { timeout_millis: or(DURABLE_DEFAULT_MILLIS) }
+    OpenDurability::Durable { timeout_millis: requested_or(DURABLE_DEFAULT_MILLIS) }
 }
 
 /// The requested lease. It counts only if both level and context ask for it, and if the client was
 /// granted leasing.
-fn lease_request(request: &CreateRequest, asker: &Asker<'_>) -> Option<LeaseRequest> {
-    if !asker.leasing || request.requested_oplock_level != OplockLevel::LEASE {
+fn lease_request(request: &CreateRequest, caller: &CreateCaller<'_>) -> Option<LeaseRequest> {
+    if !caller.supports_leasing || request.requested_oplock_level != OplockLevel::LEASE {
         return None;
     }
-    request.contexts.lease.as_ref().map(read_lease)
+    request.contexts.lease.as_ref().map(parse_lease_context)
 }
 
-fn read_lease(lease: &LeaseContext) -> LeaseRequest {
+fn parse_lease_context(lease: &LeaseContext) -> LeaseRequest {
     let v2 = lease.v2.as_ref();
     let with_parent = lease.flags.contains(LeaseFlags::PARENT_LEASE_KEY_SET);
     LeaseRequest {
         key: lease.lease_key,
-        state: meaningful(lease.lease_state),
+        state: normalize_lease_state(lease.lease_state),
         parent_key: v2.filter(|_| with_parent).map(|v2| v2.parent_lease_key),
         epoch: v2.map_or(0, |v2| v2.epoch),
         version: if v2.is_some() { 2 } else { 1 },
@@ -340,7 +362,7 @@ fn read_lease(lease: &LeaseContext) -> LeaseRequest {
 }
 
 /// Removes unknown bits. A lease state without READ becomes none.
-fn meaningful(state: LeaseState) -> LeaseState {
+fn normalize_lease_state(state: LeaseState) -> LeaseState {
     let known = state & LeaseState::RWH;
     if known.contains(LeaseState::READ) { known } else { LeaseState::NONE }
 }
@@ -352,8 +374,8 @@ fn oplock(level: OplockLevel) -> OplockLevel {
 
 /// 3.3.5.9.6: DHnQ counts only together with a request for a batch oplock, or for a lease with
 /// HANDLE.
-fn asks_to_keep(request: &CreateRequest, asker: &Asker<'_>) -> bool {
-    let lease = lease_request(request, asker);
+fn requests_handle_caching(request: &CreateRequest, caller: &CreateCaller<'_>) -> bool {
+    let lease = lease_request(request, caller);
     request.requested_oplock_level == OplockLevel::BATCH
         || lease.is_some_and(|lease| lease.state.contains(LeaseState::HANDLE))
 }

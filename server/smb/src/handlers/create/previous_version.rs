@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::ShareSettings;
-use holdfast_node::request::{Failure, RequestContext};
-use holdfast_node::session::Tree;
+use holdfast_node::request::{RequestContext, RequestFailure};
+use holdfast_node::session::DiskTree;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::parse_token;
 use holdfast_proto::msg::CreateRequest;
@@ -13,24 +13,25 @@ use holdfast_proto::types::{AccessMask, FileTime, OplockLevel};
 use holdfast_vfs::{VfsError, VolumePath};
 
 /// Maximum access to a previous version.
-const LOOKING: AccessMask =
+const READ_ONLY_ACCESS: AccessMask =
     AccessMask(AccessMask::FILE_GENERIC_READ.0 | AccessMask::FILE_GENERIC_EXECUTE.0);
 
 /// Returns the context in which the request is served. Snapshots never change, so there is nothing
 /// to lease, and a client can simply repeat an open that was lost.
-pub(super) async fn enter(
+pub(super) async fn switch_to_snapshot(
     ctx: RequestContext,
     request: &mut CreateRequest,
-) -> Result<RequestContext, Failure> {
+) -> Result<RequestContext, RequestFailure> {
     let token = take_token(&mut request.name);
-    let asked = request.contexts.timewarp.take().map(|timewarp| timewarp.timestamp);
-    let Some(at) = asked.or(token) else { return Ok(ctx) };
+    let requested = request.contexts.timewarp.take().map(|timewarp| timewarp.timestamp);
+    let Some(snapshot_time) = requested.or(token) else { return Ok(ctx) };
     let share = VolumePath::parse(&ctx.tree.settings.path)?;
-    let permit = ctx.node.gate.enter_to_look().await?;
-    let root = match ctx.tree.volume.root_at(ctx.node.issuer(), &share, at).await {
-        Err(VfsError::PathNotFound) => return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into()),
-        root => root?,
-    };
+    let permit = ctx.node.gate.enter_for_lookup().await?;
+    let root =
+        match ctx.tree.volume.snapshot_share_root(ctx.node.issuer(), &share, snapshot_time).await {
+            Err(VfsError::PathNotFound) => return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into()),
+            root => root?,
+        };
     drop(permit);
     let contexts = &mut request.contexts;
     contexts.durable_request = None;
@@ -42,8 +43,8 @@ pub(super) async fn enter(
         continuously_available: false,
         ..ctx.tree.settings.clone()
     };
-    let maximal_access = ctx.tree.maximal_access & LOOKING;
-    let tree = Tree { settings, maximal_access, root, ..Tree::clone(&ctx.tree) };
+    let maximal_access = ctx.tree.maximal_access & READ_ONLY_ACCESS;
+    let tree = DiskTree { settings, maximal_access, root, ..DiskTree::clone(&ctx.tree) };
     Ok(RequestContext { tree: Arc::new(tree), ..ctx })
 }
 
@@ -53,11 +54,11 @@ fn take_token(name: &mut String) -> Option<FileTime> {
         return None;
     }
     let mut components: Vec<&str> = name.split('\\').collect();
-    let (at, time) = components
+    let (index, time) = components
         .iter()
         .enumerate()
-        .find_map(|(at, component)| Some((at, parse_token(component)?)))?;
-    components.remove(at);
+        .find_map(|(index, component)| Some((index, parse_token(component)?)))?;
+    components.remove(index);
     *name = components.join("\\");
     Some(time)
 }
@@ -70,7 +71,7 @@ mod tests {
     fn a_snapshot_token_is_removed_from_the_path() {
         let token = "@GMT-2024.02.29-12.34.56";
         let time = parse_token(token);
-        for (name, left) in [
+        for (name, rest) in [
             (token.to_owned(), ""),
             (format!(r"{token}\dir\f"), r"dir\f"),
             (format!(r"dir\{token}\f"), r"dir\f"),
@@ -78,7 +79,7 @@ mod tests {
         ] {
             let mut name = name;
             assert_eq!(take_token(&mut name), time);
-            assert_eq!(name, left);
+            assert_eq!(name, rest);
         }
         let mut other = r"dir\@GMT-today".to_owned();
         assert_eq!(take_token(&mut other), None);

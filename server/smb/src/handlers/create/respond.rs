@@ -1,11 +1,11 @@
 //! The response to a CREATE ([MS-SMB2] 2.2.14).
 
-use holdfast_cluster::command::Durability;
+use holdfast_cluster::command::OpenDurability;
 use holdfast_cluster::outcome::{LeaseGrant, OpenGrant};
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::descriptors::Unreached;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::{Given, Reply, RequestContext};
+use holdfast_node::opens::descriptors::FileAccessError;
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::{AssignedId, HandlerResponse, RequestContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
@@ -16,13 +16,13 @@ use holdfast_proto::msg::create::{
 use holdfast_proto::types::{AccessMask, FileId, LeaseState, OplockLevel};
 use holdfast_vfs::{FileKind, FileStat, VfsError};
 
-use super::plan::{Answers, DurableAnswer};
-use super::rights::{self, Rights};
+use super::plan::{DurableContextVersion, ResponseOptions};
+use super::rights::{self, EffectiveRights};
 use super::{apple, links};
 use crate::handlers::query_info::serial_number;
 
 /// Data about the file for the response.
-pub(super) struct Told {
+pub(super) struct ResponseMetadata {
     stat: FileStat,
     /// Serial number of the volume.
     serial_number: u32,
@@ -30,29 +30,34 @@ pub(super) struct Told {
 }
 
 /// Builds the response that gives the open to the client.
-pub(super) fn answer(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) -> Reply {
-    let response = response(local, grant, answers, told);
-    let given = Given::Open(response.file_id);
-    Reply::success(response).giving(given).about(local.open)
+pub(super) fn build_reply(
+    local: &LocalOpen,
+    grant: &OpenGrant,
+    response_options: ResponseOptions,
+    metadata: ResponseMetadata,
+) -> HandlerResponse {
+    let response = response(local, grant, response_options, metadata);
+    let given = AssignedId::Open(response.file_id);
+    HandlerResponse::success(response).with_assigned_id(given).about_open(local.open_ref)
 }
 
 /// Reads the file's data for the response. Only its security descriptor needs an open file
 /// descriptor.
-pub(super) async fn read(
+pub(super) async fn read_metadata(
     ctx: &RequestContext,
     local: &LocalOpen,
-    answers: Answers,
-) -> Result<Told, Unreached> {
-    let mut stat = descriptors::look(&ctx.node, local).await?;
+    response_options: ResponseOptions,
+) -> Result<ResponseMetadata, FileAccessError> {
+    let mut stat = descriptors::stat(&ctx.node, local).await?;
     if stat.kind == FileKind::Symlink
-        && let Ok(_permit) = ctx.node.gate.enter_to_look().await
+        && let Ok(_permit) = ctx.node.gate.enter_for_lookup().await
     {
-        stat = Box::pin(links::as_told(&ctx.tree, ctx.node.issuer(), local, stat)).await;
+        stat = Box::pin(links::client_stat(&ctx.tree, ctx.node.issuer(), local, stat)).await;
     }
-    let max_access = match answers.max_access {
-        Some(asked) => Some(match Box::pin(maximal_access(ctx, local, asked, &stat)).await {
+    let max_access = match response_options.max_access {
+        Some(query) => Some(match Box::pin(maximal_access(ctx, local, query, &stat)).await {
             // 2.2.14.2.5: the query can fail by itself. The CREATE may have changed the storage already.
-            Err(Unreached::Storage(VfsError::TooManyOpenFiles)) => MaximalAccessResponse {
+            Err(FileAccessError::Storage(VfsError::TooManyOpenFiles)) => MaximalAccessResponse {
                 query_status: NtStatus::INSUFFICIENT_RESOURCES,
                 maximal_access: AccessMask::NONE,
             },
@@ -60,32 +65,39 @@ pub(super) async fn read(
         }),
         None => None,
     };
-    Ok(Told { stat, serial_number: serial_number(ctx, stat.key.volume), max_access })
+    Ok(ResponseMetadata { stat, serial_number: serial_number(ctx, stat.key.volume), max_access })
 }
 
-fn response(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) -> CreateResponse {
-    let Told { stat, serial_number, max_access } = told;
-    let oplock_level = oplock_level(grant, answers);
+fn response(
+    local: &LocalOpen,
+    grant: &OpenGrant,
+    response_options: ResponseOptions,
+    metadata: ResponseMetadata,
+) -> CreateResponse {
+    let ResponseMetadata { stat, serial_number, max_access } = metadata;
+    let oplock_level = oplock_level(grant, response_options);
     let durability = match grant.durability {
         // A repeated CREATE with a lower oplock level gets what that level would have given.
-        Durability::Durable { .. }
+        OpenDurability::Durable { .. }
             if ![OplockLevel::LEASE, OplockLevel::BATCH].contains(&oplock_level) =>
         {
-            Durability::None
+            OpenDurability::None
         }
         durability => durability,
     };
     let contexts = CreateResponseContexts {
-        durable: (answers.durable == DurableAnswer::V1 && durability != Durability::None)
+        durable: (response_options.durable == DurableContextVersion::V1
+            && durability != OpenDurability::None)
             .then(DurableHandleResponse::default),
-        durable_v2: durable(durability).filter(|_| answers.durable == DurableAnswer::V2),
-        lease: grant.lease.as_ref().map(lease),
+        durable_v2: durable_v2_context(durability)
+            .filter(|_| response_options.durable == DurableContextVersion::V2),
+        lease: grant.lease.as_ref().map(lease_context),
         max_access,
-        query_on_disk_id: answers.on_disk_id.then(|| OnDiskId {
+        query_on_disk_id: response_options.on_disk_id.then(|| OnDiskId {
             disk_file_id: stat.index_number(),
             volume_id: serial_number.into(),
         }),
-        apple: answers.apple.map(apple::answer),
+        apple: response_options.apple.map(apple::response_context),
         ..CreateResponseContexts::default()
     };
     CreateResponse {
@@ -98,7 +110,7 @@ fn response(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) 
         allocation_size: stat.allocated,
         end_of_file: stat.len,
         file_attributes: stat.attributes,
-        file_id: FileId { persistent: local.open.open.0, volatile: local.volatile },
+        file_id: FileId { persistent: local.open_ref.open.0, volatile: local.volatile },
         contexts,
         ..CreateResponse::default()
     }
@@ -109,39 +121,40 @@ fn response(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) 
 async fn maximal_access(
     ctx: &RequestContext,
     local: &LocalOpen,
-    asked: QueryMaximalAccess,
+    query: QueryMaximalAccess,
     stat: &FileStat,
-) -> Result<MaximalAccessResponse, Unreached> {
-    if asked.timestamp == Some(stat.times.change) {
+) -> Result<MaximalAccessResponse, FileAccessError> {
+    if query.timestamp == Some(stat.times.change) {
         let query_status = NtStatus::NONE_MAPPED;
         let maximal_access = AccessMask::NONE;
         return Ok(MaximalAccessResponse { query_status, maximal_access });
     }
-    let file = descriptors::enter(&ctx.node, local, &Io::Other).await?;
-    let kept = file.security().await;
+    let file = descriptors::enter(&ctx.node, local, &IoKind::Other).await?;
+    let stored_descriptor = file.security_descriptor().await;
     file.leave().await?;
-    let rights = Rights::of_root(local.security(kept?).as_ref(), ctx.session.token())
-        .map_err(|status| Unreached::Failed(status.into()))?;
-    let usable = rights.usable() & ctx.tree.maximal_access;
+    let rights =
+        EffectiveRights::of_root(local.security(stored_descriptor?).as_ref(), ctx.session.token())
+            .map_err(|status| FileAccessError::Cluster(status.into()))?;
+    let usable = rights.grantable() & ctx.tree.maximal_access;
     let maximal_access = rights::without_readonly(usable, stat);
     Ok(MaximalAccessResponse { query_status: NtStatus::SUCCESS, maximal_access })
 }
 
 /// The oplock level to report. Levels are numbered in the order of what they allow.
-fn oplock_level(grant: &OpenGrant, answers: Answers) -> OplockLevel {
+fn oplock_level(grant: &OpenGrant, response_options: ResponseOptions) -> OplockLevel {
     match &grant.lease {
         Some(_) => OplockLevel::LEASE,
-        None => OplockLevel(grant.oplock.min(answers.oplock.0)),
+        None => OplockLevel(grant.oplock.min(response_options.oplock.0)),
     }
 }
 
 /// 3.3.5.9.10: only a durable open gets this context.
-fn durable(durability: Durability) -> Option<DurableHandleResponseV2> {
+fn durable_v2_context(durability: OpenDurability) -> Option<DurableHandleResponseV2> {
     let (timeout_millis, flags) = match durability {
         // An open only becomes resilient after its CREATE was answered.
-        Durability::None | Durability::Resilient { .. } => return None,
-        Durability::Durable { timeout_millis } => (timeout_millis, DurableHandleFlags::NONE),
-        Durability::Persistent { timeout_millis } => {
+        OpenDurability::None | OpenDurability::Resilient { .. } => return None,
+        OpenDurability::Durable { timeout_millis } => (timeout_millis, DurableHandleFlags::NONE),
+        OpenDurability::Persistent { timeout_millis } => {
             (timeout_millis, DurableHandleFlags::PERSISTENT)
         }
     };
@@ -149,7 +162,7 @@ fn durable(durability: Durability) -> Option<DurableHandleResponseV2> {
     Some(DurableHandleResponseV2 { timeout, flags })
 }
 
-fn lease(grant: &LeaseGrant) -> LeaseContext {
+fn lease_context(grant: &LeaseGrant) -> LeaseContext {
     let mut flags = LeaseFlags::NONE;
     if grant.breaking {
         flags |= LeaseFlags::BREAK_IN_PROGRESS;

@@ -2,11 +2,11 @@
 //! may be created beside them (2.1.5.1.1). Pure.
 
 use bytes::Bytes;
-use holdfast_node::access::{self, Token};
+use holdfast_node::access::{self, AccessToken};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{AccessMask, CreateDisposition};
-use holdfast_vfs::{FileKind, FileStat, KeptSecurity};
+use holdfast_vfs::{FileKind, FileStat, PathSecurity};
 
 use super::plan::OpenPlan;
 
@@ -14,7 +14,7 @@ use super::plan::OpenPlan;
 /// (on directories: ADD_SUBDIRECTORY) and DELETE_CHILD.
 const READONLY_FORBIDS: AccessMask = AccessMask(0x0000_0046);
 /// Access that is never granted to a socket, a pipe or a device: reading, writing and executing.
-const CONTENT: AccessMask = AccessMask(0x0000_0027);
+const CONTENT_ACCESS: AccessMask = AccessMask(0x0000_0027);
 /// Meaning of the bits on directories: FILE_LIST_DIRECTORY, FILE_TRAVERSE, FILE_ADD_FILE and
 /// FILE_ADD_SUBDIRECTORY.
 const LIST_DIRECTORY: AccessMask = AccessMask::READ_DATA;
@@ -23,8 +23,8 @@ const ADD_FILE: AccessMask = AccessMask::WRITE_DATA;
 const ADD_SUBDIRECTORY: AccessMask = AccessMask::APPEND_DATA;
 
 /// Parses a stored security descriptor. If it cannot be parsed, no access is granted.
-pub fn descriptor(kept: Option<&Bytes>) -> Result<SecurityDescriptor, NtStatus> {
-    access::kept(kept).map_err(|error| {
+pub fn parse_descriptor(stored: Option<&Bytes>) -> Result<SecurityDescriptor, NtStatus> {
+    access::stored_or_default_descriptor(stored).map_err(|error| {
         tracing::warn!(
             %error,
             "denying access: a security descriptor on the volume cannot be read"
@@ -35,46 +35,54 @@ pub fn descriptor(kept: Option<&Bytes>) -> Result<SecurityDescriptor, NtStatus> 
 
 /// Access that security descriptors grant a user, to a file and to the directory that contains it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Rights {
+pub struct EffectiveRights {
     file: AccessMask,
     parent: AccessMask,
 }
 
-impl Rights {
+impl EffectiveRights {
     /// Rights on a file or directory below the share's root. None if the user may not traverse a
     /// directory on the way.
-    pub fn below(kept: &KeptSecurity, token: Token<'_>) -> Result<Rights, NtStatus> {
-        for directory in &kept.way {
-            if !access::granted(&descriptor(Some(directory))?, token).contains(TRAVERSE) {
-                return Ok(Rights { file: AccessMask::NONE, parent: AccessMask::NONE });
+    pub fn below_root(
+        stored: &PathSecurity,
+        token: AccessToken<'_>,
+    ) -> Result<EffectiveRights, NtStatus> {
+        for directory in &stored.traversed {
+            if !access::granted_access(&parse_descriptor(Some(directory))?, token)
+                .contains(TRAVERSE)
+            {
+                return Ok(EffectiveRights { file: AccessMask::NONE, parent: AccessMask::NONE });
             }
         }
-        let parent = access::granted(&descriptor(kept.parent.as_ref())?, token);
-        Ok(Rights { parent, ..Rights::of_root(kept.leaf.as_ref(), token)? })
+        let parent = access::granted_access(&parse_descriptor(stored.parent.as_ref())?, token);
+        Ok(EffectiveRights { parent, ..EffectiveRights::of_root(stored.leaf.as_ref(), token)? })
     }
 
     /// Rights on a share's own directory. The directories above it do not count.
-    pub fn of_root(kept: Option<&Bytes>, token: Token<'_>) -> Result<Rights, NtStatus> {
-        let file = access::granted(&descriptor(kept)?, token);
-        Ok(Rights { file, parent: AccessMask::NONE })
+    pub fn of_root(
+        stored: Option<&Bytes>,
+        token: AccessToken<'_>,
+    ) -> Result<EffectiveRights, NtStatus> {
+        let file = access::granted_access(&parse_descriptor(stored)?, token);
+        Ok(EffectiveRights { file, parent: AccessMask::NONE })
     }
 
     /// Adds rights that are granted whatever security descriptors say.
-    pub fn with(self, privileges: AccessMask) -> Rights {
-        Rights { file: self.file | privileges, parent: self.parent | privileges }
+    pub fn with_privileges(self, privileges: AccessMask) -> EffectiveRights {
+        EffectiveRights { file: self.file | privileges, parent: self.parent | privileges }
     }
 
     /// All access that the user can be granted. A user who may delete the children of a directory
     /// may delete the file, and one who may list it may read the file's attributes.
-    pub fn usable(self) -> AccessMask {
-        let mut usable = self.file;
+    pub fn grantable(self) -> AccessMask {
+        let mut grantable = self.file;
         if self.parent.contains(AccessMask::DELETE_CHILD) {
-            usable |= AccessMask::DELETE;
+            grantable |= AccessMask::DELETE;
         }
         if self.parent.contains(LIST_DIRECTORY) {
-            usable |= AccessMask::READ_ATTRIBUTES;
+            grantable |= AccessMask::READ_ATTRIBUTES;
         }
-        usable
+        grantable
     }
 
     /// Refuses users who may not write to the file.
@@ -86,7 +94,7 @@ impl Rights {
     }
 
     /// Refuses users who may not add a file, or a directory, to the directory.
-    pub fn check_addition(self, directory: bool) -> Result<(), NtStatus> {
+    pub fn check_may_add_entry(self, directory: bool) -> Result<(), NtStatus> {
         let needed = if directory { ADD_SUBDIRECTORY } else { ADD_FILE };
         if self.parent.contains(needed) { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
     }
@@ -94,7 +102,7 @@ impl Rights {
 
 /// Access that an open gets to an existing file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Granted {
+pub struct GrantedAccess {
     /// GrantedAccess.
     pub access: AccessMask,
     /// The user may read the file, even if that was not requested.
@@ -102,26 +110,27 @@ pub struct Granted {
 }
 
 /// Decides the access to an existing file, by what is requested and what the share allows.
-pub fn grant(
-    rights: Rights,
+pub fn grant_access(
+    rights: EffectiveRights,
     stat: &FileStat,
     plan: &OpenPlan,
-    share: AccessMask,
-) -> Result<Granted, NtStatus> {
-    let usable = rights.with(plan.privileges).usable() & (share | plan.privileges);
-    let usable = match stat.kind {
-        FileKind::Special => usable.without(CONTENT),
-        _ => usable,
+    share_access: AccessMask,
+) -> Result<GrantedAccess, NtStatus> {
+    let grantable =
+        rights.with_privileges(plan.privileges).grantable() & (share_access | plan.privileges);
+    let grantable = match stat.kind {
+        FileKind::Special => grantable.without(CONTENT_ACCESS),
+        _ => grantable,
     };
-    let may_read = usable.contains(AccessMask::FILE_GENERIC_READ);
-    let asked = plan.desired.without(AccessMask::MAXIMUM_ALLOWED);
-    if !usable.contains(asked | overwriting_needs(plan)) {
+    let may_read = grantable.contains(AccessMask::FILE_GENERIC_READ);
+    let requested = plan.desired_access.without(AccessMask::MAXIMUM_ALLOWED);
+    if !grantable.contains(requested | access_for_overwrite(plan)) {
         return Err(NtStatus::ACCESS_DENIED);
     }
-    if !plan.desired.contains(AccessMask::MAXIMUM_ALLOWED) {
-        return Ok(Granted { access: asked, may_read });
+    if !plan.desired_access.contains(AccessMask::MAXIMUM_ALLOWED) {
+        return Ok(GrantedAccess { access: requested, may_read });
     }
-    Ok(Granted { access: asked | without_readonly(usable, stat), may_read })
+    Ok(GrantedAccess { access: requested | without_readonly(grantable, stat), may_read })
 }
 
 /// Removes what READONLY forbids, for a user who is granted as much as possible.
@@ -131,7 +140,7 @@ pub fn without_readonly(access: AccessMask, stat: &FileStat) -> AccessMask {
 
 /// [MS-FSA] 2.1.5.1.2: overwriting needs the right to write, whatever the open may do afterwards.
 /// Overwriting a stream does not change the attributes.
-fn overwriting_needs(plan: &OpenPlan) -> AccessMask {
+fn access_for_overwrite(plan: &OpenPlan) -> AccessMask {
     let attributes = match plan.stream() {
         Some(_) => AccessMask::NONE,
         None => AccessMask::WRITE_EA | AccessMask::WRITE_ATTRIBUTES,

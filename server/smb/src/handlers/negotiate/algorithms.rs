@@ -11,30 +11,34 @@ use holdfast_proto::types::Dialect;
 
 /// Supported signing algorithms, in order of preference. AES-GMAC is left out: its nonce is the message id, which repeats
 /// on the connections of a session, and a repeated nonce lets a man in the middle forge signatures (CVE-2026-126983).
-const SIGNING: [SigningAlgorithm; 2] = [SigningAlgorithm::AesCmac, SigningAlgorithm::HmacSha256];
+const SIGNING_ALGORITHMS: [SigningAlgorithm; 2] =
+    [SigningAlgorithm::AesCmac, SigningAlgorithm::HmacSha256];
 
 /// Algorithms for signing and encryption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Algorithms {
+pub(super) struct ConnectionAlgorithms {
     pub signing: SigningAlgorithm,
     pub cipher: Option<Cipher>,
 }
 
-impl Algorithms {
+impl ConnectionAlgorithms {
     /// The algorithms of a dialect that does not negotiate them.
-    pub(super) fn of(dialect: Dialect, offered: GlobalCapabilities) -> Algorithms {
+    pub(super) fn for_dialect(
+        dialect: Dialect,
+        offered: GlobalCapabilities,
+    ) -> ConnectionAlgorithms {
         if dialect < Dialect::SMB_3_0 {
-            return Algorithms { signing: SigningAlgorithm::HmacSha256, cipher: None };
+            return ConnectionAlgorithms { signing: SigningAlgorithm::HmacSha256, cipher: None };
         }
         let encrypts = offered.contains(GlobalCapabilities::ENCRYPTION);
-        Algorithms {
+        ConnectionAlgorithms {
             signing: SigningAlgorithm::AesCmac,
             cipher: encrypts.then_some(Cipher::Aes128Ccm),
         }
     }
 
     /// Chooses the algorithms from the contexts of 3.1.1.
-    pub(super) fn choose(contexts: &NegotiateContexts) -> Result<Algorithms, NtStatus> {
+    pub(super) fn choose(contexts: &NegotiateContexts) -> Result<ConnectionAlgorithms, NtStatus> {
         if !contexts.duplicates.is_empty() {
             return Err(NtStatus::INVALID_PARAMETER);
         }
@@ -54,13 +58,13 @@ impl Algorithms {
             Some(list) if list.signing_algorithms.is_empty() => {
                 return Err(NtStatus::INVALID_PARAMETER);
             }
-            Some(list) => SIGNING
+            Some(list) => SIGNING_ALGORITHMS
                 .into_iter()
                 .find(|ours| list.signing_algorithms.contains(&WireSigning(ours.to_wire()))),
             None => None,
         };
         // Every client with 3.1.1 supports this algorithm.
-        Ok(Algorithms { signing: signing.unwrap_or(SigningAlgorithm::AesCmac), cipher })
+        Ok(ConnectionAlgorithms { signing: signing.unwrap_or(SigningAlgorithm::AesCmac), cipher })
     }
 }
 
@@ -93,14 +97,18 @@ mod tests {
     fn older_dialects_have_algorithms_of_their_own() {
         let all = GlobalCapabilities(u32::MAX);
         for dialect in [Dialect::SMB_2_0_2, Dialect::SMB_2_1] {
-            let expected = Algorithms { signing: SigningAlgorithm::HmacSha256, cipher: None };
-            assert_eq!(Algorithms::of(dialect, all), expected);
+            let expected =
+                ConnectionAlgorithms { signing: SigningAlgorithm::HmacSha256, cipher: None };
+            assert_eq!(ConnectionAlgorithms::for_dialect(dialect, all), expected);
         }
         for dialect in [Dialect::SMB_3_0, Dialect::SMB_3_0_2] {
             let cipher = Some(Cipher::Aes128Ccm);
-            let expected = Algorithms { signing: SigningAlgorithm::AesCmac, cipher };
-            assert_eq!(Algorithms::of(dialect, all), expected);
-            assert_eq!(Algorithms::of(dialect, GlobalCapabilities::NONE).cipher, None);
+            let expected = ConnectionAlgorithms { signing: SigningAlgorithm::AesCmac, cipher };
+            assert_eq!(ConnectionAlgorithms::for_dialect(dialect, all), expected);
+            assert_eq!(
+                ConnectionAlgorithms::for_dialect(dialect, GlobalCapabilities::NONE).cipher,
+                None
+            );
         }
     }
 }

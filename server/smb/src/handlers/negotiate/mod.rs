@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_node::Node;
 use holdfast_node::connection::Connection;
-use holdfast_node::framing::{Negotiated, Negotiation};
+use holdfast_node::framing::{ConnectionParameters, NegotiateValidation};
 use holdfast_node::limits;
-use holdfast_node::request::{ConnectionContext, Failure, HandlerResult, Reply};
+use holdfast_node::request::{ConnectionContext, HandlerResponse, HandlerResult, RequestFailure};
 use holdfast_node::server_identity::{self, ServerIdentity};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
@@ -25,10 +25,10 @@ use holdfast_proto::msg::{NegotiateRequest, NegotiateResponse, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime, Guid};
 
-use self::algorithms::Algorithms;
+use self::algorithms::ConnectionAlgorithms;
 
 /// Length in bytes of the salt that makes this negotiation's hash chain unique.
-const SALT: usize = 32;
+const SALT_LENGTH: usize = 32;
 
 /// Supported dialects, the latest first.
 const DIALECTS: [Dialect; 5] = [
@@ -41,28 +41,29 @@ const DIALECTS: [Dialect; 5] = [
 
 /// What is agreed on, and which contexts the response has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Plan {
+struct NegotiatePlan {
     dialect: Dialect,
-    algorithms: Algorithms,
+    algorithms: ConnectionAlgorithms,
     capabilities: GlobalCapabilities,
     /// The client has sent a list of ciphers, so the response names the chosen one, or none.
-    tell_cipher: bool,
+    reports_cipher: bool,
     /// The client has sent a list of signing algorithms, so the response names the chosen one.
-    tell_signing: bool,
+    reports_signing: bool,
 }
 
 /// Agrees on dialect and algorithms.
 pub async fn handle(context: ConnectionContext, request: NegotiateRequest) -> HandlerResult {
     let plan = plan(&request)?;
-    let identity = ServerIdentity::of(&context.node.cluster.state()).ok_or(Failure::NotReady)?;
+    let identity = ServerIdentity::from_state(&context.node.cluster.state())
+        .ok_or(RequestFailure::NotReady)?;
     let response = respond(&context.node, &identity, &plan);
     let negotiated = plan.negotiated(&context.node, request.client_guid);
     let negotiation = (plan.dialect < Dialect::SMB_3_1_1).then(|| negotiation(&request, &response));
     context.connection.core(|core| core.set_negotiated(negotiated, negotiation, &context.message));
-    Ok(Reply::success(response))
+    Ok(HandlerResponse::success(response))
 }
 
-fn plan(request: &NegotiateRequest) -> Result<Plan, NtStatus> {
+fn plan(request: &NegotiateRequest) -> Result<NegotiatePlan, NtStatus> {
     if request.dialects.is_empty() || request.dialects.len() > limits::DIALECTS_MAX {
         return Err(NtStatus::INVALID_PARAMETER);
     }
@@ -70,46 +71,46 @@ fn plan(request: &NegotiateRequest) -> Result<Plan, NtStatus> {
     let dialect = common.ok_or(NtStatus::NOT_SUPPORTED)?;
     let offered = request.capabilities;
     let algorithms = match dialect {
-        Dialect::SMB_3_1_1 => Algorithms::choose(&request.contexts)?,
-        _ => Algorithms::of(dialect, offered),
+        Dialect::SMB_3_1_1 => ConnectionAlgorithms::choose(&request.contexts)?,
+        _ => ConnectionAlgorithms::for_dialect(dialect, offered),
     };
-    Ok(Plan {
+    Ok(NegotiatePlan {
         dialect,
         algorithms,
         capabilities: server_identity::capabilities(dialect, offered),
-        tell_cipher: request.contexts.encryption.is_some(),
-        tell_signing: request.contexts.signing.is_some(),
+        reports_cipher: request.contexts.encryption.is_some(),
+        reports_signing: request.contexts.signing.is_some(),
     })
 }
 
-impl Plan {
-    fn negotiated(&self, node: &Node, client_guid: ClientGuid) -> Negotiated {
-        let told = |capability| self.capabilities.contains(capability);
-        Negotiated {
+impl NegotiatePlan {
+    fn negotiated(&self, node: &Node, client_guid: ClientGuid) -> ConnectionParameters {
+        let has = |capability| self.capabilities.contains(capability);
+        ConnectionParameters {
             dialect: self.dialect,
             client_guid: match self.dialect {
-                Dialect::SMB_2_0_2 => nobody_else(node),
+                Dialect::SMB_2_0_2 => random_client_guid(node),
                 _ => client_guid,
             },
             signing: self.algorithms.signing,
             cipher: self.algorithms.cipher,
             capabilities: self.capabilities,
-            leasing: told(GlobalCapabilities::LEASING),
-            persistent_handles: told(GlobalCapabilities::PERSISTENT_HANDLES),
+            leasing: has(GlobalCapabilities::LEASING),
+            persistent_handles: has(GlobalCapabilities::PERSISTENT_HANDLES),
         }
     }
 }
 
 /// Returns a random ClientGuid for a client with 2.0.2. This dialect has none, and its clients send
 /// zeros or anything. Two of them must not be taken for one.
-fn nobody_else(node: &Node) -> ClientGuid {
+fn random_client_guid(node: &Node) -> ClientGuid {
     let mut guid = [0; 16];
     node.random.fill(&mut guid);
     Guid(guid)
 }
 
-fn negotiation(request: &NegotiateRequest, response: &NegotiateResponse) -> Negotiation {
-    Negotiation {
+fn negotiation(request: &NegotiateRequest, response: &NegotiateResponse) -> NegotiateValidation {
+    NegotiateValidation {
         offered: ValidateNegotiateInfoRequest {
             capabilities: request.capabilities,
             guid: request.client_guid,
@@ -125,7 +126,7 @@ fn negotiation(request: &NegotiateRequest, response: &NegotiateResponse) -> Nego
     }
 }
 
-fn respond(node: &Node, identity: &ServerIdentity, plan: &Plan) -> NegotiateResponse {
+fn respond(node: &Node, identity: &ServerIdentity, plan: &NegotiatePlan) -> NegotiateResponse {
     let contexts = match plan.dialect {
         Dialect::SMB_3_1_1 => contexts(node, plan),
         _ => NegotiateContexts::default(),
@@ -133,12 +134,12 @@ fn respond(node: &Node, identity: &ServerIdentity, plan: &Plan) -> NegotiateResp
     NegotiateResponse {
         capabilities: plan.capabilities,
         contexts,
-        ..greeting(node, identity, plan.dialect)
+        ..base_response(node, identity, plan.dialect)
     }
 }
 
-fn contexts(node: &Node, plan: &Plan) -> NegotiateContexts {
-    let mut salt = [0; SALT];
+fn contexts(node: &Node, plan: &NegotiatePlan) -> NegotiateContexts {
+    let mut salt = [0; SALT_LENGTH];
     node.random.fill(&mut salt);
     let cipher = plan.algorithms.cipher.map_or(0, Cipher::to_wire);
     let signing = SigningAlgorithm::to_wire(plan.algorithms.signing);
@@ -148,9 +149,9 @@ fn contexts(node: &Node, plan: &Plan) -> NegotiateContexts {
             salt: Bytes::copy_from_slice(&salt),
         }),
         encryption: plan
-            .tell_cipher
+            .reports_cipher
             .then(|| EncryptionCapabilities { ciphers: vec![wire::Cipher(cipher)] }),
-        signing: plan.tell_signing.then(|| SigningCapabilities {
+        signing: plan.reports_signing.then(|| SigningCapabilities {
             signing_algorithms: vec![wire::SigningAlgorithm(signing)],
         }),
         ..NegotiateContexts::default()
@@ -158,7 +159,7 @@ fn contexts(node: &Node, plan: &Plan) -> NegotiateContexts {
 }
 
 /// The fields that every NEGOTIATE response of a dialect has.
-fn greeting(node: &Node, identity: &ServerIdentity, dialect: Dialect) -> NegotiateResponse {
+fn base_response(node: &Node, identity: &ServerIdentity, dialect: Dialect) -> NegotiateResponse {
     let now = node.clock.wall();
     let size =
         if dialect == Dialect::SMB_2_0_2 { limits::CREDIT_UNIT } else { limits::MAX_IO_SIZE };
@@ -172,7 +173,7 @@ fn greeting(node: &Node, identity: &ServerIdentity, dialect: Dialect) -> Negotia
         system_time: FileTime::from_unix(now.as_secs() as i64, now.subsec_nanos()),
         // Nodes are started one by one. The server that clients see has no start time.
         server_start_time: FileTime(0),
-        security_buffer: Bytes::from(node.offer().hint()),
+        security_buffer: Bytes::from(node.offered_mechanisms().hint()),
         ..NegotiateResponse::default()
     }
 }
@@ -180,7 +181,7 @@ fn greeting(node: &Node, identity: &ServerIdentity, dialect: Dialect) -> Negotia
 /// Answers the NEGOTIATE of SMB 1. The response asks for another NEGOTIATE with 2.1 or later
 /// ([MS-SMB2] 3.3.5.3.1), or agrees on 2.0.2, which ends the negotiation (3.3.5.3.2). None if the
 /// client speaks neither.
-pub(crate) fn answer_smb1(
+pub(crate) fn respond_to_smb1(
     node: &Arc<Node>,
     connection: &Connection,
     request: &Smb1Negotiate,
@@ -193,17 +194,18 @@ pub(crate) fn answer_smb1(
     } else {
         return None;
     };
-    let identity = ServerIdentity::of(&node.cluster.state())?;
+    let identity = ServerIdentity::from_state(&node.cluster.state())?;
     let capabilities = server_identity::capabilities(dialect, GlobalCapabilities::NONE);
     if dialect == Dialect::SMB_2_0_2 {
-        let algorithms = Algorithms::of(dialect, GlobalCapabilities::NONE);
-        let tell_cipher = false;
-        let tell_signing = false;
-        let plan = Plan { dialect, algorithms, capabilities, tell_cipher, tell_signing };
+        let algorithms = ConnectionAlgorithms::for_dialect(dialect, GlobalCapabilities::NONE);
+        let reports_cipher = false;
+        let reports_signing = false;
+        let plan =
+            NegotiatePlan { dialect, algorithms, capabilities, reports_cipher, reports_signing };
         let negotiated = plan.negotiated(node, ClientGuid::default());
         connection.core(|core| core.set_negotiated(negotiated, None, &[]));
     }
-    let response = NegotiateResponse { capabilities, ..greeting(node, &identity, dialect) };
+    let response = NegotiateResponse { capabilities, ..base_response(node, &identity, dialect) };
     let mut header = Header::request(Opcode::NEGOTIATE, 0);
     header.flags = HeaderFlags::SERVER_TO_REDIR;
     header.credit_charge = 0;
@@ -308,12 +310,12 @@ mod tests {
         unknown.contexts.encryption =
             Some(EncryptionCapabilities { ciphers: vec![wire::Cipher(0x77)] });
         let decided = plan(&unknown).unwrap();
-        assert!(decided.algorithms.cipher.is_none() && decided.tell_cipher);
+        assert!(decided.algorithms.cipher.is_none() && decided.reports_cipher);
         let mut bare = request();
         bare.contexts.encryption = None;
         bare.contexts.signing = None;
         let decided = plan(&bare).unwrap();
-        assert!(!decided.tell_cipher && !decided.tell_signing);
+        assert!(!decided.reports_cipher && !decided.reports_signing);
         assert_eq!(decided.algorithms.signing, SigningAlgorithm::AesCmac);
     }
 }

@@ -1,80 +1,84 @@
 //! Information about a file, by information class.
 
-use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::*;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::types::{AccessMask, Dialect};
-use holdfast_vfs::foreign_names;
+use holdfast_vfs::name_translation;
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
-use super::{Answer, extended_attributes, fit, serial_number};
+use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_number};
 use crate::handlers::create::links;
 use crate::handlers::set_info::open_mode;
 
 /// True if the file's [`Entry`](holdfast_vfs::Entry) has all that the request asks for.
-pub fn is_answered_by_entry(request: &QueryInfoRequest) -> bool {
+pub fn needs_only_entry(request: &QueryInfoRequest) -> bool {
     request.info_type == InfoType::FILE
         && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)
 }
 
-pub(super) async fn answer(
+pub(super) async fn query(
     ctx: &RequestContext,
     open: &LocalOpen,
     file: &dyn VfsFile,
     request: &QueryInfoRequest,
-) -> Result<Answer, Failure> {
+) -> Result<QueryOutput, RequestFailure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
     let stat = file.stat().await?;
     let ea_size = match class {
         Class::FULL_EA => return extended_attributes::answer(open, file, request).await,
-        Class::STREAM => return fit(&streams(file).await?, request),
+        Class::STREAM => return encode_within_buffer(&streams(file).await?, request),
         Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
         _ => 0,
     };
-    answer_from_entry(ctx, open, stat, ea_size, request).await
+    query_from_entry(ctx, open, stat, ea_size, request).await
 }
 
-/// Answers a request for which [`is_answered_by_entry`] is true.
-pub(super) async fn answer_from_entry(
+/// Answers a request for which [`needs_only_entry`] is true.
+pub(super) async fn query_from_entry(
     ctx: &RequestContext,
     open: &LocalOpen,
     stat: FileStat,
     ea_size: u32,
     request: &QueryInfoRequest,
-) -> Result<Answer, Failure> {
+) -> Result<QueryOutput, RequestFailure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
-    let stat = links::as_told(&ctx.tree, ctx.node.issuer(), open, stat).await;
+    let stat = links::client_stat(&ctx.tree, ctx.node.issuer(), open, stat).await;
     let ea = FileEaInformation { ea_size };
     match class {
-        Class::BASIC => fit(&basic(&stat), request),
-        Class::STANDARD => fit(&standard(ctx, open, &stat), request),
-        Class::INTERNAL => fit(&internal(&stat), request),
-        Class::EA => fit(&ea, request),
-        Class::ACCESS => fit(&FileAccessInformation { access: open.access }, request),
-        Class::POSITION => fit(&position(open), request),
-        Class::MODE => fit(&mode(open), request),
-        Class::ALIGNMENT => fit(&FileAlignmentInformation::default(), request),
-        Class::ALL_INFORMATION => fit(&all(ctx, open, &stat, ea), request),
-        Class::ALTERNATE_NAME => fit(&alternate_name(ctx, open)?, request),
+        Class::BASIC => encode_within_buffer(&basic(&stat), request),
+        Class::STANDARD => encode_within_buffer(&standard(ctx, open, &stat), request),
+        Class::INTERNAL => encode_within_buffer(&internal(&stat), request),
+        Class::EA => encode_within_buffer(&ea, request),
+        Class::ACCESS => {
+            encode_within_buffer(&FileAccessInformation { access: open.access }, request)
+        }
+        Class::POSITION => encode_within_buffer(&position(open), request),
+        Class::MODE => encode_within_buffer(&mode(open), request),
+        Class::ALIGNMENT => encode_within_buffer(&FileAlignmentInformation::default(), request),
+        Class::ALL_INFORMATION => encode_within_buffer(&all(ctx, open, &stat, ea), request),
+        Class::ALTERNATE_NAME => encode_within_buffer(&alternate_name(ctx, open)?, request),
         // 3.3.5.20.1: earlier dialects do not have this class.
-        Class::NORMALIZED_NAME if !speaks_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
-        Class::NORMALIZED_NAME => fit(&FileNameInformation { name: name(ctx, open) }, request),
-        Class::COMPRESSION => fit(&compression(&stat), request),
-        Class::NETWORK_OPEN => fit(&network_open(&stat), request),
-        Class::ATTRIBUTE_TAG => fit(&attribute_tag(&stat), request),
-        Class::ID => fit(&id(ctx, &stat), request),
+        Class::NORMALIZED_NAME if !is_dialect_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
+        Class::NORMALIZED_NAME => {
+            encode_within_buffer(&FileNameInformation { name: name(ctx, open) }, request)
+        }
+        Class::COMPRESSION => encode_within_buffer(&compression(&stat), request),
+        Class::NETWORK_OPEN => encode_within_buffer(&network_open(&stat), request),
+        Class::ATTRIBUTE_TAG => encode_within_buffer(&attribute_tag(&stat), request),
+        Class::ID => encode_within_buffer(&id(ctx, &stat), request),
         class if Class::ALL.contains(&class) => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_INFO_CLASS.into()),
     }
 }
 
-fn speaks_3_1_1(ctx: &RequestContext) -> bool {
+fn is_dialect_3_1_1(ctx: &RequestContext) -> bool {
     let negotiated = ctx.connection.negotiated();
     negotiated.is_some_and(|negotiated| negotiated.dialect == Dialect::SMB_3_1_1)
 }
@@ -103,13 +107,14 @@ fn basic(stat: &FileStat) -> FileBasicInformation {
 
 fn standard(ctx: &RequestContext, open: &LocalOpen, stat: &FileStat) -> FileStandardInformation {
     let state = ctx.node.cluster.state();
-    let open_at = state.open_at(open.open);
-    let is_deleted = open_at.is_some_and(|found| state.is_deleted_at(open.file, &found.place));
+    let open_at = state.open_by_ref(open.open_ref);
+    let is_deleted =
+        open_at.is_some_and(|found| state.is_delete_pending_at(open.file, &found.location));
     // A stream has the links of its file ([MS-FSA] 2.1.5.12.27).
     let file = open_at
-        .filter(|found| found.place.is_stream())
-        .map_or(open.file, |found| found.place.parent);
-    let deleted = state.file(file).map_or(0, |file| file.deleted_names());
+        .filter(|found| found.location.is_stream())
+        .map_or(open.file, |found| found.location.parent);
+    let deleted = state.file(file).map_or(0, |file| file.delete_pending_name_count());
     // POSIX also counts "." and the ".." of each subdirectory.
     let links = if open.directory { 1 } else { stat.links };
     let number_of_links = links.saturating_sub(deleted);
@@ -127,7 +132,7 @@ fn internal(stat: &FileStat) -> FileInternalInformation {
     FileInternalInformation { index_number: stat.index_number() }
 }
 
-async fn read_ea_size(file: &dyn VfsFile) -> Result<u32, Failure> {
+async fn read_ea_size(file: &dyn VfsFile) -> Result<u32, RequestFailure> {
     let attributes = file.extended_attributes().await?;
     let lengths = attributes.iter().map(|(name, value)| (name.len(), value.len()));
     Ok(ea_size(lengths))
@@ -138,7 +143,7 @@ fn position(open: &LocalOpen) -> FilePositionInformation {
 }
 
 fn mode(open: &LocalOpen) -> FileModeInformation {
-    FileModeInformation { mode: open_mode::of(open).bits() }
+    FileModeInformation { mode: open_mode::current_mode(open).bits() }
 }
 
 fn all(
@@ -162,16 +167,16 @@ fn all(
 
 /// The path below the share as clients get it, with backslashes between components.
 fn name(ctx: &RequestContext, open: &LocalOpen) -> String {
-    foreign_names::client_path(&path(ctx, open))
+    name_translation::to_client_path(&path(ctx, open))
 }
 
 /// The path below the share as the storage spells it. Read from the replicated state, because the
 /// file may have been renamed through another open.
 fn path(ctx: &RequestContext, open: &LocalOpen) -> String {
     let state = ctx.node.cluster.state();
-    let path = match state.open_at(open.open) {
-        Some(found) => state.told_path(found).to_owned(),
-        None => open.state.lock().place.path.clone(),
+    let path = match state.open_by_ref(open.open_ref) {
+        Some(found) => state.displayed_path(found).to_owned(),
+        None => open.state.lock().location.path.clone(),
     };
     let root = open.root.as_str();
     let below = path.strip_prefix(root).unwrap_or(&path);
@@ -187,7 +192,7 @@ fn alternate_name(ctx: &RequestContext, open: &LocalOpen) -> Result<FileNameInfo
 }
 
 /// Lists all streams of the file, whichever of them is open.
-async fn streams(file: &dyn VfsFile) -> Result<FileStreamInformation, Failure> {
+async fn streams(file: &dyn VfsFile) -> Result<FileStreamInformation, RequestFailure> {
     let entry = |stream: StreamInfo| StreamEntry {
         name: format!("{}:$DATA", stream.name),
         size: stream.len,

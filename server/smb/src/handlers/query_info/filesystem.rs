@@ -1,7 +1,7 @@
 //! Information about the volume under a share ([MS-FSCC] 2.5): equal on every node.
 
-use holdfast_node::places;
-use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::locations;
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileSystemInformationClass as Class;
@@ -10,7 +10,7 @@ use holdfast_proto::msg::query_info::QueryInfoRequest;
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
 use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
-use super::{Answer, fit};
+use super::{QueryOutput, encode_within_buffer};
 use crate::handlers::object_id;
 
 const LOGICAL_SECTOR: u32 = 512;
@@ -20,19 +20,23 @@ const LOGICAL_SECTOR: u32 = 512;
 const PHYSICAL_SECTOR: u32 = 4096;
 const VOLUME_CREATED: FileTime = FileTime(132_000_000_000_000_000);
 
-pub(super) async fn answer(
+pub(super) async fn query(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &QueryInfoRequest,
-) -> Result<Answer, Failure> {
+) -> Result<QueryOutput, RequestFailure> {
     match Class(request.file_info_class) {
-        Class::VOLUME => fit(&volume(ctx, open), request),
-        Class::SIZE => fit(&size(&statistics(ctx, open).await?), request),
-        Class::FULL_SIZE => fit(&full_size(&statistics(ctx, open).await?), request),
-        Class::DEVICE => fit(&device(ctx), request),
-        Class::ATTRIBUTE => fit(&attribute(ctx, statistics(ctx, open).await?.name_max), request),
-        Class::OBJECT_ID => fit(&volume_object_id(ctx, open), request),
-        Class::SECTOR_SIZE => fit(&sector_size(), request),
+        Class::VOLUME => encode_within_buffer(&volume(ctx, open), request),
+        Class::SIZE => encode_within_buffer(&size(&statistics(ctx, open).await?), request),
+        Class::FULL_SIZE => {
+            encode_within_buffer(&full_size(&statistics(ctx, open).await?), request)
+        }
+        Class::DEVICE => encode_within_buffer(&device(ctx), request),
+        Class::ATTRIBUTE => {
+            encode_within_buffer(&attribute(ctx, statistics(ctx, open).await?.name_max), request)
+        }
+        Class::OBJECT_ID => encode_within_buffer(&volume_object_id(ctx, open), request),
+        Class::SECTOR_SIZE => encode_within_buffer(&sector_size(), request),
         class if Class::ALL.contains(&class) => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_INFO_CLASS.into()),
     }
@@ -40,15 +44,18 @@ pub(super) async fn answer(
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a
 /// share.
-async fn statistics(ctx: &RequestContext, open: &LocalOpen) -> Result<VolumeStatistics, Failure> {
-    let place = open.state.lock().place.clone();
-    let dir = places::parent_dir(&place)?;
-    let path = if open.directory { VolumePath::parse(&place.path)? } else { dir.path };
-    let by = ctx.node.issuer();
-    match ctx.tree.volume.statistics_at(by, &path).await {
+async fn statistics(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+) -> Result<VolumeStatistics, RequestFailure> {
+    let location = open.state.lock().location.clone();
+    let dir = locations::parent_dir(&location)?;
+    let path = if open.directory { VolumePath::parse(&location.path)? } else { dir.path };
+    let issuer = ctx.node.issuer();
+    match ctx.tree.volume.statistics_at(issuer, &path).await {
         // The file was moved just now, or the open is a stream, whose parent is a file.
         Err(VfsError::NotFound | VfsError::NotADirectory) => {
-            Ok(ctx.tree.volume.statistics(by).await?)
+            Ok(ctx.tree.volume.statistics(issuer).await?)
         }
         statistics => Ok(statistics?),
     }
@@ -108,7 +115,7 @@ fn device(ctx: &RequestContext) -> FileFsDeviceInformation {
 
 /// Attributes of the file system. Only supported features are reported: no quotas, no compression.
 fn attribute(ctx: &RequestContext, name_max: u32) -> FileFsAttributeInformation {
-    let shared = match ctx.tree.volume.shares_blocks() {
+    let shared = match ctx.tree.volume.supports_block_cloning() {
         true => FileSystemAttributes::SUPPORTS_BLOCK_REFCOUNTING,
         false => FileSystemAttributes::NONE,
     };

@@ -8,19 +8,19 @@ mod security;
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use file::is_answered_by_entry;
+pub use file::needs_only_entry;
 pub(super) use filesystem::serial_number;
 use holdfast_node::limits;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::{Fit, Information};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest, QueryInfoResponse};
 
 /// The status, and the information as far as it fits into the client's buffer.
-pub(super) struct Answer {
+pub(super) struct QueryOutput {
     status: NtStatus,
     output: Bytes,
 }
@@ -34,40 +34,43 @@ pub async fn handle(
     if request.output_buffer_length > limits::MAX_IO_SIZE {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let answer = match open.entry.as_ref().filter(|_| is_answered_by_entry(&request)) {
+    let result = match open.entry.as_ref().filter(|_| needs_only_entry(&request)) {
         Some(entry) => {
-            let stat = descriptors::look(&ctx.node, &open).await?;
-            file::answer_from_entry(&ctx, &open, stat, entry.ea_size, &request).await?
+            let stat = descriptors::stat(&ctx.node, &open).await?;
+            file::query_from_entry(&ctx, &open, stat, entry.ea_size, &request).await?
         }
-        None => answer_from_storage(&ctx, &open, &request).await?,
+        None => query_storage(&ctx, &open, &request).await?,
     };
-    let response = QueryInfoResponse { output: answer.output };
-    Ok(Reply::success(response).with_status(answer.status))
+    let response = QueryInfoResponse { output: result.output };
+    Ok(HandlerResponse::success(response).with_status(result.status))
 }
 
-async fn answer_from_storage(
+async fn query_storage(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &QueryInfoRequest,
-) -> Result<Answer, Failure> {
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    let answer = match request.info_type {
-        InfoType::FILE => file::answer(ctx, open, &*file, request).await,
-        InfoType::FILESYSTEM => filesystem::answer(ctx, open, request).await,
-        InfoType::SECURITY => security::answer(open, &*file, request).await,
+) -> Result<QueryOutput, RequestFailure> {
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let result = match request.info_type {
+        InfoType::FILE => file::query(ctx, open, &*file, request).await,
+        InfoType::FILESYSTEM => filesystem::query(ctx, open, request).await,
+        InfoType::SECURITY => security::query(open, &*file, request).await,
         // Quotas are not supported.
         InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_PARAMETER.into()),
     };
     file.leave().await?;
-    answer
+    result
 }
 
 /// Encodes as much of the information as the client's buffer has room for (3.3.5.20.1).
-fn fit(information: &impl Information, request: &QueryInfoRequest) -> Result<Answer, Failure> {
+fn encode_within_buffer(
+    information: &impl Information,
+    request: &QueryInfoRequest,
+) -> Result<QueryOutput, RequestFailure> {
     match information.fit(request.output_buffer_length as usize) {
-        Fit::Whole(output) => Ok(Answer { status: NtStatus::SUCCESS, output }),
-        Fit::Cut(output) => Ok(Answer { status: NtStatus::BUFFER_OVERFLOW, output }),
-        Fit::TooSmall => Err(Failure::info_length_mismatch()),
+        Fit::Whole(output) => Ok(QueryOutput { status: NtStatus::SUCCESS, output }),
+        Fit::Cut(output) => Ok(QueryOutput { status: NtStatus::BUFFER_OVERFLOW, output }),
+        Fit::TooSmall => Err(RequestFailure::info_length_mismatch()),
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::EndHow;
-use holdfast_node::connection::Channel;
-use holdfast_node::framing::{Negotiated, SecurityTerms};
-use holdfast_node::request::{ConnectionContext, Failure, HandlerResult};
+use holdfast_cluster::command::SessionEndReason;
+use holdfast_node::connection::SessionChannel;
+use holdfast_node::framing::{ConnectionParameters, SecurityTerms};
+use holdfast_node::request::{ConnectionContext, HandlerResult, RequestFailure};
 use holdfast_node::session::{Session, end_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::PreauthHash;
@@ -14,10 +14,10 @@ use holdfast_proto::msg::session_setup::SessionFlags;
 use holdfast_proto::types::{Dialect, SessionId};
 use tracing::info;
 
-use super::{LoggedOn, success};
+use super::{CompletedLogon, success};
 
 /// The session that the request names, if this connection may join it.
-pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, Failure> {
+pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, RequestFailure> {
     let node = &context.node;
     let id = context.session_id;
     if id == SessionId(0) {
@@ -27,8 +27,8 @@ pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, F
         node.cluster.read_index().await?;
         // A client that gets USER_SESSION_DELETED starts over, so this is only sent if no node has
         // the session.
-        let elsewhere = node.cluster.state().session(id).is_some();
-        let status = match elsewhere {
+        let is_on_other_node = node.cluster.state().session(id).is_some();
+        let status = match is_on_other_node {
             true => NtStatus::REQUEST_NOT_ACCEPTED,
             false => NtStatus::USER_SESSION_DELETED,
         };
@@ -39,7 +39,7 @@ pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, F
     if session.is_expired(node) {
         return Err(NtStatus::NETWORK_SESSION_EXPIRED.into());
     }
-    if session.is_nobody() {
+    if session.is_anonymous() {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
     if context.session.is_some() {
@@ -49,7 +49,11 @@ pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, F
 }
 
 /// Checks that the parameters of both connections fit together. Their signing algorithms may differ.
-fn check(session: SecurityTerms, ours: &Negotiated, signed: bool) -> Result<(), NtStatus> {
+fn check(
+    session: SecurityTerms,
+    ours: &ConnectionParameters,
+    signed: bool,
+) -> Result<(), NtStatus> {
     if ours.dialect < Dialect::SMB_3_0 {
         return Err(NtStatus::REQUEST_NOT_ACCEPTED);
     }
@@ -63,12 +67,12 @@ fn check(session: SecurityTerms, ours: &Negotiated, signed: bool) -> Result<(), 
 pub(super) async fn complete(
     context: &ConnectionContext,
     session: &Arc<Session>,
-    logged_on: LoggedOn,
+    logged_on: CompletedLogon,
     preauth: &PreauthHash,
 ) -> HandlerResult {
     let node = &context.node;
     let connection = &context.connection;
-    if !session.is_of(&logged_on.user) {
+    if !session.belongs_to(&logged_on.user) {
         info!(peer = %connection.peer, session = %session.id, user = %logged_on.user.name,
             "refused to add a connection to a session: another user has authenticated");
         // Windows sends this status; the specification has NOT_SUPPORTED.
@@ -76,14 +80,14 @@ pub(super) async fn complete(
     }
     let negotiated = connection.negotiated().ok_or(NtStatus::INVALID_PARAMETER)?;
     let key = negotiated.key_schedule(preauth).signing_key(&logged_on.verified.session_key.short());
-    let security = Arc::new(session.security.on_channel(negotiated.signing, &key));
+    let security = Arc::new(session.security.for_channel(negotiated.signing, &key));
     session.add_channel(connection).map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
-    let kept = connection.add_session(Channel { session: session.clone(), security });
+    let is_added = connection.add_session(SessionChannel { session: session.clone(), security });
     // If the session has begun to end meanwhile, it may have missed this connection.
-    if !kept || session.is_closing() {
-        connection.forget_session(session.id);
+    if !is_added || session.is_closing() {
+        connection.remove_session(session.id);
         if session.remove_channel(connection) {
-            end_session(node, session, EndHow::ConnectionLost).await;
+            end_session(node, session, SessionEndReason::ConnectionLost).await;
         }
         return Err(NtStatus::USER_SESSION_DELETED.into());
     }
@@ -102,16 +106,20 @@ mod tests {
     use super::*;
 
     /// A dialect with its signing algorithm and cipher.
-    type Terms = (u16, SigningAlgorithm, Option<Cipher>);
+    type ChannelTerms = (u16, SigningAlgorithm, Option<Cipher>);
 
-    fn judge(session: Terms, ours: Terms, signed: bool) -> Result<(), NtStatus> {
+    fn check_terms(
+        session: ChannelTerms,
+        ours: ChannelTerms,
+        signed: bool,
+    ) -> Result<(), NtStatus> {
         let session = SecurityTerms {
             dialect: Dialect(session.0),
             signing: session.1,
             cipher: session.2,
             encrypt_data: false,
         };
-        let ours = Negotiated {
+        let ours = ConnectionParameters {
             dialect: Dialect(ours.0),
             client_guid: ClientGuid::default(),
             signing: ours.1,
@@ -147,8 +155,8 @@ mod tests {
             (three, (0x0300, AesCmac, ccm), invalid),
             (latest, (0x0311, AesCmac, ccm), invalid),
         ] {
-            assert_eq!(judge(session, ours, true), expected, "{session:?} {ours:?}");
+            assert_eq!(check_terms(session, ours, true), expected, "{session:?} {ours:?}");
         }
-        assert_eq!(judge(latest, latest, false), invalid);
+        assert_eq!(check_terms(latest, latest, false), invalid);
     }
 }

@@ -3,30 +3,30 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, EndHow};
+use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::auth::UnixIds;
-use holdfast_node::connection::Channel;
+use holdfast_node::connection::SessionChannel;
 use holdfast_node::framing::{SecurityTerms, SessionSecurity};
-use holdfast_node::request::{ConnectionContext, Failure};
+use holdfast_node::request::{ConnectionContext, RequestFailure};
 use holdfast_node::session::{Session, end_session, end_unserved_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{PreauthHash, SessionKeys};
 use holdfast_proto::types::{SessionId, Sid};
 use tracing::{info, warn};
 
-use super::LoggedOn;
+use super::CompletedLogon;
 use crate::handlers::audit;
 
 /// Records the session in the log, and then adds it to this node's tables.
 pub(super) async fn log_on(
     context: &ConnectionContext,
     id: SessionId,
-    logged_on: LoggedOn,
+    logged_on: CompletedLogon,
     preauth: &PreauthHash,
-) -> Result<SecurityTerms, Failure> {
+) -> Result<SecurityTerms, RequestFailure> {
     let node = &context.node;
     let connection = &context.connection;
     let negotiated = connection.negotiated().ok_or(NtStatus::INVALID_PARAMETER)?;
@@ -52,11 +52,12 @@ pub(super) async fn log_on(
     let unix_sids = unix_sids(context, &logged_on.user.name).await?;
     // Recorded, so that a node that takes over a floating address can notify the clients that were
     // connected through it.
-    let life = node.cluster.life();
+    let incarnation = node.cluster.incarnation();
     let state = node.cluster.state();
-    let path = connection.path.filter(|path| state.holder_of(path.address) == Some(life));
+    let path =
+        connection.path.filter(|path| state.address_holder(path.address) == Some(incarnation));
     let command = Command::LogOn {
-        life,
+        incarnation,
         session: id,
         user: logged_on.user.name.clone(),
         client_guid: negotiated.client_guid,
@@ -64,7 +65,7 @@ pub(super) async fn log_on(
         path,
         domain_sid: logged_on.user.domain_sid().cloned(),
     };
-    let _held = node.active_work.claim(WorkItem::Session(id)).await;
+    let _claim = node.active_work.claim(WorkItem::Session(id)).await;
     match node.cluster.submit(command).await {
         Ok(Outcome::Refused(refusal)) => return Err(refusal.into()),
         Ok(_) => {}
@@ -79,16 +80,16 @@ pub(super) async fn log_on(
     user.groups.extend(unix_sids);
     let session = Session::new(id, user, node.clock.boot(), security.clone(), connection);
     let session = Arc::new(session);
-    let channel = Channel { session: session.clone(), security };
-    let kept = node.sessions.insert(session.clone()) && connection.add_session(channel);
-    if !kept {
-        end_session(node, &session, EndHow::ConnectionLost).await;
+    let channel = SessionChannel { session: session.clone(), security };
+    let is_added = node.sessions.insert(session.clone()) && connection.add_session(channel);
+    if !is_added {
+        end_session(node, &session, SessionEndReason::ConnectionLost).await;
         return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
     }
     connection.core(|core| core.set_authenticated());
     info!(peer = %connection.peer, client = %connection.client_guid(), session = %id,
         user = %session.user, dialect = %negotiated.dialect, "logged on");
-    audit::note_logon(node, &session.user, &connection.peer, None);
+    audit::record_logon(node, &session.user, &connection.peer, None);
     Ok(terms)
 }
 
@@ -96,13 +97,13 @@ pub(super) async fn log_on(
 pub(super) async fn unix_sids(
     context: &ConnectionContext,
     user: &str,
-) -> Result<Vec<Sid>, Failure> {
+) -> Result<Vec<Sid>, RequestFailure> {
     let peer = &context.connection.peer;
     match context.node.unix_ids(user).await {
         Ok(ids) => Ok(ids.iter().flat_map(UnixIds::sids).collect()),
         Err(error) => {
             warn!(%peer, user, %error, "logon refused");
-            audit::note_logon(&context.node, user, peer, Some(error.to_string()));
+            audit::record_logon(&context.node, user, peer, Some(error.to_string()));
             Err(NtStatus::NO_LOGON_SERVERS.into())
         }
     }

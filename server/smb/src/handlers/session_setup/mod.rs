@@ -11,13 +11,15 @@ mod previous;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::command::EndHow;
-use holdfast_node::auth::{Acceptor, AuthError, Step};
-use holdfast_node::connection::Parked;
-use holdfast_node::framing::{Misuse, SecurityTerms};
+use holdfast_cluster::command::SessionEndReason;
+use holdfast_node::auth::{AuthAcceptor, AuthError, AuthStep};
+use holdfast_node::connection::PendingAuth;
+use holdfast_node::framing::{ClientMisuse, SecurityTerms};
 use holdfast_node::limits;
-use holdfast_node::logon::{self, LoggedOn};
-use holdfast_node::request::{ConnectionContext, Failure, Given, HandlerResult, Reply};
+use holdfast_node::logon::{self, CompletedLogon};
+use holdfast_node::request::{
+    AssignedId, ConnectionContext, HandlerResponse, HandlerResult, RequestFailure,
+};
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_node::session::{Session, end_session};
 use holdfast_proto::NtStatus;
@@ -31,10 +33,10 @@ use tracing::{info, warn};
 use crate::handlers::audit;
 
 /// Maximum length of a user name in the log, if its logon has failed.
-const USER_TOLD_MAX: usize = 64;
+const LOGGED_USER_NAME_MAX: usize = 64;
 
 /// Purpose of an authentication.
-enum Purpose {
+enum SetupPurpose {
     /// Create a new session.
     LogOn,
     /// Reauthenticate the user of a session on this connection (3.3.5.5.2).
@@ -46,32 +48,37 @@ enum Purpose {
 /// Processes one token of a logon, a reauthentication or a binding.
 pub async fn handle(context: ConnectionContext, request: SessionSetupRequest) -> HandlerResult {
     let purpose = purpose(&context, &request).await?;
-    let identity = ServerIdentity::of(&context.node.cluster.state()).ok_or(Failure::NotReady)?;
-    let (id, mut acceptor) = begin(&context, &purpose)?;
+    let identity = ServerIdentity::from_state(&context.node.cluster.state())
+        .ok_or(RequestFailure::NotReady)?;
+    let (id, mut acceptor) = find_or_start_exchange(&context, &purpose)?;
     let node = &context.node;
     match logon::step(node, &identity, &mut acceptor, &request.security_buffer).await? {
-        Ok(Step::Continue(token)) => Ok(continue_exchange(&context, &purpose, id, acceptor, token)),
-        Ok(Step::Retry(error, token)) => {
-            note_refusal(&context, "", &error).await?;
+        Ok(AuthStep::Continue(token)) => {
             Ok(continue_exchange(&context, &purpose, id, acceptor, token))
         }
-        Ok(Step::Claim(claim)) => match logon::judge(node, &identity, &claim).await? {
-            Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
-            Err(error) => fail(&context, &purpose, id, claim.user(), &error).await,
-        },
-        Ok(Step::Proven(ticket, token)) => {
+        Ok(AuthStep::Retry(error, token)) => {
+            log_refusal_and_delay(&context, "", &error).await?;
+            Ok(continue_exchange(&context, &purpose, id, acceptor, token))
+        }
+        Ok(AuthStep::Claim(claim)) => {
+            match logon::authenticate_ntlm(node, &identity, &claim).await? {
+                Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
+                Err(error) => fail(&context, &purpose, id, claim.user(), &error).await,
+            }
+        }
+        Ok(AuthStep::Authenticated(ticket, token)) => {
             match logon::judge_ticket(node, &identity, &ticket, &token).await? {
                 Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
                 Err(error) => fail(&context, &purpose, id, &ticket.client, &error).await,
             }
         }
-        Ok(Step::Ticket(_)) => fail(&context, &purpose, id, "", &AuthError::OutOfOrder).await,
-        Ok(Step::Nobody(token)) => match &purpose {
-            Purpose::Reauthenticate(session) => {
-                session.set_nobody(true);
+        Ok(AuthStep::Ticket(_)) => fail(&context, &purpose, id, "", &AuthError::OutOfOrder).await,
+        Ok(AuthStep::Anonymous(token)) => match &purpose {
+            SetupPurpose::Reauthenticate(session) => {
+                session.set_anonymous(true);
                 Ok(success(id, flags_of(session.security.terms()), token))
             }
-            Purpose::LogOn | Purpose::Bind(_) => {
+            SetupPurpose::LogOn | SetupPurpose::Bind(_) => {
                 fail(&context, &purpose, id, "", &AuthError::Anonymous).await
             }
         },
@@ -82,57 +89,62 @@ pub async fn handle(context: ConnectionContext, request: SessionSetupRequest) ->
 async fn purpose(
     context: &ConnectionContext,
     request: &SessionSetupRequest,
-) -> Result<Purpose, Failure> {
+) -> Result<SetupPurpose, RequestFailure> {
     if request.flags.contains(SessionSetupFlags::BINDING) {
-        return Ok(Purpose::Bind(bind::admit(context).await?));
+        return Ok(SetupPurpose::Bind(bind::admit(context).await?));
     }
-    let Some(session) = &context.session else { return Ok(Purpose::LogOn) };
+    let Some(session) = &context.session else { return Ok(SetupPurpose::LogOn) };
     if !context.info.signed && !context.info.encrypted {
         // A failed reauthentication ends the session, so an attacker must not be able to cause one.
-        context.connection.note_misuse(Opcode::SESSION_SETUP, Misuse::Unsigned);
+        context.connection.log_misuse(Opcode::SESSION_SETUP, ClientMisuse::Unsigned);
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    Ok(Purpose::Reauthenticate(session.clone()))
+    Ok(SetupPurpose::Reauthenticate(session.clone()))
 }
 
 /// Finds the authentication that the token belongs to, or begins a new one.
-fn begin(context: &ConnectionContext, purpose: &Purpose) -> Result<(SessionId, Acceptor), Failure> {
+fn find_or_start_exchange(
+    context: &ConnectionContext,
+    purpose: &SetupPurpose,
+) -> Result<(SessionId, AuthAcceptor), RequestFailure> {
     let connection = &context.connection;
-    let asked = context.session_id;
-    if let Some(parked) = connection.take_exchange(asked) {
-        if parked.binds != matches!(purpose, Purpose::Bind(_)) {
-            connection.core(|core| core.end_exchange(asked));
+    let requested_id = context.session_id;
+    if let Some(parked) = connection.take_pending_auth(requested_id) {
+        if parked.is_binding != matches!(purpose, SetupPurpose::Bind(_)) {
+            connection.core(|core| core.finish_preauth_chain(requested_id));
             return Err(NtStatus::USER_SESSION_DELETED.into());
         }
-        connection.core(|core| core.note_setup_request(asked, false, &context.message));
-        return Ok((asked, parked.acceptor));
+        connection.core(|core| core.hash_setup_request(requested_id, false, &context.message));
+        return Ok((requested_id, parked.acceptor));
     }
-    let (id, fresh) = match purpose {
-        Purpose::LogOn if asked == SessionId(0) => (context.node.next_session_id(), true),
-        Purpose::LogOn => return Err(NtStatus::USER_SESSION_DELETED.into()),
+    let (id, starts_hash_chain) = match purpose {
+        SetupPurpose::LogOn if requested_id == SessionId(0) => {
+            (context.node.next_session_id(), true)
+        }
+        SetupPurpose::LogOn => return Err(NtStatus::USER_SESSION_DELETED.into()),
         // A reauthenticated session keeps its keys, so no hash chain is needed.
-        Purpose::Reauthenticate(_) => (asked, false),
-        Purpose::Bind(_) => (asked, true),
+        SetupPurpose::Reauthenticate(_) => (requested_id, false),
+        SetupPurpose::Bind(_) => (requested_id, true),
     };
-    connection.forget_abandoned_exchanges(context.node.clock.boot());
-    if connection.is_full_of_sessions() {
+    connection.expire_pending_auths(context.node.clock.boot());
+    if connection.has_reached_session_limit() {
         return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
     }
-    connection.core(|core| core.note_setup_request(id, fresh, &context.message));
-    Ok((id, Acceptor::default()))
+    connection.core(|core| core.hash_setup_request(id, starts_hash_chain, &context.message));
+    Ok((id, AuthAcceptor::default()))
 }
 
 /// Keeps an authentication until the client has answered this token.
 fn continue_exchange(
     context: &ConnectionContext,
-    purpose: &Purpose,
+    purpose: &SetupPurpose,
     id: SessionId,
-    acceptor: Acceptor,
+    acceptor: AuthAcceptor,
     token: Vec<u8>,
-) -> Reply {
-    let binds = matches!(purpose, Purpose::Bind(_));
-    let since = context.node.clock.boot();
-    context.connection.park_exchange(id, Parked { acceptor, binds, since });
+) -> HandlerResponse {
+    let is_binding = matches!(purpose, SetupPurpose::Bind(_));
+    let last_token_at = context.node.clock.boot();
+    context.connection.store_pending_auth(id, PendingAuth { acceptor, is_binding, last_token_at });
     success(id, SessionFlags::NONE, token).with_status(NtStatus::MORE_PROCESSING_REQUIRED)
 }
 
@@ -140,22 +152,22 @@ fn continue_exchange(
 async fn reauthenticate(
     context: &ConnectionContext,
     session: &Arc<Session>,
-    LoggedOn { mut user, verified }: LoggedOn,
+    CompletedLogon { mut user, verified }: CompletedLogon,
 ) -> HandlerResult {
     let node = &context.node;
     let peer = &context.connection.peer;
-    if !session.is_of(&user) {
+    if !session.belongs_to(&user) {
         warn!(%peer, session = %session.id, user = %user.name,
             "ending a session: another user has authenticated on it");
-        end_session(node, session, EndHow::Closed).await;
+        end_session(node, session, SessionEndReason::Closed).await;
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     user.groups.extend(log_on::unix_sids(context, &user.name).await?);
-    if session.renew(user).is_err() {
+    if session.reauthenticate(user).is_err() {
         // Durable opens survive this, and the client reclaims them in a new session.
         warn!(%peer, session = %session.id, user = %session.user,
             "ending a session: the groups of its user have changed too often");
-        end_session(node, session, EndHow::ConnectionLost).await;
+        end_session(node, session, SessionEndReason::ConnectionLost).await;
         return Err(NtStatus::USER_SESSION_DELETED.into());
     }
     Ok(success(session.id, flags_of(session.security.terms()), verified.token))
@@ -163,27 +175,28 @@ async fn reauthenticate(
 
 async fn complete(
     context: &ConnectionContext,
-    purpose: Purpose,
+    purpose: SetupPurpose,
     id: SessionId,
-    logged_on: LoggedOn,
+    logged_on: CompletedLogon,
     request: &SessionSetupRequest,
 ) -> HandlerResult {
-    if let Purpose::Reauthenticate(session) = &purpose {
+    if let SetupPurpose::Reauthenticate(session) = &purpose {
         return reauthenticate(context, session, logged_on).await;
     }
-    let preauth = context.connection.core(|core| core.end_exchange(id));
+    let preauth = context.connection.core(|core| core.finish_preauth_chain(id));
     let preauth = preauth.ok_or(NtStatus::USER_SESSION_DELETED)?;
-    if let Purpose::Bind(session) = &purpose {
+    if let SetupPurpose::Bind(session) = &purpose {
         return bind::complete(context, session, logged_on, &preauth).await;
     }
-    previous::replace(context, &logged_on.user, id, request.previous_session_id).await?;
+    previous::end_previous_session(context, &logged_on.user, id, request.previous_session_id)
+        .await?;
     let token = logged_on.verified.token.clone();
     // Every client with Kerberos can sign. Without a signature, a copy of its ticket would suffice.
     let must_sign = logged_on.user.expires.is_some()
         || request.security_mode.contains(SecurityMode::SIGNING_REQUIRED);
     let terms = log_on::log_on(context, id, logged_on, &preauth).await?;
     if must_sign && let Some(session) = context.connection.session(id) {
-        session.signing.note_signed();
+        session.signing.record_signed();
     }
     Ok(success(id, flags_of(terms), token))
 }
@@ -192,8 +205,8 @@ fn flags_of(terms: SecurityTerms) -> SessionFlags {
     if terms.encrypt_data { SessionFlags::ENCRYPT_DATA } else { SessionFlags::NONE }
 }
 
-fn success(id: SessionId, flags: SessionFlags, token: Vec<u8>) -> Reply {
-    Reply::success(response(flags, token)).giving(Given::Session(id))
+fn success(id: SessionId, flags: SessionFlags, token: Vec<u8>) -> HandlerResponse {
+    HandlerResponse::success(response(flags, token)).with_assigned_id(AssignedId::Session(id))
 }
 
 fn response(session_flags: SessionFlags, token: Vec<u8>) -> SessionSetupResponse {
@@ -203,19 +216,19 @@ fn response(session_flags: SessionFlags, token: Vec<u8>) -> SessionSetupResponse
 /// Answers a failed logon.
 async fn fail(
     context: &ConnectionContext,
-    purpose: &Purpose,
+    purpose: &SetupPurpose,
     id: SessionId,
     user: &str,
     error: &AuthError,
 ) -> HandlerResult {
-    context.connection.core(|core| core.end_exchange(id));
+    context.connection.core(|core| core.finish_preauth_chain(id));
     // 3.3.5.5.3: a failed reauthentication ends the session and its opens. A replay must not be able to do that.
-    if let Purpose::Reauthenticate(session) = purpose
-        && !error.is_of_replay_cache()
+    if let SetupPurpose::Reauthenticate(session) = purpose
+        && !error.is_replay_cache_error()
     {
-        end_session(&context.node, session, EndHow::Closed).await;
+        end_session(&context.node, session, SessionEndReason::Closed).await;
     }
-    note_refusal(context, user, error).await?;
+    log_refusal_and_delay(context, user, error).await?;
     Err(match error {
         AuthError::ReplayCacheFull => NtStatus::INSUFFICIENT_RESOURCES.into(),
         _ if error.is_malformed() => NtStatus::INVALID_PARAMETER.into(),
@@ -224,21 +237,21 @@ async fn fail(
 }
 
 /// Logs a refused token. Each further one delays the response longer, and finally the connection is closed.
-async fn note_refusal(
+async fn log_refusal_and_delay(
     context: &ConnectionContext,
     user: &str,
     error: &AuthError,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let connection = &context.connection;
-    let failures = connection.note_logon_failure();
+    let failures = connection.record_logon_failure();
     // Longer names are cut, so that a stranger cannot fill the log.
-    let user: String = user.chars().take(USER_TOLD_MAX).collect();
+    let user: String = user.chars().take(LOGGED_USER_NAME_MAX).collect();
     info!(peer = %connection.peer, client = %connection.client_guid(), user, %error, failures,
         "logon refused");
-    audit::note_logon(&context.node, &user, &connection.peer, Some(error.to_string()));
+    audit::record_logon(&context.node, &user, &connection.peer, Some(error.to_string()));
     // Other users who are logged on here must not suffer from one who mistypes a password.
     if failures >= limits::LOGON_FAILURES_MAX && connection.sessions().is_empty() {
-        return Err(Failure::Disconnect("too many failed logons"));
+        return Err(RequestFailure::Disconnect("too many failed logons"));
     }
     let doublings = failures.saturating_sub(1).min(8);
     let delay = (limits::LOGON_DELAY * (1 << doublings)).min(limits::LOGON_DELAY_MAX);

@@ -3,31 +3,31 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::outcome::Refusal;
+use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::SessionRecord;
 use holdfast_node::limits;
-use holdfast_node::peers::peer_silence::PeerSilence;
+use holdfast_node::peers::peer_silence::PeerSilenceTracker;
 use holdfast_node::ports::{PeerReply, PeerRequest};
-use holdfast_node::request::{ConnectionContext, Failure};
+use holdfast_node::request::{ConnectionContext, RequestFailure};
 use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
 
 /// Timeout of one request to the session's node.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two checks of the state.
-const ASK_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long the client waits while the session's node answers "not now", because it is syncing
 /// data. A client that is refused too often gives up its handles.
-const END_WAIT: Duration = Duration::from_secs(40);
+const END_TIMEOUT: Duration = Duration::from_secs(40);
 
-const _: () = assert!(END_WAIT.as_secs() < limits::LOGON_TIME_MAX.as_secs());
+const _: () = assert!(END_TIMEOUT.as_secs() < limits::LOGON_TIME_MAX.as_secs());
 
 /// True if the session belongs to this user. Users of the domain are compared by SID, because the
 /// cluster may have a user of the same name.
-fn is_of(session: &SessionRecord, user: &LoggedOnUser) -> bool {
+fn belongs_to(session: &SessionRecord, user: &LoggedOnUser) -> bool {
     match (&session.domain_sid, user.domain_sid()) {
         (None, None) => FoldedName::new(&session.user) == FoldedName::new(&user.name),
         (session, user) => session.as_ref() == user,
@@ -36,7 +36,7 @@ fn is_of(session: &SessionRecord, user: &LoggedOnUser) -> bool {
 
 /// A client uses one dialect on all its connections. `LogOn` checks that, too, but would not see the previous session
 /// any more.
-fn check_dialect(context: &ConnectionContext) -> Result<(), Failure> {
+fn check_dialect(context: &ConnectionContext) -> Result<(), RequestFailure> {
     let connection = &context.connection;
     let Some(negotiated) = connection.negotiated() else { return Ok(()) };
     let in_use = context.node.cluster.state().client_dialect(negotiated.client_guid);
@@ -45,18 +45,18 @@ fn check_dialect(context: &ConnectionContext) -> Result<(), Failure> {
     }
     info!(peer = %connection.peer, client = %negotiated.client_guid, dialect = %negotiated.dialect,
         "logon refused: the client has a session with another dialect");
-    Err(Refusal::OtherDialect.into())
+    Err(CommandRefusal::OtherDialect.into())
 }
 
 /// Ends the session `previous`, on whichever node it is, if it belongs to the same user. The
 /// session of another user is ignored, and so is the new session's own id.
-pub(super) async fn replace(
+pub(super) async fn end_previous_session(
     context: &ConnectionContext,
     user: &LoggedOnUser,
-    own: SessionId,
+    new_session: SessionId,
     previous: SessionId,
-) -> Result<(), Failure> {
-    if previous == SessionId(0) || previous == own {
+) -> Result<(), RequestFailure> {
+    if previous == SessionId(0) || previous == new_session {
         return Ok(());
     }
     let node = &context.node;
@@ -65,36 +65,36 @@ pub(super) async fn replace(
         node.cluster.read_index().await?;
     }
     check_dialect(context)?;
-    let begun = node.clock.boot();
+    let started_at = node.clock.boot();
     // Time of the last answer.
-    let mut heard = begun;
+    let mut last_reply_at = started_at;
     let mut silence = None;
     loop {
         let state = node.cluster.state();
         let Some(record) = state.session(previous) else {
             return Ok(());
         };
-        if !is_of(record, user) {
+        if !belongs_to(record, user) {
             return Ok(());
         }
-        let owner = record.life;
+        let owner = record.incarnation;
         // If the life is doomed, only opens on volumes without a proof are left. Requests for those
         // wait.
-        if state.is_taken_early(owner) || state.is_doomed(owner) {
+        if state.is_reclaimable_before_fence(owner) || state.is_partially_fenced(owner) {
             return Ok(());
         }
         drop(state);
         // This node is asked in the same way: its storage may hang, too.
-        let silence = silence.get_or_insert_with(|| PeerSilence::new(node, owner));
-        let question = PeerRequest::EndSession { session: previous };
+        let silence = silence.get_or_insert_with(|| PeerSilenceTracker::new(node, owner));
+        let request = PeerRequest::EndSession { session: previous };
         // If the node does not answer at all, its fence ends the session.
-        let answer = silence.ask(node, question, ASK_TIMEOUT, "the end of a session").await;
-        if answer.is_some() {
-            heard = node.clock.boot();
+        let reply = silence.request(node, request, REQUEST_TIMEOUT, "the end of a session").await;
+        if reply.is_some() {
+            last_reply_at = node.clock.boot();
         }
-        if answer == Some(PeerReply::Done) {
-            sometimes!("session_goes_on_another_node", owner != node.cluster.life());
-            info!(session = %own, previous = %previous, owner = %owner.node,
+        if reply == Some(PeerReply::Done) {
+            sometimes!("session_goes_on_another_node", owner != node.cluster.incarnation());
+            info!(session = %new_session, previous = %previous, owner = %owner.node,
                 "ended the previous session of a client that has logged on again");
             // The end is in the log by now, but this replica may lag.
             node.cluster.read_index().await?;
@@ -103,11 +103,11 @@ pub(super) async fn replace(
             }
         }
         let now = node.clock.boot();
-        if now.saturating_sub(heard) >= limits::NOT_READY_HOLD
-            || now.saturating_sub(begun) >= END_WAIT
+        if now.saturating_sub(last_reply_at) >= limits::NO_LEADER_TIMEOUT
+            || now.saturating_sub(started_at) >= END_TIMEOUT
         {
-            return Err(Failure::NotReady);
+            return Err(RequestFailure::NotReady);
         }
-        tokio::time::sleep(ASK_PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

@@ -5,9 +5,9 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_node::caching::barrier;
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::submit::{Settled, settle};
-use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
@@ -15,13 +15,13 @@ use holdfast_proto::info::file::{
 };
 use holdfast_proto::types::{AccessMask, FileAttributes};
 
-use super::need;
+use super::require_access;
 
 pub(super) async fn set(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileDispositionInformation,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     set_pending(ctx, open, information.delete_pending, false).await
 }
 
@@ -31,9 +31,9 @@ pub(super) async fn set_ex(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileDispositionInformationEx,
-) -> Result<(), Failure> {
-    let served = DispositionFlags::DELETE | DispositionFlags::IGNORE_READONLY_ATTRIBUTE;
-    if !information.flags.without(served).is_empty() {
+) -> Result<(), RequestFailure> {
+    let supported = DispositionFlags::DELETE | DispositionFlags::IGNORE_READONLY_ATTRIBUTE;
+    if !information.flags.without(supported).is_empty() {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
     let ignore = information.flags.contains(DispositionFlags::IGNORE_READONLY_ATTRIBUTE);
@@ -45,30 +45,30 @@ async fn set_pending(
     open: &LocalOpen,
     pending: bool,
     ignore_readonly: bool,
-) -> Result<(), Failure> {
-    need(open, AccessMask::DELETE)?;
+) -> Result<(), RequestFailure> {
+    require_access(open, AccessMask::DELETE)?;
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
     if pending {
         check_deletable(ctx, open, ignore_readonly).await?;
     }
-    let command = Command::SetDeletePending { open: open.open, pending };
-    match settle(&ctx.node, &ctx.pending, command).await? {
-        Settled::Refused(refusal) => return Err(refusal.into()),
-        Settled::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
+    let command = Command::SetDeletePending { open: open.open_ref, pending };
+    match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
+        FinalOutcome::Refused(refusal) => return Err(refusal.into()),
+        FinalOutcome::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
             // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
-            if barrier::pass_despite_cancel(&ctx.node, &barrier).await.is_err() {
+            if barrier::wait_ignoring_cancel(&ctx.node, &barrier).await.is_err() {
                 // A deletion that not every node knows must not take effect, so the old value is
                 // restored.
                 if changed {
-                    let undo = Command::SetDeletePending { open: open.open, pending: !pending };
+                    let undo = Command::SetDeletePending { open: open.open_ref, pending: !pending };
                     ctx.node.cluster.submit(undo).await?;
                 }
-                return Err(Failure::NotReady);
+                return Err(RequestFailure::NotReady);
             }
         }
-        Settled::Decided(_) => {}
+        FinalOutcome::Decided(_) => {}
     }
     Ok(())
 }
@@ -78,8 +78,8 @@ async fn check_deletable(
     ctx: &RequestContext,
     open: &LocalOpen,
     ignore_readonly: bool,
-) -> Result<(), Failure> {
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+) -> Result<(), RequestFailure> {
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let stat = file.stat().await;
     let is_empty = if open.directory { file.is_empty().await } else { Ok(true) };
     file.leave().await?;
@@ -89,7 +89,8 @@ async fn check_deletable(
     if !is_empty? {
         return Err(NtStatus::DIRECTORY_NOT_EMPTY.into());
     }
-    let place = ctx.node.cluster.state().open_at(open.open).map(|found| found.place.clone());
-    let place = place.ok_or(NtStatus::FILE_CLOSED)?;
-    duties::check_removable(&ctx.node, &place, open.file).await
+    let location =
+        ctx.node.cluster.state().open_by_ref(open.open_ref).map(|found| found.location.clone());
+    let location = location.ok_or(NtStatus::FILE_CLOSED)?;
+    duties::check_removable(&ctx.node, &location, open.file).await
 }

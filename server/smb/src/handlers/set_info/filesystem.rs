@@ -12,7 +12,7 @@ use holdfast_proto::types::AccessMask;
 const CONTROL_SIZE: usize = 48;
 
 /// The status with which the request is refused.
-pub(super) fn refusal(open: &LocalOpen, request: &SetInfoRequest) -> NtStatus {
+pub(super) fn refusal_status(open: &LocalOpen, request: &SetInfoRequest) -> NtStatus {
     let length = request.buffer.len();
     match Class(request.file_info_class) {
         Class::CONTROL | Class::OBJECT_ID if !open.access.contains(AccessMask::WRITE_DATA) => {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use holdfast_node::caching::break_wait;
 use holdfast_node::change_notify;
-use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileRenameInformation;
@@ -39,11 +39,11 @@ pub async fn handle(
     if request.buffer.is_empty() {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let path = audit::path_of(&ctx, &open);
+    let path = audit::audited_path(&ctx, &open);
     let result = match request.info_type {
         InfoType::FILE => set_file(&ctx, &open, &request).await,
         InfoType::SECURITY => security::set(&ctx, &open, &request).await,
-        InfoType::FILESYSTEM => Err(filesystem::refusal(&open, &request).into()),
+        InfoType::FILESYSTEM => Err(filesystem::refusal_status(&open, &request).into()),
         // Quotas are not supported.
         InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_PARAMETER.into()),
@@ -51,26 +51,30 @@ pub async fn handle(
     change_notify::schedule_report(&ctx.node, &open);
     result?;
     if let Some(path) = path {
-        audit::note_set_info(&ctx, path, &request);
+        audit::record_set_info(&ctx, path, &request);
     }
-    Ok(Reply::success(SetInfoResponse))
+    Ok(HandlerResponse::success(SetInfoResponse))
 }
 
 async fn set_file(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &SetInfoRequest,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     match Class(request.file_info_class) {
         Class::BASIC => {
             let information = parse(request)?;
-            let listed = basic::is_listed(&information);
+            let affects_listing = basic::affects_listing(&information);
             basic::set(ctx, open, information).await?;
-            if listed { break_wait::break_directory_leases(&ctx.node, open).await } else { Ok(()) }
+            if affects_listing {
+                break_wait::break_directory_leases(&ctx.node, open).await
+            } else {
+                Ok(())
+            }
         }
         Class::RENAME => {
             let information: FileRenameInformation = parse(request)?;
-            need(open, AccessMask::DELETE)?;
+            require_access(open, AccessMask::DELETE)?;
             stream_name::check(&information.name, open.directory)?;
             rename::rename(ctx, open, information).await
         }
@@ -89,7 +93,7 @@ async fn set_file(
         Class::POSITION => position::set_position(ctx, open, parse(request)?).await,
         Class::MODE => position::set_mode(ctx, open, parse(request)?).await,
         Class::VALID_DATA_LENGTH => size::set_valid_data_length(ctx, open, parse(request)?).await,
-        Class::SHORT_NAME => Err(short_name::refusal(ctx, open, &parse(request)?).into()),
+        Class::SHORT_NAME => Err(short_name::refusal_status(ctx, open, &parse(request)?).into()),
         // 3.3.5.21.1: [MS-FSCC] lets these classes be set.
         Class::LINK_EX | Class::RENAME_EX | Class::PIPE | Class::QUOTA => {
             Err(NtStatus::NOT_SUPPORTED.into())
@@ -108,6 +112,6 @@ fn parse<T: Information>(request: &SetInfoRequest) -> Result<T, NtStatus> {
 }
 
 /// Checks that the open has any of these rights.
-fn need(open: &LocalOpen, access: AccessMask) -> Result<(), NtStatus> {
+fn require_access(open: &LocalOpen, access: AccessMask) -> Result<(), NtStatus> {
     if open.access.intersects(access) { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
 }

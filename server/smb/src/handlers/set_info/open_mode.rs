@@ -21,7 +21,7 @@ pub(super) fn to_stored(requested: CreateOptions) -> Option<u32> {
 }
 
 /// The current mode of an open.
-pub(in crate::handlers) fn of(open: &LocalOpen) -> CreateOptions {
+pub(in crate::handlers) fn current_mode(open: &LocalOpen) -> CreateOptions {
     let initial = open.create_options & REPORTED;
     let stored = CreateOptions(open.state.lock().mode);
     if stored.is_empty() {

@@ -8,38 +8,38 @@
 use std::pin::pin;
 
 use futures::future::{Either, select};
-use holdfast_cluster::command::{Command, Place};
-use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_node::caching::break_wait;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::submit::{Settled, settle};
-use holdfast_node::request::{Failure, RequestContext};
-use holdfast_node::session::{Asked, LocalOpen};
-use holdfast_node::{duties, places};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
+use holdfast_node::request::{RequestContext, RequestFailure};
+use holdfast_node::session::{LocalOpen, PendingRenameGuard};
+use holdfast_node::{duties, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileLinkInformation, FileRenameInformation};
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, FileTime};
-use holdfast_vfs::name_rules::NAMELESS;
+use holdfast_vfs::name_rules::ORPHAN_PREFIX;
 use holdfast_vfs::{FileKind, SetTimes, VfsError};
 use tracing::debug;
 
-use super::need;
-use crate::handlers::create::open_path::check_share_addition;
-use crate::handlers::create::rights::Rights;
+use super::require_access;
+use crate::handlers::create::open_path::check_share_writable;
+use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name};
 
 /// State machine version from which on a file may have several names.
 const LINKS_SINCE: u32 = 4;
 
 /// How often a name that keeps changing is looked up.
-const LOOKS_MAX: usize = 16;
+const LOOKUPS_MAX: usize = 16;
 
 /// Whether the new name replaces the old one, or is added to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Gives {
-    Name,
+enum NameOperation {
+    Rename,
     Link,
 }
 
@@ -48,12 +48,12 @@ pub(super) async fn rename(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileRenameInformation,
-) -> Result<(), Failure> {
-    need(open, AccessMask::DELETE)?;
+) -> Result<(), RequestFailure> {
+    require_access(open, AccessMask::DELETE)?;
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    set(ctx, open, information, Gives::Name).await
+    set(ctx, open, information, NameOperation::Rename).await
 }
 
 /// Adds a name to the file ([MS-FSA] 2.1.5.15.8).
@@ -61,54 +61,59 @@ pub(super) async fn link(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileLinkInformation,
-) -> Result<(), Failure> {
-    check_share_addition(&ctx.tree)?;
+) -> Result<(), RequestFailure> {
+    check_share_writable(&ctx.tree)?;
     if open.directory {
         return Err(NtStatus::FILE_IS_A_DIRECTORY.into());
     }
-    if open.state.lock().place.is_stream() {
+    if open.state.lock().location.is_stream() {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     if ctx.node.cluster.state().version() < LINKS_SINCE {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    set(ctx, open, information, Gives::Link).await
+    set(ctx, open, information, NameOperation::Link).await
 }
 
 async fn set(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileRenameInformation,
-    gives: Gives,
-) -> Result<(), Failure> {
+    operation: NameOperation,
+) -> Result<(), RequestFailure> {
     if information.root_directory != 0 {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     let target = target(open, &information.name)?;
-    let mut asked = match &target {
-        Target::Path(path) => Some(ctx.session.new_names.ask(ctx.tree.root.key, path)),
-        Target::Stream(_) => None,
+    let mut announcement = match &target {
+        TargetName::Path(path) => {
+            Some(ctx.session.pending_renames.register(ctx.tree.root.key, path))
+        }
+        TargetName::Stream(_) => None,
     };
-    for _ in 0..LOOKS_MAX {
-        let look = match &target {
-            Target::Path(path) => look_up(ctx, open, path, information.replace_if_exists).await?,
-            Target::Stream(name) => {
+    for _ in 0..LOOKUPS_MAX {
+        let lookup = match &target {
+            TargetName::Path(path) => {
+                look_up_path(ctx, open, path, information.replace_if_exists).await?
+            }
+            TargetName::Stream(name) => {
                 let replaces = information.replace_if_exists;
-                match look_for_stream(ctx, open, name, replaces).await? {
-                    Some(look) => look,
+                match look_up_stream(ctx, open, name, replaces).await? {
+                    Some(lookup) => lookup,
                     // The stream has that name already, except for its case.
                     None => return Ok(()),
                 }
             }
         };
-        if gives == Gives::Link && look.is_same_file {
+        if operation == NameOperation::Link && lookup.is_same_file {
             return match information.replace_if_exists {
                 true => Ok(()),
                 false => Err(NtStatus::OBJECT_NAME_COLLISION.into()),
             };
         }
-        let new = New { look, gives, replace_if_exists: information.replace_if_exists };
-        if attempt(ctx, open, new, &mut asked).await? {
+        let change =
+            NameChange { lookup, operation, replace_if_exists: information.replace_if_exists };
+        if attempt(ctx, open, change, &mut announcement).await? {
             return Ok(());
         }
     }
@@ -116,20 +121,20 @@ async fn set(
 }
 
 /// The new name of a file or a stream.
-enum Target {
+enum TargetName {
     Path(Vec<String>),
     Stream(String),
 }
 
 /// Parses the new name. A stream can only be renamed within its file, to a name that begins with a
 /// colon.
-fn target(open: &LocalOpen, name: &str) -> Result<Target, NtStatus> {
-    let is_stream = open.state.lock().place.is_stream();
+fn target(open: &LocalOpen, name: &str) -> Result<TargetName, NtStatus> {
+    let is_stream = open.state.lock().location.is_stream();
     if name.starts_with(':') {
         // A file's own data cannot be exchanged with a stream, although [MS-FSA] 2.1.5.15.12.1
         // allows that.
         let stream = name::stream(name)?.filter(|_| is_stream);
-        return stream.map(Target::Stream).ok_or(NtStatus::NOT_SUPPORTED);
+        return stream.map(TargetName::Stream).ok_or(NtStatus::NOT_SUPPORTED);
     }
     if is_stream {
         // Windows answers a path in this way.
@@ -140,37 +145,40 @@ fn target(open: &LocalOpen, name: &str) -> Result<Target, NtStatus> {
     match components.last() {
         None => Err(NtStatus::INVALID_PARAMETER),
         Some(last) if holdfast_vfs::is_stream(last) => Err(NtStatus::OBJECT_NAME_INVALID),
-        Some(_) => Ok(Target::Path(components)),
+        Some(_) => Ok(TargetName::Path(components)),
     }
 }
 
 /// The place of the new name, and the file that is replaced if the name is taken.
-struct Look {
-    to: Place,
+struct TargetLookup {
+    to: FileLocation,
     replace: Option<FileKey>,
     /// The file has this name already, perhaps in another case.
     is_same_file: bool,
 }
 
-async fn look_up(
+async fn look_up_path(
     ctx: &RequestContext,
     open: &LocalOpen,
     components: &[String],
     replace_if_exists: bool,
-) -> Result<Look, Failure> {
-    let permit = ctx.node.gate.enter_to_look().await?;
+) -> Result<TargetLookup, RequestFailure> {
+    let permit = ctx.node.gate.enter_for_lookup().await?;
     let resolved = links::resolve_new_name(&ctx.tree, ctx.node.issuer(), components).await?;
     drop(permit);
-    let rights = Rights::below(&resolved.security, ctx.session.token())?;
-    rights.check_addition(open.directory)?;
+    let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
+    rights.check_may_add_entry(open.directory)?;
     let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
         // Another open may have renamed the file, and this node's replica may not show that yet.
         let has_one_name = open.directory || leaf.stat.links == 1;
-        let found = places::child(&resolved.parent, &leaf.name);
-        let is_found = |own: &Place| found.parent == own.parent && found.folded() == own.folded();
+        let found = locations::child(&resolved.parent, &leaf.name);
+        let is_found = |own: &FileLocation| {
+            found.parent == own.parent && found.folded_name() == own.folded_name()
+        };
         let state = ctx.node.cluster.state();
         leaf.stat.key == open.file
-            && (has_one_name || state.open_at(open.open).is_some_and(|own| is_found(&own.place)))
+            && (has_one_name
+                || state.open_by_ref(open.open_ref).is_some_and(|own| is_found(&own.location)))
     });
     let name = match &resolved.leaf {
         // The existing file may have been found by its short name. The new file gets the long one.
@@ -178,7 +186,7 @@ async fn look_up(
         // The new spelling is used, even if only its case differs from the old one.
         _ => &resolved.name,
     };
-    let to = places::child(&resolved.parent, name);
+    let to = locations::child(&resolved.parent, name);
     let replace = match &resolved.leaf {
         Some(_) if is_own => None,
         // The name is another hard link of the same file.
@@ -194,7 +202,7 @@ async fn look_up(
             if replace_if_exists
                 && (leaf.stat.kind == FileKind::Directory
                     || leaf.stat.is_read_only_file()
-                    || !rights.usable().contains(AccessMask::DELETE)) =>
+                    || !rights.grantable().contains(AccessMask::DELETE)) =>
         {
             return Err(NtStatus::ACCESS_DENIED.into());
         }
@@ -202,19 +210,19 @@ async fn look_up(
         None => None,
     };
     let is_same_file = resolved.leaf.is_some_and(|leaf| leaf.stat.key == open.file);
-    Ok(Look { to, replace, is_same_file })
+    Ok(TargetLookup { to, replace, is_same_file })
 }
 
 /// Looks the new name of a stream up. A stream can only be replaced if it is empty and not open.
-async fn look_for_stream(
+async fn look_up_stream(
     ctx: &RequestContext,
     open: &LocalOpen,
     name: &str,
     replace_if_exists: bool,
-) -> Result<Option<Look>, Failure> {
-    let place = open.state.lock().place.clone();
-    let file = places::parent_dir(&place)?;
-    let permit = ctx.node.gate.enter_to_look().await?;
+) -> Result<Option<TargetLookup>, RequestFailure> {
+    let location = open.state.lock().location.clone();
+    let file = locations::parent_dir(&location)?;
+    let permit = ctx.node.gate.enter_for_lookup().await?;
     let found = ctx.tree.volume.lookup(ctx.node.issuer(), &file, name).await?;
     drop(permit);
     let replace = match found.map(|found| found.stat) {
@@ -228,49 +236,52 @@ async fn look_for_stream(
         }
         None => None,
     };
-    Ok(Some(Look { to: places::child(&file, name), replace, is_same_file: false }))
+    Ok(Some(TargetLookup { to: locations::child(&file, name), replace, is_same_file: false }))
 }
 
 /// Gives the file the creation time of the one that had its new name a moment ago ([MS-FSA]
 /// 2.1.5.15.12). Not done if a file is replaced: that was never the same file.
-async fn take_over_creation(
+async fn inherit_creation_time(
     ctx: &RequestContext,
     open: &LocalOpen,
-    look: &Look,
+    lookup: &TargetLookup,
     creation: Option<FileTime>,
-) -> Result<(), Failure> {
-    if creation.is_none() || look.replace.is_some() {
+) -> Result<(), RequestFailure> {
+    if creation.is_none() || lookup.replace.is_some() {
         return Ok(());
     }
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
     file.leave().await?;
     if let Err(error) = set {
         // The rename itself has succeeded.
-        debug!(name = look.to.name(), %error, "cannot set the creation time of a renamed file");
+        debug!(name = lookup.to.name(), %error, "cannot set the creation time of a renamed file");
     }
     Ok(())
 }
 
 /// A name that is to be given to a file.
-struct New {
-    look: Look,
-    gives: Gives,
+struct NameChange {
+    lookup: TargetLookup,
+    operation: NameOperation,
     replace_if_exists: bool,
 }
 
 /// The place where a file stays while it is open after its name was given to another one. None for
 /// streams, and as long as not every node knows such places.
-async fn aside(ctx: &RequestContext, look: &Look) -> Result<Option<Place>, Failure> {
-    let is_known = ctx.node.cluster.state().version() >= LINKS_SINCE;
-    if look.replace.is_none() || look.to.is_stream() || !is_known {
+async fn orphan_location(
+    ctx: &RequestContext,
+    lookup: &TargetLookup,
+) -> Result<Option<FileLocation>, RequestFailure> {
+    let is_supported = ctx.node.cluster.state().version() >= LINKS_SINCE;
+    if lookup.replace.is_none() || lookup.to.is_stream() || !is_supported {
         return Ok(None);
     }
-    let permit = ctx.node.gate.enter_to_look().await?;
-    let folder = ctx.tree.volume.folder_aside(ctx.node.issuer()).await?;
+    let permit = ctx.node.gate.enter_for_lookup().await?;
+    let directory = ctx.tree.volume.orphan_directory(ctx.node.issuer()).await?;
     drop(permit);
     // No watch must report this name, so the place has no ancestors.
-    Ok(Some(Place { ancestors: Vec::new(), ..places::child(&folder, NAMELESS) }))
+    Ok(Some(FileLocation { ancestors: Vec::new(), ..locations::child(&directory, ORPHAN_PREFIX) }))
 }
 
 /// True if the client's own opens beneath a directory move with it, instead of preventing its
@@ -286,73 +297,76 @@ fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
 async fn attempt(
     ctx: &RequestContext,
     open: &LocalOpen,
-    New { look, gives, replace_if_exists }: New,
-    asked: &mut Option<Asked<'_>>,
-) -> Result<bool, Failure> {
-    if look.replace.is_some() && !replace_if_exists {
+    NameChange { lookup, operation, replace_if_exists }: NameChange,
+    announcement: &mut Option<PendingRenameGuard<'_>>,
+) -> Result<bool, RequestFailure> {
+    if lookup.replace.is_some() && !replace_if_exists {
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
     }
-    let before = ctx.node.tunnel.creation(look.to.parent, look.to.name());
+    let tunneled_creation_time =
+        ctx.node.tunnel_cache.creation_time(lookup.to.parent, lookup.to.name());
     let command = Command::BeginRename {
-        open: open.open,
-        to: look.to.clone(),
-        replace: look.replace,
+        open: open.open_ref,
+        to: lookup.to.clone(),
+        replace: lookup.replace,
         replace_if_exists,
-        aside: aside(ctx, &look).await?,
-        link: gives == Gives::Link,
+        hidden_location: orphan_location(ctx, &lookup).await?,
+        link: operation == NameOperation::Link,
         moves_own_opens: moves_own_opens(ctx, open),
     };
-    let settling = pin!(settle(&ctx.node, &ctx.pending, command));
+    let submission = pin!(submit_and_wait(&ctx.node, &ctx.pending, command));
     // If the rename has to wait for other opens to be closed, lookups of the new name need not wait
     // for it.
-    let waits = pin!(async {
+    let withdraw_announcement = pin!(async {
         ctx.pending.waiting().await;
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
-        *asked = None;
+        *announcement = None;
     });
-    let settled = match select(settling, waits).await {
-        Either::Left((settled, _)) => settled,
-        Either::Right(((), settling)) => settling.await,
+    let decision = match select(submission, withdraw_announcement).await {
+        Either::Left((decision, _)) => decision,
+        Either::Right(((), submission)) => submission.await,
     };
-    match settled? {
-        Settled::Refused(Refusal::PlaceChanged) => return Ok(false),
+    match decision? {
+        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(false),
         // One of the two files, or something below it, is in use.
-        Settled::Refused(Refusal::AccessDenied) if look.replace.is_some() => {
+        FinalOutcome::Refused(CommandRefusal::AccessDenied) if lookup.replace.is_some() => {
             return Err(NtStatus::SHARING_VIOLATION.into());
         }
-        Settled::Refused(refusal) => return Err(refusal.into()),
-        Settled::Decided(Outcome::Begun { duty }) => match duties::run(&ctx.node, &duty).await {
-            Ok(()) => {
-                for dir in duty.dirs() {
-                    break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+        FinalOutcome::Refused(refusal) => return Err(refusal.into()),
+        FinalOutcome::Decided(Outcome::DutyStarted { duty }) => {
+            match duties::run(&ctx.node, &duty).await {
+                Ok(()) => {
+                    for dir in duty.changed_directories() {
+                        break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+                    }
                 }
+                Err(VfsError::AlreadyExists) => return Ok(false),
+                // The directory of the new name, or the file that had that name, was moved since the lookup.
+                Err(VfsError::Replaced { expected, .. })
+                    if expected == lookup.to.parent || Some(expected) == lookup.replace =>
+                {
+                    return Ok(false);
+                }
+                // Clients then copy the file.
+                Err(VfsError::LeavesVolume) => return Err(NtStatus::NOT_SAME_DEVICE.into()),
+                Err(VfsError::AccessDenied) if lookup.replace.is_some() => {
+                    return Err(NtStatus::SHARING_VIOLATION.into());
+                }
+                Err(error) => return Err(error.into()),
             }
-            Err(VfsError::AlreadyExists) => return Ok(false),
-            // The directory of the new name, or the file that had that name, was moved since the lookup.
-            Err(VfsError::Replaced { expected, .. })
-                if expected == look.to.parent || Some(expected) == look.replace =>
-            {
-                return Ok(false);
-            }
-            // Clients then copy the file.
-            Err(VfsError::LeavesVolume) => return Err(NtStatus::NOT_SAME_DEVICE.into()),
-            Err(VfsError::AccessDenied) if look.replace.is_some() => {
-                return Err(NtStatus::SHARING_VIOLATION.into());
-            }
-            Err(error) => return Err(error.into()),
-        },
+        }
         // The file has that name already.
-        Settled::Decided(_) => {}
+        FinalOutcome::Decided(_) => {}
     }
-    if gives == Gives::Link {
+    if operation == NameOperation::Link {
         return Ok(true);
     }
-    if !open.directory && !look.to.is_stream() {
-        take_over_creation(ctx, open, &look, before).await?;
+    if !open.directory && !lookup.to.is_stream() {
+        inherit_creation_time(ctx, open, &lookup, tunneled_creation_time).await?;
         // A renamed file has to be archived again. Windows servers report both changes.
         let changed = CompletionFilter::ATTRIBUTES | CompletionFilter::CREATION;
-        open.descriptor.note_changed(changed);
+        open.descriptor.record_changes(changed);
     }
-    open.state.lock().place = look.to;
+    open.state.lock().location = lookup.to;
     Ok(true)
 }

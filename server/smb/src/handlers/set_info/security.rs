@@ -1,9 +1,9 @@
 //! Setting parts of a file's security descriptor ([MS-SMB2] 3.3.5.21.3, [MS-FSA] 2.1.5.17).
 
-use holdfast_node::access::{self, ForeignOwner};
+use holdfast_node::access::{self, InvalidOwnerError};
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::Io;
-use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::opens::gate::IoKind;
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::SecurityInformation;
@@ -12,12 +12,12 @@ use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes};
 use holdfast_vfs::{VfsFile, VfsResult};
 
-use super::need;
+use super::require_access;
 use crate::handlers::create::rights;
 use crate::handlers::held_times;
 
 /// The supported parts of a security descriptor.
-const KEPT: SecurityInformation = SecurityInformation(
+const SUPPORTED_PARTS: SecurityInformation = SecurityInformation(
     SecurityInformation::OWNER.0
         | SecurityInformation::GROUP.0
         | SecurityInformation::DACL.0
@@ -28,59 +28,59 @@ pub(super) async fn set(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &SetInfoRequest,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let parts = SecurityInformation(request.additional_information);
-    check(open, parts)?;
-    let given = SecurityDescriptor::decode(&request.buffer)
+    check_access(open, parts)?;
+    let requested = SecurityDescriptor::decode(&request.buffer)
         .map_err(|_| NtStatus::INVALID_SECURITY_DESCR)?;
-    if !parts.intersects(KEPT) {
+    if !parts.intersects(SUPPORTED_PARTS) {
         // Nothing is changed, and that needs no rights.
         return Ok(());
     }
-    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    let done = carry_out(ctx, open, &*file, given, parts).await;
-    open.descriptor.note_changed(CompletionFilter::SECURITY);
+    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let result = apply(ctx, open, &*file, requested, parts).await;
+    open.descriptor.record_changes(CompletionFilter::SECURITY);
     file.leave().await?;
-    done
+    result
 }
 
-fn check(open: &LocalOpen, parts: SecurityInformation) -> Result<(), NtStatus> {
+fn check_access(open: &LocalOpen, parts: SecurityInformation) -> Result<(), NtStatus> {
     let of_owner = SecurityInformation::OWNER | SecurityInformation::GROUP;
     if parts.intersects(of_owner | SecurityInformation::LABEL) {
-        need(open, AccessMask::WRITE_OWNER)?;
+        require_access(open, AccessMask::WRITE_OWNER)?;
     }
     if parts.intersects(SecurityInformation::DACL | SecurityInformation::ATTRIBUTE) {
-        need(open, AccessMask::WRITE_DAC)?;
+        require_access(open, AccessMask::WRITE_DAC)?;
     }
     let audited =
         SecurityInformation::SACL | SecurityInformation::SCOPE | SecurityInformation::BACKUP;
     if parts.intersects(audited) {
-        need(open, AccessMask::ACCESS_SYSTEM_SECURITY)?;
+        require_access(open, AccessMask::ACCESS_SYSTEM_SECURITY)?;
     }
     Ok(())
 }
 
-async fn carry_out(
+async fn apply(
     ctx: &RequestContext,
     open: &LocalOpen,
     file: &dyn VfsFile,
-    given: SecurityDescriptor,
+    requested: SecurityDescriptor,
     parts: SecurityInformation,
-) -> Result<(), Failure> {
-    let kept = file.security().await?;
-    let kept = rights::descriptor(kept.as_ref())?;
-    let new = access::changed(kept, given, parts, ctx.session.token())
-        .map_err(|ForeignOwner| NtStatus::INVALID_OWNER)?;
+) -> Result<(), RequestFailure> {
+    let stored = file.security_descriptor().await?;
+    let stored = rights::parse_descriptor(stored.as_ref())?;
+    let new = access::merge_descriptor(stored, requested, parts, ctx.session.token())
+        .map_err(|InvalidOwnerError| NtStatus::INVALID_OWNER)?;
     let change = async {
-        file.set_security(new.to_bytes()).await?;
-        note_change(open, file).await
+        file.set_security_descriptor(new.to_bytes()).await?;
+        set_archive_attribute(open, file).await
     };
-    held_times::keep(open, file, change).await?;
+    held_times::preserve_during(open, file, change).await?;
     Ok(())
 }
 
 /// Sets ARCHIVE, because a file with a new security descriptor has to be archived again.
-async fn note_change(open: &LocalOpen, file: &dyn VfsFile) -> VfsResult<()> {
+async fn set_archive_attribute(open: &LocalOpen, file: &dyn VfsFile) -> VfsResult<()> {
     if !open.directory {
         let attributes = file.stat().await?.attributes;
         if !attributes.contains(FileAttributes::ARCHIVE) {

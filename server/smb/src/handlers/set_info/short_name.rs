@@ -6,10 +6,10 @@ use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileNameInformation;
 use holdfast_proto::types::{AccessMask, CreateOptions};
-use holdfast_vfs::short_names::is_short;
+use holdfast_vfs::short_names::is_8_3_name;
 
 /// The status with which the request is refused. The checks are in the order of the specification.
-pub(super) fn refusal(
+pub(super) fn refusal_status(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: &FileNameInformation,
@@ -18,15 +18,15 @@ pub(super) fn refusal(
     if !open.access.contains(AccessMask::DELETE) {
         return NtStatus::ACCESS_DENIED;
     }
-    let place = open.state.lock().place.clone();
+    let location = open.state.lock().location.clone();
     // An empty name asks to remove the short name.
-    let is_valid = information.name.is_empty() || is_short(&information.name);
-    if !is_valid || open.file == ctx.tree.root.key || place.is_stream() {
+    let is_valid = information.name.is_empty() || is_8_3_name(&information.name);
+    if !is_valid || open.file == ctx.tree.root.key || location.is_stream() {
         return NtStatus::INVALID_PARAMETER;
     }
     if !open.access.intersects(AccessMask::WRITE_DATA | AccessMask::WRITE_ATTRIBUTES)
         || open.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-        || ctx.node.cluster.state().is_deleted_at(open.file, &place)
+        || ctx.node.cluster.state().is_delete_pending_at(open.file, &location)
     {
         return NtStatus::ACCESS_DENIED;
     }

@@ -1,9 +1,9 @@
 //! FileEndOfFileInformation, FileAllocationInformation and FileValidDataLengthInformation
 //! ([MS-FSCC] 2.4.14, 2.4.4, 2.4.50).
 
-use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::{descriptors, gated_io};
-use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
@@ -12,11 +12,11 @@ use holdfast_proto::info::file::{
 use holdfast_proto::types::{AccessMask, FileAttributes};
 use holdfast_vfs::{VfsFile, VfsResult};
 
-use super::need;
+use super::require_access;
 use crate::handlers::held_times;
 
 #[derive(Clone, Copy)]
-enum Size {
+enum SizeChange {
     EndOfFile(u64),
     Allocation(u64),
 }
@@ -25,25 +25,25 @@ pub(super) async fn set_end_of_file(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileEndOfFileInformation,
-) -> Result<(), Failure> {
-    set(ctx, open, Size::EndOfFile(read(information.end_of_file)?)).await
+) -> Result<(), RequestFailure> {
+    set(ctx, open, SizeChange::EndOfFile(to_unsigned(information.end_of_file)?)).await
 }
 
 pub(super) async fn set_allocation(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileAllocationInformation,
-) -> Result<(), Failure> {
-    let mut size = read(information.allocation_size)?;
+) -> Result<(), RequestFailure> {
+    let mut size = to_unsigned(information.allocation_size)?;
     if size > 0 {
         // [MS-FSA] 2.1.5.15.1: space is allocated in whole clusters, so data in the last one is
         // kept.
-        let permit = ctx.node.gate.enter_to_look().await?;
-        let cluster = ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size;
+        let permit = ctx.node.gate.enter_for_lookup().await?;
+        let cluster_size = ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size;
         drop(permit);
-        size = size.next_multiple_of(u64::from(cluster.max(1)));
+        size = size.next_multiple_of(u64::from(cluster_size.max(1)));
     }
-    set(ctx, open, Size::Allocation(size)).await
+    set(ctx, open, SizeChange::Allocation(size)).await
 }
 
 /// [MS-FSA] 2.1.5.15.15. Programs set the length to spare the file system the writing of zeros. On
@@ -52,14 +52,14 @@ pub(super) async fn set_valid_data_length(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileValidDataLengthInformation,
-) -> Result<(), Failure> {
-    need(open, AccessMask::WRITE_DATA)?;
+) -> Result<(), RequestFailure> {
+    require_access(open, AccessMask::WRITE_DATA)?;
     // Only administrators have SeManageVolumePrivilege.
     if !ctx.session.token().is_administrator() {
         return Err(NtStatus::PRIVILEGE_NOT_HELD.into());
     }
-    let length = read(information.valid_data_length)?;
-    let stat = descriptors::look(&ctx.node, open).await?;
+    let length = to_unsigned(information.valid_data_length)?;
+    let stat = descriptors::stat(&ctx.node, open).await?;
     if open.directory || stat.attributes.contains(FileAttributes::SPARSE_FILE) || length > stat.len
     {
         return Err(NtStatus::INVALID_PARAMETER.into());
@@ -67,29 +67,33 @@ pub(super) async fn set_valid_data_length(
     Ok(())
 }
 
-fn read(size: i64) -> Result<u64, NtStatus> {
+fn to_unsigned(size: i64) -> Result<u64, NtStatus> {
     u64::try_from(size).map_err(|_| NtStatus::INVALID_PARAMETER)
 }
 
-async fn set(ctx: &RequestContext, open: &LocalOpen, size: Size) -> Result<(), Failure> {
+async fn set(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    size: SizeChange,
+) -> Result<(), RequestFailure> {
     if open.directory {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    need(open, AccessMask::WRITE_DATA)?;
-    let (file, broken) = gated_io::begin_io(ctx, open, &Io::Resize).await?;
-    let change = carry_out(&*file, size, open.stable_writes);
-    let done = held_times::keep(open, &*file, change).await;
-    open.descriptor.note_change(open.stable_writes && done.is_ok());
+    require_access(open, AccessMask::WRITE_DATA)?;
+    let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Resize).await?;
+    let change = apply(&*file, size, open.stable_writes);
+    let result = held_times::preserve_during(open, &*file, change).await;
+    open.descriptor.record_data_change(open.stable_writes && result.is_ok());
     file.leave().await?;
-    done?;
+    result?;
     broken.wait_until_breaks_sent(ctx).await;
     Ok(())
 }
 
-async fn carry_out(file: &dyn VfsFile, size: Size, stable: bool) -> VfsResult<()> {
+async fn apply(file: &dyn VfsFile, size: SizeChange, stable: bool) -> VfsResult<()> {
     match size {
-        Size::EndOfFile(length) => file.set_len(length).await?,
-        Size::Allocation(length) => file.allocate(length).await?,
+        SizeChange::EndOfFile(length) => file.set_len(length).await?,
+        SizeChange::Allocation(length) => file.allocate(length).await?,
     }
     if stable {
         file.sync().await?;

@@ -23,8 +23,8 @@ use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::tests::info::rename;
-use crate::tests::open;
+use crate::tests::file_info::rename_request;
+use crate::tests::open_request;
 use crate::wire_client::WireClient;
 
 const DIRECTORY_LEASE: Guid = Guid([1; 16]);
@@ -52,7 +52,7 @@ fn leased(name: &str, lease_key: Guid, parent: Option<Guid>) -> CreateRequest {
         share_access: ShareAccess(7),
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
-        ..open(name)
+        ..open_request(name)
     }
 }
 
@@ -80,7 +80,7 @@ async fn save(client: &mut WireClient) {
     let file_id = created.file_id;
     let write = WriteRequest { file_id, data: b"text".to_vec().into(), ..Default::default() };
     assert_eq!(client.call(write).await.0.status, NtStatus::SUCCESS);
-    let renamed = client.call(rename(file_id, r"above\inbox\saved", true)).await;
+    let renamed = client.call(rename_request(file_id, r"above\inbox\saved", true)).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
     let closed = client.call(CloseRequest { file_id, ..Default::default() }).await;
     assert_eq!(closed.0.status, NtStatus::SUCCESS);
@@ -117,7 +117,7 @@ async fn every_change_on_the_host_breaks_the_directory_lease() {
     let cases = changes.map(|change| async move {
         let (mut client, scratch) = with_leased_inbox().await;
         // A client that only reads the file must not hide a change to it.
-        assert_eq!(client.call(open(r"above\inbox\old")).await.0.status, NtStatus::SUCCESS);
+        assert_eq!(client.call(open_request(r"above\inbox\old")).await.0.status, NtStatus::SUCCESS);
         change(&scratch.path().join("above/inbox"));
         assert_eq!(next_break(&mut client).await, DIRECTORY_LEASE);
     });
@@ -179,7 +179,9 @@ async fn the_modes_of_a_share_apply_on_the_host_and_leave_the_acl_alone() {
 
 /// Owner, group and DACL of a file.
 async fn descriptor(client: &mut WireClient, name: &str) -> Vec<u8> {
-    let Response::Create(created) = client.call(open(name)).await.1 else { panic!("no open") };
+    let Response::Create(created) = client.call(open_request(name)).await.1 else {
+        panic!("no open")
+    };
     let request = QueryInfoRequest {
         info_type: InfoType::SECURITY,
         additional_information: 7,

@@ -5,14 +5,14 @@ use holdfast_cluster::command::ShareEntry;
 use super::*;
 
 /// Lets only administrators use the share `data`.
-fn reserve_for_administrators(cluster: &LocalCluster) {
+fn reserve_for_administrators(cluster: &SingleNodeCluster) {
     let entry =
         ShareEntry { sid: Sid::administrators(), access: AccessMask::FILE_ALL, denied: false };
     let change = Command::ChangeShareAccess {
         share: "data".to_owned(),
         entries: vec![entry],
         removed: Vec::new(),
-        opened: false,
+        allow_everyone: false,
     };
     assert_eq!(cluster.apply(change), Outcome::Done);
 }
@@ -21,7 +21,7 @@ fn reserve_for_administrators(cluster: &LocalCluster) {
 async fn a_dismissed_administrator_loses_the_rights_with_the_next_ticket() {
     let domain_users = Sid::new(5, &[21, 1_813_857_256, 1_820_834_383, ALICE.1, 513]);
     let appointed = DomainSettings { administrators: vec![domain_users], ..Default::default() };
-    let (node, cluster) = member(appointed.clone());
+    let (node, cluster) = domain_member(appointed.clone());
     reserve_for_administrators(&cluster);
     let (mut client, _) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
@@ -30,10 +30,13 @@ async fn a_dismissed_administrator_loses_the_rights_with_the_next_ticket() {
         (DomainSettings::default(), false, NtStatus::ACCESS_DENIED),
         (appointed, true, NtStatus::OBJECT_NAME_NOT_FOUND),
     ] {
-        join(&cluster, settings);
-        assert_eq!(client.show_ticket(b"alice@HF.TEST 600", SessionId(0)).await, NtStatus::SUCCESS);
+        join_domain(&cluster, settings);
+        assert_eq!(
+            client.log_on_with_ticket(b"alice@HF.TEST 600", SessionId(0)).await,
+            NtStatus::SUCCESS
+        );
         assert_eq!(session.token().is_administrator(), is_administrator);
-        assert_eq!(client.call(open("f")).await.0.status, status);
+        assert_eq!(client.call(open_request("f")).await.0.status, status);
     }
 }
 
@@ -51,7 +54,7 @@ async fn a_user_of_the_cluster_gets_the_current_groups_with_the_password() {
     reserve_for_administrators(&cluster);
     let mut client = WireClient::on_share(&node, "data").await;
     set_groups(Vec::new());
-    assert_eq!(client.log_on_again(USER, PASSWORD).await, NtStatus::SUCCESS);
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::ACCESS_DENIED);
+    assert_eq!(client.reauthenticate(USER, PASSWORD).await, NtStatus::SUCCESS);
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::ACCESS_DENIED);
     assert_eq!(client.tree_connect("data").await, NtStatus::ACCESS_DENIED);
 }

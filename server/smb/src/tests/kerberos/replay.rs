@@ -6,13 +6,13 @@ const RECORDED: &str = "alice@HF.TEST 600 recorded";
 
 #[tokio::test]
 async fn a_replayed_logon_does_not_end_the_previous_session() {
-    let (node, cluster) = member(DomainSettings::default());
+    let (node, cluster) = domain_member(DomainSettings::default());
     let (mut client, status) = log_on(&node, RECORDED).await;
     assert_eq!(status, NtStatus::SUCCESS);
-    let log = LogCapture::begin(LevelFilter::INFO);
+    let log = LogCapture::start(LevelFilter::INFO);
     let mut copier = WireClient::connect(&node);
     copier.negotiate().await;
-    let status = copier.show_ticket(RECORDED.as_bytes(), client.session).await;
+    let status = copier.log_on_with_ticket(RECORDED.as_bytes(), client.session).await;
     assert_eq!(status, NtStatus::LOGON_FAILURE);
     assert_eq!(log.lines_with(&["logon refused", "is a replay"]).len(), 1, "{}", log.text());
     assert_eq!(cluster.state().sessions().count(), 1);
@@ -21,20 +21,23 @@ async fn a_replayed_logon_does_not_end_the_previous_session() {
 
 #[tokio::test]
 async fn a_replayed_reauthentication_neither_renews_nor_ends_the_session() {
-    let (node, _) = member(DomainSettings::default());
+    let (node, _) = domain_member(DomainSettings::default());
     let (mut client, _) = log_on(&node, RECORDED).await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    testing::move_clocks(Duration::from_secs(600));
-    let status = client.show_ticket(RECORDED.as_bytes(), SessionId(0)).await;
+    testing::advance_clocks(Duration::from_secs(600));
+    let status = client.log_on_with_ticket(RECORDED.as_bytes(), SessionId(0)).await;
     assert_eq!(status, NtStatus::LOGON_FAILURE);
-    assert_eq!(client.call(open("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
-    assert_eq!(client.show_ticket(b"alice@HF.TEST 600", SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
+    assert_eq!(
+        client.log_on_with_ticket(b"alice@HF.TEST 600", SessionId(0)).await,
+        NtStatus::SUCCESS
+    );
 }
 
 #[tokio::test]
 async fn an_authenticator_that_another_node_has_recorded_is_refused() {
-    let (node, cluster) = member(DomainSettings::default());
-    let Authenticator { time, digest } = authenticator("recorded");
+    let (node, cluster) = domain_member(DomainSettings::default());
+    let AuthenticatorId { time, digest } = authenticator("recorded");
     let recorded = cluster.apply(Command::RecordAuthenticator { time, digest, now: time });
     assert_eq!(recorded, Outcome::Done);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
@@ -42,15 +45,15 @@ async fn an_authenticator_that_another_node_has_recorded_is_refused() {
 
 #[tokio::test]
 async fn during_an_update_a_node_remembers_authenticators_by_itself() {
-    let cluster = Arc::new(LocalCluster::at_version(version::REPLAY_CACHE - 1));
-    let clock = Arc::new(StillClock);
-    let random = Arc::new(testing::CountedRandom::default());
+    let cluster = Arc::new(SingleNodeCluster::at_version(version::REPLAY_CACHE - 1));
+    let clock = Arc::new(ManualClock);
+    let random = Arc::new(testing::DeterministicRandom::default());
     let node = Arc::new(Node::new(cluster.clone(), BTreeMap::new(), clock, random, usize::MAX));
     node.set_kerberos(Arc::new(MockKerberos::default()));
-    join(&cluster, DomainSettings::default());
+    join_domain(&cluster, DomainSettings::default());
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::SUCCESS);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
-    let begin = Command::BeginVersion { version: version::REPLAY_CACHE };
+    let begin = Command::ActivateVersion { version: version::REPLAY_CACHE };
     assert_eq!(cluster.apply(begin), Outcome::Done);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
     assert_eq!(log_on(&node, "alice@HF.TEST 600").await.1, NtStatus::SUCCESS);

@@ -7,7 +7,7 @@ use holdfast_node::limits;
 use holdfast_node::ports::Cluster;
 use holdfast_node::service;
 use holdfast_node::testing;
-use holdfast_node::testing::LocalCluster;
+use holdfast_node::testing::SingleNodeCluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2, ImpersonationLevel};
 use holdfast_proto::msg::{CreateContexts, CreateRequest};
@@ -24,31 +24,33 @@ use tokio::time::timeout;
 use super::*;
 use crate::wire_client::WireClient;
 
-const SOON: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Served {
+struct ListenerFixture {
     node: Arc<Node>,
-    cluster: Arc<LocalCluster>,
+    cluster: Arc<SingleNodeCluster>,
     address: SocketAddr,
     listener: JoinHandle<()>,
-    stop: Arc<Signal>,
+    stop: Arc<OnceSignal>,
 }
 
-impl Served {
-    fn begin() -> Served {
+impl ListenerFixture {
+    fn start() -> ListenerFixture {
         // The port is free again at once. No other program takes it in between, or the test fails
         // with a clear message.
-        Served::at(std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
+        ListenerFixture::start_at(
+            std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap(),
+        )
     }
 
-    fn at(address: SocketAddr) -> Served {
+    fn start_at(address: SocketAddr) -> ListenerFixture {
         let (node, cluster) = testing::node(BTreeMap::from([(
             VolumeId(1),
             Arc::new(MemoryVolume::new(VolumeId(1))) as Arc<dyn holdfast_node::ports::Vfs>,
         )]));
-        let stop = Arc::<Signal>::default();
-        let listener = tokio::spawn(Listener::new(node.clone(), address, stop.clone()).run());
-        Served { node, cluster, address, listener, stop }
+        let stop = Arc::<OnceSignal>::default();
+        let listener = tokio::spawn(SmbListener::new(node.clone(), address, stop.clone()).run());
+        ListenerFixture { node, cluster, address, listener, stop }
     }
 
     async fn connect(&self) -> TcpStream {
@@ -60,7 +62,7 @@ impl Served {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(SOON, connected).await.expect("it listens")
+        timeout(TIMEOUT, connected).await.expect("it listens")
     }
 
     async fn refuses(&self) -> bool {
@@ -76,7 +78,7 @@ impl Served {
 }
 
 #[track_caller]
-fn is_end(read: std::io::Result<usize>) {
+fn assert_end_of_stream(read: std::io::Result<usize>) {
     match read {
         Ok(0) => {}
         Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
@@ -84,34 +86,36 @@ fn is_end(read: std::io::Result<usize>) {
     }
 }
 
-async fn shown_out(mut stream: TcpStream) {
-    is_end(timeout(SOON, stream.read(&mut [0; 16])).await.expect("the node closes it"));
+async fn expect_closed(mut stream: TcpStream) {
+    assert_end_of_stream(
+        timeout(TIMEOUT, stream.read(&mut [0; 16])).await.expect("the node closes it"),
+    );
 }
 
 #[tokio::test]
 async fn without_a_quorum_clients_are_refused_and_disconnected() {
-    let served = Served::begin();
+    let served = ListenerFixture::start();
     let client = served.connect().await;
     served.lease().set_connected(false);
-    shown_out(client).await;
+    expect_closed(client).await;
     assert!(served.refuses().await, "clients are to try elsewhere, fast");
     served.lease().set_connected(true);
     drop(served.connect().await);
     served.stop.raise();
-    timeout(SOON, served.listener).await.expect("it ends").unwrap();
+    timeout(TIMEOUT, served.listener).await.expect("it ends").unwrap();
 }
 
 #[tokio::test]
 async fn the_reason_why_a_node_cannot_listen_is_reported_until_it_can() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let served = Served::at(taken.local_addr().unwrap());
-    let trouble = || served.node.service.listen_trouble();
+    let served = ListenerFixture::start_at(taken.local_addr().unwrap());
+    let trouble = || served.node.service.listen_error();
     let told = async {
         while trouble().is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(SOON, told).await.expect("it says what is in the way");
+    timeout(TIMEOUT, told).await.expect("it says what is in the way");
     assert!(trouble().unwrap().starts_with(&format!("{}: ", served.address)));
     drop(taken);
     drop(served.connect().await);
@@ -120,32 +124,32 @@ async fn the_reason_why_a_node_cannot_listen_is_reported_until_it_can() {
 
 #[test]
 fn the_same_listen_error_is_reported_once() {
-    let service = service::Service::default();
+    let service = service::ServiceState::default();
     let address: SocketAddr = "0.0.0.0:445".parse().unwrap();
-    assert!(service.cannot_listen(address, "denied"));
-    assert!(!service.cannot_listen(address, "denied"));
-    assert!(service.cannot_listen(address, "in use"));
-    assert_eq!(service.listen_trouble().as_deref(), Some("0.0.0.0:445: in use"));
-    service.need_not_listen(address);
-    assert_eq!(service.listen_trouble(), None);
-    let denied = refusal(&io::Error::from(ErrorKind::PermissionDenied));
+    assert!(service.record_listen_error(address, "denied"));
+    assert!(!service.record_listen_error(address, "denied"));
+    assert!(service.record_listen_error(address, "in use"));
+    assert_eq!(service.listen_error().as_deref(), Some("0.0.0.0:445: in use"));
+    service.clear_listen_error(address);
+    assert_eq!(service.listen_error(), None);
+    let denied = explain_bind_error(&io::Error::from(ErrorKind::PermissionDenied));
     assert!(denied.contains("CAP_NET_BIND_SERVICE"), "{denied}");
 }
 
 #[tokio::test]
 async fn a_fenced_node_never_listens_again() {
-    let served = Served::begin();
+    let served = ListenerFixture::start();
     let client = served.connect().await;
     served.lease().set_fenced();
-    shown_out(client).await;
+    expect_closed(client).await;
     assert!(served.refuses().await);
-    let Served { listener, .. } = served;
-    timeout(SOON, listener).await.expect("it ends for good").unwrap();
+    let ListenerFixture { listener, .. } = served;
+    timeout(TIMEOUT, listener).await.expect("it ends for good").unwrap();
 }
 
 #[tokio::test]
 async fn a_drained_node_releases_its_sessions_and_can_resume() {
-    let served = Served::begin();
+    let served = ListenerFixture::start();
     let idle = served.connect().await;
     let mut client = WireClient::on_share(&served.node, "data").await;
     let durable = DurableHandleRequestV2 {
@@ -167,15 +171,15 @@ async fn a_drained_node_releases_its_sessions_and_can_resume() {
     };
     assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
 
-    assert!(service::withdraw(&served.node, SOON).await);
-    shown_out(idle).await;
+    assert!(service::withdraw(&served.node, TIMEOUT).await);
+    expect_closed(idle).await;
     assert!(client.receive().await.is_none(), "the connection is closed");
     assert!(served.refuses().await);
     let state = served.cluster.state();
     assert_eq!(state.sessions().count(), 0);
     let open = state.opens().next().expect("the persistent open waits for its client").1;
     assert!(open.is_disconnected());
-    assert!(service::withdraw(&served.node, SOON).await, "again changes nothing");
+    assert!(service::withdraw(&served.node, TIMEOUT).await, "again changes nothing");
 
     served.node.service.resume();
     drop(served.connect().await);
@@ -183,13 +187,13 @@ async fn a_drained_node_releases_its_sessions_and_can_resume() {
 
 #[tokio::test]
 async fn a_withdrawal_waits_until_the_log_has_the_end_of_every_session() {
-    let served = Served::begin();
+    let served = ListenerFixture::start();
     drop(served.connect().await);
     let client = WireClient::on_share(&served.node, "data").await;
     served.cluster.set_leaderless(true);
     assert!(!service::withdraw(&served.node, Duration::from_millis(300)).await);
     served.cluster.set_leaderless(false);
-    assert!(service::withdraw(&served.node, SOON).await);
+    assert!(service::withdraw(&served.node, TIMEOUT).await);
     assert_eq!(served.cluster.state().sessions().count(), 0);
     drop(client);
 }
@@ -200,7 +204,7 @@ async fn clients_that_vanish_are_noticed_by_the_kernel() {
     let connecting = TcpStream::connect(listener.local_addr().unwrap());
     let (accepted, _client) = tokio::join!(listener.accept(), connecting);
     let (stream, _) = accepted.unwrap();
-    prepare(&stream).unwrap();
+    set_socket_options(&stream).unwrap();
     let wanted = limits::TCP_USER_TIMEOUT;
     assert_eq!(wanted, Duration::from_secs(20));
     assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap() as u128, wanted.as_millis());

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::super::pool::run_at;
+use super::super::pool::run_blocking;
 
 /// How long creates in a directory that no other node uses are collected for one flush. A flush for each would take a third
 /// of their time.
@@ -65,7 +65,7 @@ impl JournalFlusher {
                     flush();
                     Ok(())
                 };
-                if run_at(None, job).await.is_err() {
+                if run_blocking(None, job).await.is_err() {
                     tracing::debug!("cannot flush the journal of CephFS: the node is stopping");
                 }
             }
@@ -93,21 +93,21 @@ mod tests {
     #[tokio::test]
     async fn requests_during_a_flush_share_one_more() {
         let flusher = JournalFlushers::default().immediate;
-        let (begin, mut begun) = unbounded_channel();
+        let (begin, mut started) = unbounded_channel();
         let (finish, finished) = std::sync::mpsc::channel();
         let finished = Mutex::new(finished);
         flusher.request(move || {
             begin.send(()).unwrap();
             finished.lock().recv().unwrap()
         });
-        assert_eq!(begun.recv().await, Some(()));
+        assert_eq!(started.recv().await, Some(()));
         for _ in 0..3 {
             flusher.request(|| panic!("a second thread flushes"));
         }
         finish.send(()).unwrap();
-        assert_eq!(begun.recv().await, Some(()));
+        assert_eq!(started.recv().await, Some(()));
         finish.send(()).unwrap();
-        assert_eq!(begun.recv().await, None);
+        assert_eq!(started.recv().await, None);
         assert_eq!(*flusher.state.lock(), FlushState::Idle);
     }
 }

@@ -7,29 +7,31 @@ use std::time::{Duration, SystemTime};
 
 use holdfast_proto::types::{FileAttributes, VolumeId};
 
-use super::super::tests::Scratch;
-use super::super::volume::View;
+use super::super::tests::ScratchDirectory;
+use super::super::volume::VolumeView;
 use super::*;
-use crate::name_rules::STAGING_FOLDER;
-use crate::{DirRef, IntentMark, NewNode, VolumePath};
+use crate::name_rules::STAGING_DIRECTORY;
+use crate::{CreateParams, DirRef, IntentMarker, VolumePath};
 
 const LOST: NodeId = NodeId(1);
 const SURVIVOR: NodeId = NodeId(2);
-const MARK: IntentMark = IntentMark(7);
+const MARKER: IntentMarker = IntentMarker(7);
 const STAGED_NAME: &str = "00000000000000000000000000000007";
 
-fn open(scratch: &Scratch) -> (Volume, DirRef) {
-    let volume = Volume::open(scratch.path(), VolumeId(7), View::Now { snapshots: None }).unwrap();
+fn open(scratch: &ScratchDirectory) -> (VolumeState, DirRef) {
+    let volume =
+        VolumeState::open(scratch.path(), VolumeId(7), VolumeView::Current { snapshots: None })
+            .unwrap();
     let root = volume.share_root(&VolumePath::root()).unwrap();
     (volume, root)
 }
 
-fn new(kind: FileKind) -> NewNode {
-    NewNode { stable: true, ..NewNode::new(kind, FileAttributes::NONE) }
+fn new(kind: FileKind) -> CreateParams {
+    CreateParams { stable: true, ..CreateParams::new(kind, FileAttributes::NONE) }
 }
 
-fn in_staging(scratch: &Scratch, path: &str) -> PathBuf {
-    scratch.path().join(STAGING_FOLDER).join(path)
+fn in_staging(scratch: &ScratchDirectory, path: &str) -> PathBuf {
+    scratch.path().join(STAGING_DIRECTORY).join(path)
 }
 
 fn long_ago() -> SystemTime {
@@ -42,7 +44,7 @@ fn age(path: &Path) {
 
 #[test]
 fn creates_change_no_staging_directory_but_that_of_their_node() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let (volume, root) = open(&scratch);
     for node in [LOST, SURVIVOR] {
         volume.staging_of(node).unwrap();
@@ -51,8 +53,8 @@ fn creates_change_no_staging_directory_but_that_of_their_node() {
     others.iter().for_each(|path| age(path));
     for kind in [FileKind::File, FileKind::Directory] {
         volume.create_exclusive(SURVIVOR, &root, &format!("a{kind:?}"), &new(kind)).unwrap();
-        let staged = volume.stage(SURVIVOR, MARK, &new(kind)).unwrap();
-        volume.put_in_place(SURVIVOR, &staged, &root, &format!("b{kind:?}")).unwrap();
+        let staged = volume.stage(SURVIVOR, MARKER, &new(kind)).unwrap();
+        volume.publish_staged(SURVIVOR, &staged, &root, &format!("b{kind:?}")).unwrap();
     }
     for path in others {
         assert_eq!(fs::metadata(path).unwrap().modified().unwrap(), long_ago());
@@ -63,16 +65,16 @@ fn creates_change_no_staging_directory_but_that_of_their_node() {
 fn a_takeover_discards_what_a_lost_node_has_staged() {
     for kind in [FileKind::File, FileKind::Directory] {
         for is_older_program in [false, true] {
-            let scratch = Scratch::new();
-            let _ = open(&scratch).0.stage(LOST, MARK, &new(kind)).unwrap();
+            let scratch = ScratchDirectory::new();
+            let _ = open(&scratch).0.stage(LOST, MARKER, &new(kind)).unwrap();
             if is_older_program {
                 let staged = in_staging(&scratch, "staging-1").join(STAGED_NAME);
                 fs::rename(staged, in_staging(&scratch, STAGED_NAME)).unwrap();
             }
             let (survivor, _) = open(&scratch);
-            assert_eq!(survivor.staged_marks(10), Ok(vec![MARK]));
-            survivor.discard_staged(SURVIVOR, MARK).unwrap();
-            assert_eq!(survivor.staged_marks(10), Ok(Vec::new()));
+            assert_eq!(survivor.staged_markers(10), Ok(vec![MARKER]));
+            survivor.discard_staged(SURVIVOR, MARKER).unwrap();
+            assert_eq!(survivor.staged_markers(10), Ok(Vec::new()));
         }
     }
 }
@@ -80,25 +82,25 @@ fn a_takeover_discards_what_a_lost_node_has_staged() {
 #[test]
 fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
     for is_taken_over_by_older_program in [false, true] {
-        let scratch = Scratch::new();
-        let staged = open(&scratch).0.stage(LOST, MARK, &new(FileKind::File)).unwrap();
+        let scratch = ScratchDirectory::new();
+        let staged = open(&scratch).0.stage(LOST, MARKER, &new(FileKind::File)).unwrap();
         let path = scratch.path().join("file");
         fs::hard_link(in_staging(&scratch, "staging-1").join(STAGED_NAME), &path).unwrap();
         let (volume, root) = open(&scratch);
         if is_taken_over_by_older_program {
             volume.remove_leftovers();
         } else {
-            volume.discard_staged(SURVIVOR, MARK).unwrap();
+            volume.discard_staged(SURVIVOR, MARKER).unwrap();
         }
-        let found = volume.find_mark(&root, "file").unwrap().unwrap();
-        assert_eq!((found.mark, found.key), (MARK, staged.key));
+        let found = volume.find_marker(&root, "file").unwrap().unwrap();
+        assert_eq!((found.marker, found.key), (MARKER, staged.key));
         assert_eq!(fs::metadata(path).unwrap().nlink(), 1);
     }
 }
 
 #[test]
 fn only_old_remains_of_interrupted_creates_are_removed() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let (volume, _) = open(&scratch);
     volume.staging_of(LOST).unwrap();
     let of_intent = format!("staging-1/{STAGED_NAME}");
@@ -118,7 +120,7 @@ fn only_old_remains_of_interrupted_creates_are_removed() {
 
 #[test]
 fn a_staging_directory_that_was_removed_is_created_again() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let (volume, root) = open(&scratch);
     volume.staging_of(LOST).unwrap();
     fs::remove_dir(in_staging(&scratch, "staging-1")).unwrap();
@@ -128,7 +130,7 @@ fn a_staging_directory_that_was_removed_is_created_again() {
 
 #[test]
 fn a_move_by_links_replaces_nothing() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     let (volume, root) = open(&scratch);
     volume.staging_of(LOST).unwrap().moves_by_links.store(true, Ordering::Relaxed);
     for kind in [FileKind::File, FileKind::Directory] {

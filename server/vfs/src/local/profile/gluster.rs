@@ -6,10 +6,10 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use crate::mount_table::Mount;
+use crate::mount_table::MountInfo;
 
 /// The client passes on the seconds of a Unix time without a sign.
-pub(super) const SECONDS: RangeInclusive<i64> = 0..=i64::MAX;
+pub(super) const TIME_RANGE_SECONDS: RangeInclusive<i64> = 0..=i64::MAX;
 
 /// Maximum number of bytes that are read from a file in `.meta`. A graph has about 1 KiB for each brick.
 const META_MAX: u64 = 16 << 20;
@@ -31,8 +31,8 @@ const CACHING_TRANSLATORS: [(&str, &str); 8] = [
 
 /// The caches that are on. What `.meta` does not show, as in a bind mount of a subdirectory, is left to the test between
 /// nodes.
-pub(super) fn problems(mount: &Mount) -> Vec<String> {
-    let meta = mount.point.join(".meta");
+pub(super) fn problems(mount: &MountInfo) -> Vec<String> {
+    let meta = mount.mount_point.join(".meta");
     // The FUSE translator is called "master" before GlusterFS 10.
     let fuse =
         ["root", "master"].map(|name| meta.join(name)).into_iter().find(|path| path.is_dir());
@@ -81,7 +81,7 @@ fn read_meta(path: &Path) -> String {
 }
 
 /// The options and commands that switch all caches off.
-pub(super) fn remedy(mount: Option<&Mount>) -> String {
+pub(super) fn remedy(mount: Option<&MountInfo>) -> String {
     // The source is SERVER:VOLUME or SERVER:/VOLUME, perhaps followed by a subdirectory.
     let path = mount.and_then(|mount| mount.source.rsplit_once(':')).map(|(_, path)| path);
     let volume = path.and_then(|path| path.split('/').find(|name| !name.is_empty()));

@@ -8,15 +8,16 @@ use holdfast_proto::types::VolumeId;
 use tempfile::TempDir;
 
 use super::super::file::{self, LocalFile};
-use super::super::volume::{View, Volume};
+use super::super::volume::{VolumeState, VolumeView};
 use super::*;
 use crate::mount_table::mount_of;
 use crate::{FileRef, OpenAccess, SetTimes, VfsFile, VfsResult, VolumePath};
 
 /// Opens a new file of 7 bytes in a volume that has this profile.
-fn open_with(profile: Profile, root: &Path) -> VfsResult<LocalFile> {
+fn open_with(profile: FileSystemProfile, root: &Path) -> VfsResult<LocalFile> {
     fs::write(root.join("file"), "content").unwrap();
-    let mut volume = Volume::open(root, VolumeId(1), View::Now { snapshots: None }).unwrap();
+    let mut volume =
+        VolumeState::open(root, VolumeId(1), VolumeView::Current { snapshots: None }).unwrap();
     volume.profile = profile;
     let volume = Arc::new(volume);
     let path = VolumePath::parse("file").unwrap();
@@ -24,7 +25,7 @@ fn open_with(profile: Profile, root: &Path) -> VfsResult<LocalFile> {
     file::open(&volume, &FileRef { path, key }, OpenAccess::READ_WRITE)
 }
 
-fn mount(point: &Path, mount_type: &str, options: &str) -> Mount {
+fn mount(point: &Path, mount_type: &str, options: &str) -> MountInfo {
     let line = format!("31 22 0:40 / {} rw - {mount_type} host:/files {options}", point.display());
     mount_of(&line, point).unwrap()
 }
@@ -33,10 +34,10 @@ fn mount(point: &Path, mount_type: &str, options: &str) -> Mount {
 fn files_on_nfs_and_ceph_fuse_are_accessed_without_the_page_cache() {
     let scratch = TempDir::new().unwrap();
     for (profile, is_direct) in [
-        (Profile::Nfs, true),
-        (Profile::of_fuse("fuse.ceph-fuse"), true),
-        (Profile::CephKernel, false),
-        (Profile::of_fuse("fuse.sshfs"), false),
+        (FileSystemProfile::Nfs, true),
+        (FileSystemProfile::from_fuse_type("fuse.ceph-fuse"), true),
+        (FileSystemProfile::CephKernel, false),
+        (FileSystemProfile::from_fuse_type("fuse.sshfs"), false),
     ] {
         match open_with(profile, scratch.path()) {
             Ok(opened) => {
@@ -52,20 +53,20 @@ fn files_on_nfs_and_ceph_fuse_are_accessed_without_the_page_cache() {
 #[tokio::test]
 async fn times_that_cephfs_cannot_store_are_clamped() {
     let scratch = TempDir::new().unwrap();
-    let file = open_with(Profile::CephKernel, scratch.path()).unwrap();
+    let file = open_with(FileSystemProfile::CephKernel, scratch.path()).unwrap();
     let last = FileTime::from_unix(u32::MAX.into(), 0);
     let ordinary = FileTime::from_unix(1_700_000_000, 500);
-    for (asked, stored) in [
+    for (requested, stored) in [
         (FileTime::from_unix(-86_400, 500), FileTime::from_unix(0, 0)),
         (ordinary, ordinary),
         (FileTime::from_unix(5_000_000_000, 500), last),
     ] {
-        let time = Some(asked);
+        let time = Some(requested);
         let times = SetTimes { creation: time, access: time, write: time, change: time };
         file.set_times(times).await.unwrap();
         let times = file.stat().await.unwrap().times;
         assert_eq!([times.access, times.write], [stored; 2]);
-        assert_eq!([times.creation, times.change], [asked; 2], "the node stores these itself");
+        assert_eq!([times.creation, times.change], [requested; 2], "the node stores these itself");
     }
 }
 
@@ -73,7 +74,7 @@ async fn times_that_cephfs_cannot_store_are_clamped() {
 async fn an_allocation_size_that_the_storage_does_not_count_is_stored_with_the_file() {
     const SIZE: u64 = 1 << 20;
     let scratch = TempDir::new().unwrap();
-    let file = open_with(Profile::CephKernel, scratch.path()).unwrap();
+    let file = open_with(FileSystemProfile::CephKernel, scratch.path()).unwrap();
     file.allocate(SIZE).await.unwrap();
     // Releases what the local file system has allocated.
     rustix::fs::ftruncate(file.fd(), 7).unwrap();
@@ -91,9 +92,9 @@ async fn deleted_files_that_nfs_keeps_are_not_listed() {
     for name in [".nfs0000000000007edd00000001", ".nfsrc"] {
         fs::write(scratch.path().join(name), "").unwrap();
     }
-    for (profile, listed) in [(Profile::Nfs, 1), (Profile::Other, 2)] {
-        let view = View::Now { snapshots: None };
-        let mut volume = Volume::open(scratch.path(), VolumeId(1), view).unwrap();
+    for (profile, listed) in [(FileSystemProfile::Nfs, 1), (FileSystemProfile::Other, 2)] {
+        let view = VolumeView::Current { snapshots: None };
+        let mut volume = VolumeState::open(scratch.path(), VolumeId(1), view).unwrap();
         volume.profile = profile;
         let root = FileRef { path: VolumePath::root(), key: volume.root_key };
         let root = file::open(&Arc::new(volume), &root, OpenAccess::METADATA).unwrap();
@@ -103,7 +104,8 @@ async fn deleted_files_that_nfs_keeps_are_not_listed() {
 
 #[test]
 fn an_nfs_mount_needs_its_caches_off_and_its_locks_on_the_server() {
-    let inspect = |options| Profile::Nfs.inspect(Some(&mount(Path::new("/srv"), "nfs4", options)));
+    let inspect =
+        |options| FileSystemProfile::Nfs.inspect(Some(&mount(Path::new("/srv"), "nfs4", options)));
     let default = inspect("rw,vers=4.2,hard,local_lock=none");
     assert_eq!(default.problems, ["lookupcache is not none", "actimeo is not 0"]);
     assert!(default.remedy.contains("lookupcache=none,actimeo=0"));
@@ -115,7 +117,8 @@ fn an_nfs_mount_needs_its_caches_off_and_its_locks_on_the_server() {
 #[test]
 fn the_caches_of_a_gluster_mount_are_named_with_their_options() {
     let scratch = TempDir::new().unwrap();
-    let inspect = || Profile::Gluster.inspect(Some(&mount(scratch.path(), "fuse.glusterfs", "rw")));
+    let inspect =
+        || FileSystemProfile::Gluster.inspect(Some(&mount(scratch.path(), "fuse.glusterfs", "rw")));
     assert!(inspect().problems.is_empty(), "without .meta nothing is known");
 
     let meta = scratch.path().join(".meta");

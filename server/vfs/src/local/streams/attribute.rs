@@ -6,10 +6,10 @@ use holdfast_proto::types::FileKey;
 const PREFIX: &str = "user.DosStream.";
 const SUFFIX: &str = ":$DATA";
 /// Prefix of further attributes, for content that does not fit into the first one.
-const FURTHER: &str = "user.DosStreamExt.";
+const CONTINUATION_PREFIX: &str = "user.DosStreamExt.";
 
 /// First bytes of a value that points to a file with the content.
-const POINTER: &[u8] = b"\0holdfast stream\0";
+const POINTER_MAGIC: &[u8] = b"\0holdfast stream\0";
 
 /// Where the content of a stream is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,12 +17,12 @@ pub(super) enum StreamContent {
     /// In the attribute.
     Inline(Vec<u8>),
     /// In a file of its own.
-    External(Pointer),
+    External(StreamPointer),
 }
 
 /// Location of a stream that is stored in a file of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Pointer {
+pub(super) struct StreamPointer {
     /// The id that the owning file had when the stream got a file of its own. The folder is named after this id.
     pub(super) owner: u128,
     /// The id of the stream.
@@ -35,30 +35,30 @@ pub(super) fn attribute(name: &str) -> String {
 }
 
 /// Name of the attribute in which Samba stores part `number` of a stream. The first part is 1.
-pub(super) fn further_attribute(name: &str, number: u8) -> String {
-    format!("{FURTHER}{number}.{}{SUFFIX}", name.trim_start_matches(':'))
+pub(super) fn continuation_attribute(name: &str, number: u8) -> String {
+    format!("{CONTINUATION_PREFIX}{number}.{}{SUFFIX}", name.trim_start_matches(':'))
 }
 
 /// Name of the stream that is stored in this attribute. `None` for other attributes.
-pub(super) fn stream_of(attribute: &str) -> Option<String> {
+pub(super) fn stream_name(attribute: &str) -> Option<String> {
     let name = attribute.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
     Some(format!(":{name}"))
 }
 
 /// The id of a stream that is stored in its attribute. It is computed from the file and the name.
-pub(super) fn id_of(file: FileKey, name: &str) -> u64 {
+pub(super) fn inline_stream_id(file: FileKey, name: &str) -> u64 {
     let bytes = file.file.to_le_bytes().into_iter().chain(name.bytes());
-    let sum = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
-        (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
     // The hash has hardly spread the last bytes yet.
-    let sum = (sum ^ sum >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let sum = (sum ^ sum >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    sum ^ sum >> 31
+    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
 }
 
 /// The key of a stream. Its upper half, with the inode, is that of the file.
-pub(super) fn key_of(file: FileKey, id: u64) -> FileKey {
+pub(super) fn stream_key(file: FileKey, id: u64) -> FileKey {
     let inode = file.file >> 64 << 64;
     FileKey { file: inode | u128::from(id), ..file }
 }
@@ -67,21 +67,21 @@ impl StreamContent {
     /// True if content that begins like this cannot be stored in an attribute, because it would be
     /// taken for a pointer.
     pub(super) fn is_ambiguous(content: &[u8]) -> bool {
-        content.starts_with(POINTER)
+        content.starts_with(POINTER_MAGIC)
     }
 
     /// Decodes the value of an attribute. Also returns the number of further attributes with content. The caller
     /// must check whether a pointer belongs to the file, because every copy of a file has the pointer, too.
     pub(super) fn decode(mut value: Vec<u8>) -> (StreamContent, u8) {
-        let further = value.pop().unwrap_or(0);
-        let pointer = value.strip_prefix(POINTER).and_then(|pointer| {
+        let continuations = value.pop().unwrap_or(0);
+        let pointer = value.strip_prefix(POINTER_MAGIC).and_then(|pointer| {
             let (owner, id) = pointer.split_first_chunk()?;
             let (id, []) = id.split_first_chunk()? else { return None };
-            Some(Pointer { owner: u128::from_le_bytes(*owner), id: u64::from_le_bytes(*id) })
+            Some(StreamPointer { owner: u128::from_le_bytes(*owner), id: u64::from_le_bytes(*id) })
         });
         match pointer {
             Some(pointer) => (StreamContent::External(pointer), 0),
-            None => (StreamContent::Inline(value), further),
+            None => (StreamContent::Inline(value), continuations),
         }
     }
 
@@ -89,8 +89,8 @@ impl StreamContent {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut value = match self {
             StreamContent::Inline(content) => content.clone(),
-            StreamContent::External(Pointer { owner, id }) => {
-                [POINTER, &owner.to_le_bytes()[..], &id.to_le_bytes()[..]].concat()
+            StreamContent::External(StreamPointer { owner, id }) => {
+                [POINTER_MAGIC, &owner.to_le_bytes()[..], &id.to_le_bytes()[..]].concat()
             }
         };
         value.push(0);
@@ -110,20 +110,20 @@ mod tests {
     fn attributes_are_named_as_samba_names_them() {
         let name = ":Zone.Identifier";
         assert_eq!(attribute(name), "user.DosStream.Zone.Identifier:$DATA");
-        assert_eq!(stream_of(&attribute(name)).as_deref(), Some(name));
-        assert_eq!(further_attribute(":a", 2), "user.DosStreamExt.2.a:$DATA");
-        assert_eq!(stream_of("user.DOSATTRIB"), None);
-        assert_eq!(stream_of(&further_attribute(":a", 1)), None);
+        assert_eq!(stream_name(&attribute(name)).as_deref(), Some(name));
+        assert_eq!(continuation_attribute(":a", 2), "user.DosStreamExt.2.a:$DATA");
+        assert_eq!(stream_name("user.DOSATTRIB"), None);
+        assert_eq!(stream_name(&continuation_attribute(":a", 1)), None);
     }
 
     #[test]
     fn values_are_read_back() {
-        let apart = StreamContent::External(Pointer { owner: FILE.file, id: u64::MAX });
-        assert!(StreamContent::is_ambiguous(&apart.encode()));
-        for kept in
-            [StreamContent::Inline(Vec::new()), StreamContent::Inline(b"a\0".to_vec()), apart]
+        let external = StreamContent::External(StreamPointer { owner: FILE.file, id: u64::MAX });
+        assert!(StreamContent::is_ambiguous(&external.encode()));
+        for content in
+            [StreamContent::Inline(Vec::new()), StreamContent::Inline(b"a\0".to_vec()), external]
         {
-            assert_eq!(StreamContent::decode(kept.encode()), (kept, 0));
+            assert_eq!(StreamContent::decode(content.encode()), (content, 0));
         }
         assert_eq!(StreamContent::Inline(b"ab".to_vec()).encode(), b"ab\0");
         assert_eq!(
@@ -131,7 +131,7 @@ mod tests {
             (StreamContent::Inline(b"ab".to_vec()), 2)
         );
         assert_eq!(StreamContent::decode(Vec::new()), (StreamContent::Inline(Vec::new()), 0));
-        let cut = [POINTER, &[1; 20]].concat();
+        let cut = [POINTER_MAGIC, &[1; 20]].concat();
         assert_eq!(
             StreamContent::decode([&cut[..], b"\0"].concat()),
             (StreamContent::Inline(cut), 0)
@@ -140,9 +140,12 @@ mod tests {
 
     #[test]
     fn streams_have_keys_of_their_own() {
-        let keys = [":a", ":b", ":A"].map(|name| key_of(FILE, id_of(FILE, name)));
+        let keys = [":a", ":b", ":A"].map(|name| stream_key(FILE, inline_stream_id(FILE, name)));
         assert!(keys.iter().all(|key| *key != FILE && key.file >> 64 == 7));
         assert!(keys[0] != keys[1] && keys[0] != keys[2]);
-        assert_ne!(id_of(FILE, ":a"), id_of(FileKey { file: FILE.file + 1, ..FILE }, ":a"));
+        assert_ne!(
+            inline_stream_id(FILE, ":a"),
+            inline_stream_id(FileKey { file: FILE.file + 1, ..FILE }, ":a")
+        );
     }
 }

@@ -2,7 +2,7 @@
 //! streams, named after the file's id. Each stream in it is a file that is named after the id of the stream.
 //!
 //! A crash can leave a file to which no pointer leads. It is overwritten when the stream is moved
-//! there again, and removed with its owner, or by [`super::collecting`].
+//! there again, and removed with its owner, or by [`super::garbage_collection`].
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -10,48 +10,51 @@ use holdfast_proto::types::FileKey;
 use rustix::fs::{AtFlags, Mode, OFlags, Statx, XattrFlags};
 use rustix::io::Errno;
 
-use super::Source;
-use super::attribute::{Pointer, stream_of};
-use crate::byte_names::text_of;
+use super::ContentSource;
+use super::attribute::{StreamPointer, stream_name};
+use crate::byte_names::decode_name;
 use crate::local::copying;
-use crate::local::errno::on;
+use crate::local::errno::os_error;
+use crate::local::fs_object::FsObject;
 use crate::local::identity::has_birth_time;
-use crate::local::open_fd::lock;
+use crate::local::open_fd::try_lock_file;
 use crate::local::sync_group::sync_failed;
-use crate::local::target::Target;
-use crate::local::volume::{DIRECTORY_MODE, FILE_MODE, Volume, beneath, birth, last_write, retry};
-use crate::local::walk::each_name;
-use crate::name_rules::STREAMS_FOLDER;
+use crate::local::volume::{
+    DIRECTORY_MODE, FILE_MODE, VolumeState, birth_time, last_write, open_beneath, retry,
+};
+use crate::local::walk::for_each_name;
+use crate::name_rules::STREAMS_DIRECTORY;
 use crate::{VfsError, VfsResult};
 
 /// Attribute by which a stream's file identifies itself. A copy has another inode.
-pub(super) const SELF_ATTRIBUTE: &str = "user.holdfast.stream";
+pub(super) const FINGERPRINT_ATTRIBUTE: &str = "user.holdfast.stream";
 
-pub(super) fn folder_of(owner: u128) -> String {
-    format!("{STREAMS_FOLDER}/{owner:032x}")
+pub(super) fn stream_directory_path(owner: u128) -> String {
+    format!("{STREAMS_DIRECTORY}/{owner:032x}")
 }
 
-fn path_of(pointer: &Pointer) -> String {
-    format!("{}/{:016x}", folder_of(pointer.owner), pointer.id)
+fn stream_file_path(pointer: &StreamPointer) -> String {
+    format!("{}/{:016x}", stream_directory_path(pointer.owner), pointer.id)
 }
 
-impl Volume {
+impl VolumeState {
     /// Opens the file of an external stream of the open file `owner`, or the copy that came with a
     /// copy of the volume. A snapshot has its own folders of streams.
     pub(super) fn open_external(
         &self,
         owner: BorrowedFd<'_>,
-        pointer: &Pointer,
+        pointer: &StreamPointer,
         write: bool,
     ) -> VfsResult<OwnedFd> {
-        const FAILED: &str = "open an external stream";
+        const OPERATION: &str = "open an external stream";
         let flags = if write { OFlags::RDWR } else { OFlags::RDONLY };
-        let path = match self.snapshot_of(owner).map_err(on(FAILED))? {
-            Some(snapshot) => format!("{snapshot}/{}", path_of(pointer)),
-            None => path_of(pointer),
+        let path = match self.snapshot_of(owner).map_err(os_error(OPERATION))? {
+            Some(snapshot) => format!("{snapshot}/{}", stream_file_path(pointer)),
+            None => stream_file_path(pointer),
         };
-        let opened = beneath(self.root(), &path, flags, Mode::empty()).map_err(on(FAILED))?;
-        self.profile.avoid_stale_data(opened.as_fd()).map_err(on(FAILED))?;
+        let opened =
+            open_beneath(self.root(), &path, flags, Mode::empty()).map_err(os_error(OPERATION))?;
+        self.profile.avoid_stale_data(opened.as_fd()).map_err(os_error(OPERATION))?;
         Ok(opened)
     }
 
@@ -61,7 +64,7 @@ impl Volume {
             return Ok(None);
         }
         let path = self.path_below_root(file)?;
-        let path = text_of(&path);
+        let path = decode_name(&path);
         let components = path.split('/').take(self.snapshot_depth).collect::<Vec<_>>();
         Ok(Some(components.join("/")))
     }
@@ -69,7 +72,7 @@ impl Volume {
     /// The path of an open file below the root, as the kernel reports it.
     pub(super) fn path_below_root(&self, file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
         let path = |fd| {
-            let link = rustix::fs::readlink(Target::Open(fd).own_path(), Vec::new())?;
+            let link = rustix::fs::readlink(FsObject::Open(fd).proc_path(), Vec::new())?;
             Ok::<_, Errno>(link.into_bytes())
         };
         let root = path(self.root())?;
@@ -85,110 +88,118 @@ impl Volume {
     pub(super) fn create_external(
         &self,
         owner: BorrowedFd<'_>,
-        pointer: &Pointer,
-        source: &Source<'_>,
+        pointer: &StreamPointer,
+        source: &ContentSource<'_>,
     ) -> VfsResult<OwnedFd> {
-        const FAILED: &str = "store an external stream";
-        let folder = folder_of(pointer.owner);
-        self.make_folder(STREAMS_FOLDER).map_err(on(FAILED))?;
-        self.make_folder(&folder).map_err(on(FAILED))?;
-        self.note_owner(pointer.owner, owner);
-        let made =
-            match beneath(self.root(), &path_of(pointer), OFlags::RDWR | OFlags::CREATE, FILE_MODE)
-            {
-                // The folder was empty, and has just been collected.
-                Err(Errno::NOENT) => return Err(VfsError::Locked),
-                made => made.map_err(on(FAILED))?,
-            };
-        lock(made.as_fd())?;
-        if rustix::fs::fstat(&made).map_err(on(FAILED))?.st_nlink == 0 {
+        const OPERATION: &str = "store an external stream";
+        let directory = stream_directory_path(pointer.owner);
+        self.ensure_directory(STREAMS_DIRECTORY).map_err(os_error(OPERATION))?;
+        self.ensure_directory(&directory).map_err(os_error(OPERATION))?;
+        self.record_owner_path(pointer.owner, owner);
+        let created = match open_beneath(
+            self.root(),
+            &stream_file_path(pointer),
+            OFlags::RDWR | OFlags::CREATE,
+            FILE_MODE,
+        ) {
+            // The folder was empty, and has just been collected.
+            Err(Errno::NOENT) => return Err(VfsError::Locked),
+            created => created.map_err(os_error(OPERATION))?,
+        };
+        try_lock_file(created.as_fd())?;
+        if rustix::fs::fstat(&created).map_err(os_error(OPERATION))?.st_nlink == 0 {
             return Err(VfsError::Locked);
         }
-        rustix::fs::ftruncate(&made, 0).map_err(on(FAILED))?;
+        rustix::fs::ftruncate(&created, 0).map_err(os_error(OPERATION))?;
         match source {
-            Source::Bytes(content) => write_all(made.as_fd(), 0, content)?,
-            Source::File(source) => copy_all(source.as_fd(), made.as_fd())?,
+            ContentSource::Bytes(content) => write_all(created.as_fd(), 0, content)?,
+            ContentSource::File(source) => copy_all(source.as_fd(), created.as_fd())?,
         }
-        let target = Target::Open(made.as_fd());
-        let own = self_of(&target.statx().map_err(on(FAILED))?);
-        target.set_attribute(SELF_ATTRIBUTE, &own, XattrFlags::empty()).map_err(on(FAILED))?;
-        rustix::fs::fsync(&made).map_err(sync_failed)?;
-        self.sync_folder(&folder).map_err(sync_failed)?;
-        Ok(made)
+        let target = FsObject::Open(created.as_fd());
+        let stored_fingerprint = fingerprint(&target.statx().map_err(os_error(OPERATION))?);
+        target
+            .set_attribute(FINGERPRINT_ATTRIBUTE, &stored_fingerprint, XattrFlags::empty())
+            .map_err(os_error(OPERATION))?;
+        rustix::fs::fsync(&created).map_err(sync_failed)?;
+        self.sync_directory(&directory).map_err(sync_failed)?;
+        Ok(created)
     }
 
     /// False if the folder of an object's streams need not be looked for. CephFS would ask its metadata server for the
     /// folder, but has the object's attributes in its cache. What a crash has left in the folder is then only collected later.
-    pub(in crate::local) fn may_have_external(&self, owner: &Target<'_>) -> bool {
-        let has_no_stream = |names: Vec<String>| names.iter().all(|name| stream_of(name).is_none());
+    pub(in crate::local) fn may_have_external(&self, owner: &FsObject<'_>) -> bool {
+        let has_no_stream =
+            |names: Vec<String>| names.iter().all(|name| stream_name(name).is_none());
         !(self.profile.is_cephfs() && owner.attribute_names().is_ok_and(has_no_stream))
     }
 
     /// Removes the file of a stream. Succeeds if there is none.
-    pub(super) fn remove_external(&self, pointer: &Pointer) -> VfsResult<()> {
-        match rustix::fs::unlinkat(self.root(), path_of(pointer), AtFlags::empty()) {
+    pub(super) fn remove_external(&self, pointer: &StreamPointer) -> VfsResult<()> {
+        match rustix::fs::unlinkat(self.root(), stream_file_path(pointer), AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
-            Err(errno) => Err(on("remove an external stream")(errno)),
+            Err(errno) => Err(os_error("remove an external stream")(errno)),
         }
     }
 
     /// Removes all external streams of a file that is gone.
     pub(in crate::local) fn remove_all_external(&self, file: FileKey) -> VfsResult<()> {
-        const FAILED: &str = "remove the streams of a file";
-        let path = folder_of(file.file);
+        const OPERATION: &str = "remove the streams of a file";
+        let path = stream_directory_path(file.file);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-        let folder = match beneath(self.root(), &path, flags, Mode::empty()) {
-            Ok(folder) => folder,
+        let directory = match open_beneath(self.root(), &path, flags, Mode::empty()) {
+            Ok(directory) => directory,
             Err(Errno::NOENT) => return Ok(()),
-            Err(errno) => return Err(on(FAILED)(errno)),
+            Err(errno) => return Err(os_error(OPERATION)(errno)),
         };
         let mut names = Vec::new();
-        each_name(folder.as_fd(), |name| names.push(name.to_owned()))?;
+        for_each_name(directory.as_fd(), |name| names.push(name.to_owned()))?;
         for name in names.iter().filter(|name| !matches!(name.as_str(), "." | "..")) {
-            match rustix::fs::unlinkat(&folder, name.as_str(), AtFlags::empty()) {
+            match rustix::fs::unlinkat(&directory, name.as_str(), AtFlags::empty()) {
                 Ok(()) | Err(Errno::NOENT) => {}
-                Err(errno) => return Err(on(FAILED)(errno)),
+                Err(errno) => return Err(os_error(OPERATION)(errno)),
             }
         }
         match rustix::fs::unlinkat(self.root(), path, AtFlags::REMOVEDIR) {
             Ok(()) | Err(Errno::NOENT) => {}
-            Err(errno) => return Err(on(FAILED)(errno)),
+            Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
-        self.sync_folder(STREAMS_FOLDER).map_err(sync_failed)
+        self.sync_directory(STREAMS_DIRECTORY).map_err(sync_failed)
     }
 
     /// Creates a folder if it is missing, and makes its name stable in any case: another node may
     /// have created it a moment ago.
-    fn make_folder(&self, path: &str) -> Result<(), Errno> {
+    fn ensure_directory(&self, path: &str) -> Result<(), Errno> {
         match rustix::fs::mkdirat(self.root(), path, DIRECTORY_MODE) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
-        self.sync_folder(path.rsplit_once('/').map_or(".", |(above, _)| above))
+        self.sync_directory(path.rsplit_once('/').map_or(".", |(parent, _)| parent))
     }
 
-    fn sync_folder(&self, path: &str) -> Result<(), Errno> {
+    fn sync_directory(&self, path: &str) -> Result<(), Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-        rustix::fs::fsync(beneath(self.root(), path, flags, Mode::empty())?)
+        rustix::fs::fsync(open_beneath(self.root(), path, flags, Mode::empty())?)
     }
 }
 
 /// True if the content of a stream was copied or restored with its whole volume.
 pub(super) fn is_copied(content: BorrowedFd<'_>) -> VfsResult<bool> {
-    const FAILED: &str = "read the attributes of an external stream";
-    let target = Target::Open(content);
-    let statx = target.statx().map_err(on(FAILED))?;
-    if let Some(own) = target.attribute(SELF_ATTRIBUTE).map_err(on(FAILED))? {
-        return Ok(own != self_of(&statx));
+    const OPERATION: &str = "read the attributes of an external stream";
+    let target = FsObject::Open(content);
+    let statx = target.statx().map_err(os_error(OPERATION))?;
+    if let Some(stored_fingerprint) =
+        target.attribute(FINGERPRINT_ATTRIBUTE).map_err(os_error(OPERATION))?
+    {
+        return Ok(stored_fingerprint != fingerprint(&statx));
     }
     // An older program created the file without this attribute. Content that is older than its file is a copy.
-    Ok(has_birth_time(&statx) && last_write(&statx) < birth(&statx))
+    Ok(has_birth_time(&statx) && last_write(&statx) < birth_time(&statx))
 }
 
 /// Identifies a stream's file among its copies: its inode, and its birth time if that is known.
-fn self_of(statx: &Statx) -> Vec<u8> {
-    let made = if has_birth_time(statx) { birth(statx).0 } else { 0 };
-    [statx.stx_ino.to_le_bytes(), made.to_le_bytes()].concat()
+fn fingerprint(statx: &Statx) -> Vec<u8> {
+    let birth_ticks = if has_birth_time(statx) { birth_time(statx).0 } else { 0 };
+    [statx.stx_ino.to_le_bytes(), birth_ticks.to_le_bytes()].concat()
 }
 
 fn write_all(into: BorrowedFd<'_>, offset: u64, content: &[u8]) -> VfsResult<()> {
@@ -196,22 +207,24 @@ fn write_all(into: BorrowedFd<'_>, offset: u64, content: &[u8]) -> VfsResult<()>
     while written < content.len() {
         match retry(|| rustix::io::pwrite(into, &content[written..], offset + written as u64)) {
             Ok(0) => return Err(VfsError::NoSpace),
-            Ok(more) => written += more,
-            Err(errno) => return Err(on("store an external stream")(errno)),
+            Ok(count) => written += count,
+            Err(errno) => return Err(os_error("store an external stream")(errno)),
         }
     }
     Ok(())
 }
 
 fn copy_all(source: BorrowedFd<'_>, into: BorrowedFd<'_>) -> VfsResult<()> {
-    let len = rustix::fs::fstat(source).map_err(on("stat"))?.st_size as u64;
-    if copying::run(source, 0, into, 0, len)? {
+    let len = rustix::fs::fstat(source).map_err(os_error("stat"))?.st_size as u64;
+    if copying::copy_range(source, 0, into, 0, len)? {
         return Ok(());
     }
     let mut buffer = vec![0; 1 << 20];
     let mut at = 0;
     loop {
-        match retry(|| rustix::io::pread(source, &mut buffer, at)).map_err(on("read a stream"))? {
+        match retry(|| rustix::io::pread(source, &mut buffer, at))
+            .map_err(os_error("read a stream"))?
+        {
             0 => return Ok(()),
             read => {
                 write_all(into, at, &buffer[..read])?;

@@ -12,70 +12,74 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey};
 
-use super::attribute::{Pointer, StreamContent};
-use super::{HERE_MAX, Owner};
-use crate::local::file::{LocalFile, end_of};
-use crate::local::volume::Volume;
+use super::attribute::{StreamContent, StreamPointer};
+use super::{INLINE_LEN_MAX, StreamOwner};
+use crate::local::file::{LocalFile, checked_end};
+use crate::local::volume::VolumeState;
 use crate::{
-    Entry, FileKind, FileRef, FileStat, Listing, OpenAccess, Overwrite, SetTimes, StreamInfo,
-    VfsError, VfsFile, VfsResult,
+    DirEntry, DirListing, FileKind, FileRef, FileStat, OpenAccess, OverwriteParams, SetTimes,
+    StreamInfo, VfsError, VfsFile, VfsResult,
 };
 
 /// An open stream as the rest of the server uses it.
 #[derive(Debug)]
-struct LocalStream(Arc<Opened>);
+struct LocalStream(Arc<OpenStream>);
 
 #[derive(Debug)]
-struct Opened {
-    volume: Arc<Volume>,
+struct OpenStream {
+    volume: Arc<VolumeState>,
     file: LocalFile,
     key: FileKey,
     /// Name of the stream when it was opened.
     name: String,
     writable: bool,
     /// Descriptor of the stream's own file, once there is one.
-    apart: OnceLock<LocalFile>,
+    external_file: OnceLock<LocalFile>,
 }
 
 /// Opens the stream at a place.
 pub(in crate::local) fn open(
-    volume: &Arc<Volume>,
-    place: &FileRef,
+    volume: &Arc<VolumeState>,
+    location: &FileRef,
     access: OpenAccess,
 ) -> VfsResult<Arc<dyn VfsFile>> {
-    let (owner, name) = volume.owner_at(place, false)?;
-    owner.at(name, place.key)?;
-    let Owner { fd, key, kind, .. } = owner;
+    let (owner, name) = volume.open_owner_at(location, false)?;
+    owner.expect_stream(name, location.key)?;
+    let StreamOwner { fd, key, kind, .. } = owner;
     let file = LocalFile::adopt(volume, fd, key, kind, false)?;
-    Ok(Arc::new(LocalStream(Arc::new(Opened {
+    Ok(Arc::new(LocalStream(Arc::new(OpenStream {
         volume: Arc::clone(volume),
         file,
-        key: place.key,
+        key: location.key,
         name: name.to_owned(),
         writable: access.write,
-        apart: OnceLock::new(),
+        external_file: OnceLock::new(),
     }))))
 }
 
 /// Where the content is now.
-enum Content {
+enum ContentLocation {
     Inline(Vec<u8>),
     External(LocalFile),
 }
 
-impl Opened {
+impl OpenStream {
     fn id(&self) -> u64 {
         self.key.file as u64
     }
 
-    fn stream(&self, owner: &Owner<'_>) -> VfsResult<super::Stream> {
-        owner.by_id(&self.name, self.id())?.ok_or(VfsError::NotFound)
+    fn stream(&self, owner: &StreamOwner<'_>) -> VfsResult<super::NamedStream> {
+        owner.find_by_id(&self.name, self.id())?.ok_or(VfsError::NotFound)
     }
 
     /// Opens the stream's own file.
-    fn open_apart(&self, owner: &Owner<'_>, pointer: &Pointer) -> VfsResult<LocalFile> {
-        if let Some(apart) = self.apart.get() {
-            return Ok(apart.clone());
+    fn open_external(
+        &self,
+        owner: &StreamOwner<'_>,
+        pointer: &StreamPointer,
+    ) -> VfsResult<LocalFile> {
+        if let Some(external_file) = self.external_file.get() {
+            return Ok(external_file.clone());
         }
         // Content that came with a copy of the volume is replaced at the first write, through any
         // open. Its descriptor is therefore not kept.
@@ -83,71 +87,71 @@ impl Opened {
         let writable = self.writable && is_own;
         let fd = self.volume.open_external(owner.fd.as_fd(), pointer, writable)?;
         let opened = LocalFile::adopt(&self.volume, fd, self.key, FileKind::File, writable)?;
-        Ok(if is_own { self.apart.get_or_init(|| opened).clone() } else { opened })
+        Ok(if is_own { self.external_file.get_or_init(|| opened).clone() } else { opened })
     }
 
-    fn content(&self) -> VfsResult<Content> {
-        let owner = self.volume.owner_open(self.file.fd(), false)?;
-        match self.stream(&owner)?.kept {
-            StreamContent::Inline(content) => Ok(Content::Inline(content)),
+    fn content(&self) -> VfsResult<ContentLocation> {
+        let owner = self.volume.reopen_owner(self.file.fd(), false)?;
+        match self.stream(&owner)?.content {
+            StreamContent::Inline(content) => Ok(ContentLocation::Inline(content)),
             StreamContent::External(pointer) => {
-                self.open_apart(&owner, &pointer).map(Content::External)
+                self.open_external(&owner, &pointer).map(ContentLocation::External)
             }
         }
     }
 
     /// Changes the content with `edit` if it is in an attribute that has room for `len` bytes. Otherwise
     /// moves it to a file of its own and returns that file. The caller then makes the change there.
-    fn change(
+    fn modify(
         &self,
         len: u64,
         edit: impl FnOnce(&mut Vec<u8>) -> VfsResult<()>,
     ) -> VfsResult<Option<LocalFile>> {
-        let owner = self.volume.owner_open(self.file.fd(), true)?;
+        let owner = self.volume.reopen_owner(self.file.fd(), true)?;
         let stream = self.stream(&owner)?;
-        if let StreamContent::Inline(content) = &stream.kept
-            && len <= HERE_MAX
+        if let StreamContent::Inline(content) = &stream.content
+            && len <= INLINE_LEN_MAX
         {
             let mut changed = content.clone();
             edit(&mut changed)?;
             if !StreamContent::is_ambiguous(&changed) {
-                match owner.keep(&stream.name, &StreamContent::Inline(changed)) {
+                match owner.store_stream(&stream.name, &StreamContent::Inline(changed)) {
                     Err(VfsError::NoSpace) => {}
-                    kept => {
-                        kept?;
-                        owner.note_write()?;
+                    result => {
+                        result?;
+                        owner.record_write()?;
                         return Ok(None);
                     }
                 }
             }
         }
-        let pointer = owner.part(&stream)?;
-        owner.note_write()?;
-        self.open_apart(&owner, &pointer).map(Some)
+        let pointer = owner.move_to_external(&stream)?;
+        owner.record_write()?;
+        self.open_external(&owner, &pointer).map(Some)
     }
 }
 
 impl LocalStream {
-    fn must_be_writable(&self) -> VfsResult<()> {
+    fn require_writable(&self) -> VfsResult<()> {
         if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
     }
 
-    async fn content(&self) -> VfsResult<Content> {
-        if let Some(apart) = self.0.apart.get() {
-            return Ok(Content::External(apart.clone()));
+    async fn content(&self) -> VfsResult<ContentLocation> {
+        if let Some(external_file) = self.0.external_file.get() {
+            return Ok(ContentLocation::External(external_file.clone()));
         }
         let opened = Arc::clone(&self.0);
         self.0.volume.pool.run(move || opened.content()).await
     }
 
-    /// Runs [`Opened::change`] on the blocking pool.
-    async fn change<F>(&self, len: u64, edit: F) -> VfsResult<Option<LocalFile>>
+    /// Runs [`OpenStream::modify`] on the blocking pool.
+    async fn modify<F>(&self, len: u64, edit: F) -> VfsResult<Option<LocalFile>>
     where
         F: Fn(&mut Vec<u8>) -> VfsResult<()> + Send + Sync + 'static,
     {
-        self.must_be_writable()?;
+        self.require_writable()?;
         let opened = Arc::clone(&self.0);
-        self.0.volume.pool.run_locking(move || opened.change(len, &edit)).await
+        self.0.volume.pool.run_locking(move || opened.modify(len, &edit)).await
     }
 
     /// Makes content in an attribute stable, together with its file.
@@ -176,10 +180,10 @@ impl VfsFile for LocalStream {
     }
 
     async fn read_at(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
-        let end = end_of(offset, len as usize)?;
+        let end = checked_end(offset, len as usize)?;
         match self.content().await? {
-            Content::External(apart) => apart.read_at(offset, len).await,
-            Content::Inline(content) => {
+            ContentLocation::External(external_file) => external_file.read_at(offset, len).await,
+            ContentLocation::Inline(content) => {
                 let within = |at: u64| at.min(content.len() as u64) as usize;
                 Ok(Bytes::copy_from_slice(&content[within(offset)..within(end)]))
             }
@@ -187,9 +191,9 @@ impl VfsFile for LocalStream {
     }
 
     async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
-        let end = end_of(offset, data.len())?;
+        let end = checked_end(offset, data.len())?;
         if data.is_empty() {
-            self.must_be_writable()?;
+            self.require_writable()?;
             return self.sync_if(stable).await;
         }
         let written = data.clone();
@@ -197,14 +201,14 @@ impl VfsFile for LocalStream {
             splice(content, offset as usize, &written);
             Ok(())
         };
-        match self.change(end, edit).await? {
-            Some(apart) => apart.write_at(offset, data, stable).await,
+        match self.modify(end, edit).await? {
+            Some(external_file) => external_file.write_at(offset, data, stable).await,
             None => self.sync_if(stable).await,
         }
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
-        let end = end_of(offset, data.len())?;
+        let end = checked_end(offset, data.len())?;
         let written = data.clone();
         let edit = move |content: &mut Vec<u8>| {
             if content.len() as u64 != offset {
@@ -213,39 +217,39 @@ impl VfsFile for LocalStream {
             content.extend_from_slice(&written);
             Ok(())
         };
-        match self.change(end, edit).await? {
-            Some(apart) => apart.append_at(offset, data, stable).await,
+        match self.modify(end, edit).await? {
+            Some(external_file) => external_file.append_at(offset, data, stable).await,
             None => self.sync_if(stable).await.map(|()| offset),
         }
     }
 
     async fn sync(&self) -> VfsResult<()> {
-        if let Content::External(apart) = self.content().await? {
-            apart.sync().await?;
+        if let ContentLocation::External(external_file) = self.content().await? {
+            external_file.sync().await?;
         }
         self.0.file.sync().await
     }
 
     async fn set_len(&self, len: u64) -> VfsResult<()> {
-        end_of(len, 0)?;
+        checked_end(len, 0)?;
         let edit = move |content: &mut Vec<u8>| {
             content.resize(len as usize, 0);
             Ok(())
         };
-        match self.change(len, edit).await? {
-            Some(apart) => apart.resize(&self.0.file, len).await,
+        match self.modify(len, edit).await? {
+            Some(external_file) => external_file.resize(&self.0.file, len).await,
             None => Ok(()),
         }
     }
 
     async fn allocate(&self, size: u64) -> VfsResult<()> {
-        end_of(size, 0)?;
+        checked_end(size, 0)?;
         let edit = move |content: &mut Vec<u8>| {
             content.truncate(size as usize);
             Ok(())
         };
-        match self.change(size, edit).await? {
-            Some(apart) => apart.allocate(size).await,
+        match self.modify(size, edit).await? {
+            Some(external_file) => external_file.allocate(size).await,
             None => Ok(()),
         }
     }
@@ -254,25 +258,25 @@ impl VfsFile for LocalStream {
         self.0.file.set_sparse(sparse).await
     }
 
-    async fn overwrite(&self, what: &Overwrite) -> VfsResult<()> {
+    async fn overwrite(&self, params: &OverwriteParams) -> VfsResult<()> {
         let edit = |content: &mut Vec<u8>| {
             content.clear();
             Ok(())
         };
-        if let Some(apart) = self.change(what.allocation, edit).await? {
-            apart.set_len(0).await?;
-            apart.allocate(what.allocation).await?;
+        if let Some(external_file) = self.modify(params.allocation, edit).await? {
+            external_file.set_len(0).await?;
+            external_file.allocate(params.allocation).await?;
         }
-        if what.stable { self.sync().await } else { Ok(()) }
+        if params.stable { self.sync().await } else { Ok(()) }
     }
 
     async fn stat(&self) -> VfsResult<FileStat> {
         let opened = Arc::clone(&self.0);
-        let look = move || {
-            let owner = opened.volume.owner_open(opened.file.fd(), false)?;
+        let read_stat = move || {
+            let owner = opened.volume.reopen_owner(opened.file.fd(), false)?;
             owner.stat(&opened.stream(&owner)?)
         };
-        self.0.volume.pool.run(look).await
+        self.0.volume.pool.run(read_stat).await
     }
 
     async fn set_times(&self, times: SetTimes) -> VfsResult<()> {
@@ -283,12 +287,12 @@ impl VfsFile for LocalStream {
         self.0.file.set_attributes(attributes).await
     }
 
-    async fn security(&self) -> VfsResult<Option<Bytes>> {
-        self.0.file.security().await
+    async fn security_descriptor(&self) -> VfsResult<Option<Bytes>> {
+        self.0.file.security_descriptor().await
     }
 
-    async fn set_security(&self, descriptor: Bytes) -> VfsResult<()> {
-        self.0.file.set_security(descriptor).await
+    async fn set_security_descriptor(&self, descriptor: Bytes) -> VfsResult<()> {
+        self.0.file.set_security_descriptor(descriptor).await
     }
 
     async fn reparse_point(&self) -> VfsResult<Option<ReparsePoint>> {
@@ -315,11 +319,11 @@ impl VfsFile for LocalStream {
         self.0.file.streams().await
     }
 
-    async fn list(&self, _after: Option<&str>, _limit: usize) -> VfsResult<Listing> {
+    async fn list(&self, _after: Option<&str>, _limit: usize) -> VfsResult<DirListing> {
         Err(VfsError::NotADirectory)
     }
 
-    async fn find(&self, _name: &str) -> VfsResult<Option<Entry>> {
+    async fn find(&self, _name: &str) -> VfsResult<Option<DirEntry>> {
         Err(VfsError::NotADirectory)
     }
 

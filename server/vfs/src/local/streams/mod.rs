@@ -3,7 +3,7 @@
 //! a zero byte after its content.
 //!
 //! File systems have little space for attributes: ext4 has about 4 KiB for all attributes of a
-//! file. A stream of more than [`HERE_MAX`] bytes is therefore stored in a file of its own
+//! file. A stream of more than [`INLINE_LEN_MAX`] bytes is therefore stored in a file of its own
 //! ([`external`]), to which its attribute points. It stays there for as long as it exists. A stream
 //! can therefore be as large as a file, and need not be touched when its file is moved. The pointer
 //! is written last, so that a crash leaves either the old or the new state.
@@ -20,9 +20,9 @@
 //! Invariant: a node that changes an attribute of a stream holds the lock of the stream's file (`flock`).
 
 mod attribute;
-mod collecting;
 mod external;
 mod file;
+mod garbage_collection;
 mod names;
 #[cfg(test)]
 mod tests;
@@ -34,25 +34,25 @@ use rustix::fs::{Statx, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::closing::LockedFds;
-use super::errno::on;
-use super::open_fd::{lock, reopen};
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::open_fd::{reopen, try_lock_file};
 use super::sync_group::sync_failed;
-use super::target::Target;
-use super::volume::{Volume, kind_of};
+use super::volume::{VolumeState, kind_of};
 use crate::{
     DirRef, FileKind, FileRef, FileStat, StorageLock, StreamInfo, VfsError, VfsResult,
-    shown_attributes,
+    client_attributes,
 };
-use attribute::{Pointer, StreamContent};
+use attribute::{StreamContent, StreamPointer};
 pub(super) use file::open;
 
 /// The most bytes that a stream has in its attribute. ext4 must have room for several streams of
 /// this size and a security descriptor.
-const HERE_MAX: u64 = 1024;
+const INLINE_LEN_MAX: u64 = 1024;
 
 /// A file whose streams are read or changed.
-struct Owner<'v> {
-    volume: &'v Volume,
+struct StreamOwner<'v> {
+    volume: &'v VolumeState,
     fd: OwnedFd,
     key: FileKey,
     kind: FileKind,
@@ -62,103 +62,110 @@ struct Owner<'v> {
 
 /// A named stream of a file.
 #[derive(Clone, Debug)]
-struct Stream {
+struct NamedStream {
     name: String,
     id: u64,
-    kept: StreamContent,
+    content: StreamContent,
 }
 
-impl Volume {
+impl VolumeState {
     /// Takes the lock that a node needs to change the streams of a file or directory.
     pub(in crate::local) fn lock_object(&self, object: &DirRef) -> VfsResult<StorageLock> {
-        let Owner { fd, directory_lock, .. } = self.owner(object, true)?;
+        let StreamOwner { fd, directory_lock, .. } = self.open_owner(object, true)?;
         Ok(Box::new(LockedFds([fd].into_iter().chain(directory_lock).collect())))
     }
 
-    /// Opens the file to which streams belong. With `change`, takes its lock, which is released with the descriptor.
-    fn owner(&self, file: &DirRef, change: bool) -> VfsResult<Owner<'_>> {
-        let (handle, statx) = self.open_handle(&file.place())?;
-        self.owner_of(handle.as_fd(), &statx, file.key, change)
+    /// Opens the file to which streams belong. With `for_update`, takes its lock, which is released with the descriptor.
+    fn open_owner(&self, file: &DirRef, for_update: bool) -> VfsResult<StreamOwner<'_>> {
+        let (handle, statx) = self.open_handle(&file.file_ref())?;
+        self.owner_from_handle(handle.as_fd(), &statx, file.key, for_update)
     }
 
-    /// Opens the file `fd` again, like [`Volume::owner`].
-    fn owner_open(&self, fd: BorrowedFd<'_>, change: bool) -> VfsResult<Owner<'_>> {
-        let target = Target::Open(fd);
-        let statx = target.statx().map_err(on("statx"))?;
-        self.owner_of(fd, &statx, self.key_of(&target, &statx)?, change)
+    /// Opens the file `fd` again, like [`VolumeState::open_owner`].
+    fn reopen_owner(&self, fd: BorrowedFd<'_>, for_update: bool) -> VfsResult<StreamOwner<'_>> {
+        let target = FsObject::Open(fd);
+        let statx = target.statx().map_err(os_error("statx"))?;
+        self.owner_from_handle(fd, &statx, self.key_of(&target, &statx)?, for_update)
     }
 
-    /// Opens the file of the stream at `place`, like [`Volume::owner`]. Also returns the stream's name.
-    fn owner_at<'p>(&self, place: &'p FileRef, change: bool) -> VfsResult<(Owner<'_>, &'p str)> {
-        let (path, name) = place.stream().ok_or(VfsError::InvalidPath)?;
-        let gone = VfsError::Replaced { expected: place.key, found: None };
+    /// Opens the file of the stream at `location`, like [`VolumeState::open_owner`]. Also returns the stream's name.
+    fn open_owner_at<'p>(
+        &self,
+        location: &'p FileRef,
+        for_update: bool,
+    ) -> VfsResult<(StreamOwner<'_>, &'p str)> {
+        let (path, name) = location.stream().ok_or(VfsError::InvalidPath)?;
+        let gone = VfsError::Replaced { expected: location.key, found: None };
         let (handle, statx, key) = self.handle_at(&path)?.ok_or(gone)?;
-        Ok((self.owner_of(handle.as_fd(), &statx, key, change)?, name))
+        Ok((self.owner_from_handle(handle.as_fd(), &statx, key, for_update)?, name))
     }
 
-    fn owner_of(
+    fn owner_from_handle(
         &self,
         handle: BorrowedFd<'_>,
         statx: &Statx,
         key: FileKey,
-        change: bool,
-    ) -> VfsResult<Owner<'_>> {
+        for_update: bool,
+    ) -> VfsResult<StreamOwner<'_>> {
         let Some(kind @ (FileKind::File | FileKind::Directory)) = kind_of(statx) else {
             return Err(VfsError::NotAFile);
         };
-        let fd = reopen(handle, kind, change).map_err(on("open"))?;
-        if change {
+        let fd = reopen(handle, kind, for_update).map_err(os_error("open"))?;
+        if for_update {
             // Each operation has a descriptor of its own, so that the lock also keeps those of one
             // node apart. It is the only lock of directories that nodes of older versions take.
-            lock(fd.as_fd())?;
+            try_lock_file(fd.as_fd())?;
         }
         let is_directory = kind == FileKind::Directory;
-        let directory_lock = (change && is_directory).then(|| self.lock_directory(key));
-        Ok(Owner { volume: self, fd, key, kind, directory_lock: directory_lock.transpose()? })
+        let directory_lock = (for_update && is_directory).then(|| self.lock_directory(key));
+        Ok(StreamOwner { volume: self, fd, key, kind, directory_lock: directory_lock.transpose()? })
     }
 }
 
-impl Owner<'_> {
-    fn target(&self) -> Target<'_> {
-        Target::Open(self.fd.as_fd())
+impl StreamOwner<'_> {
+    fn target(&self) -> FsObject<'_> {
+        FsObject::Open(self.fd.as_fd())
     }
 
     /// All named streams, in order of name.
-    fn all(&self) -> VfsResult<Vec<Stream>> {
-        let attributes = self.target().attribute_names().map_err(on("list attributes"))?;
-        let names = attributes.iter().filter_map(|attribute| attribute::stream_of(attribute));
-        let found = names.map(|name| self.exact(&name)).collect::<VfsResult<Vec<_>>>()?;
+    fn streams(&self) -> VfsResult<Vec<NamedStream>> {
+        let attributes = self.target().attribute_names().map_err(os_error("list attributes"))?;
+        let names = attributes.iter().filter_map(|attribute| attribute::stream_name(attribute));
+        let found = names.map(|name| self.find_exact(&name)).collect::<VfsResult<Vec<_>>>()?;
         Ok(found.into_iter().flatten().collect())
     }
 
     /// The stream of exactly this name.
-    fn exact(&self, name: &str) -> VfsResult<Option<Stream>> {
-        const FAILED: &str = "read a stream";
-        let value = self.target().attribute(&attribute::attribute(name)).map_err(on(FAILED))?;
-        let Some((mut kept, further)) = value.map(StreamContent::decode) else { return Ok(None) };
-        if let StreamContent::External(pointer) = &kept
+    fn find_exact(&self, name: &str) -> VfsResult<Option<NamedStream>> {
+        const OPERATION: &str = "read a stream";
+        let value =
+            self.target().attribute(&attribute::attribute(name)).map_err(os_error(OPERATION))?;
+        let Some((mut stored, continuations)) = value.map(StreamContent::decode) else {
+            return Ok(None);
+        };
+        if let StreamContent::External(pointer) = &stored
             && !self.has_content(pointer)?
         {
             return Ok(None);
         }
-        if let StreamContent::Inline(content) = &mut kept {
-            for number in 1..=further {
-                let attribute = attribute::further_attribute(name, number);
-                match self.target().attribute(&attribute).map_err(on(FAILED))? {
-                    Some(more) => content.extend(more),
+        if let StreamContent::Inline(content) = &mut stored {
+            for number in 1..=continuations {
+                let attribute = attribute::continuation_attribute(name, number);
+                match self.target().attribute(&attribute).map_err(os_error(OPERATION))? {
+                    Some(continuation) => content.extend(continuation),
                     None => break,
                 }
             }
         }
-        let id = match kept {
-            StreamContent::Inline(_) => attribute::id_of(self.key, name),
-            StreamContent::External(Pointer { id, .. }) => id,
+        let id = match stored {
+            StreamContent::Inline(_) => attribute::inline_stream_id(self.key, name),
+            StreamContent::External(StreamPointer { id, .. }) => id,
         };
-        Ok(Some(Stream { name: name.to_owned(), id, kept }))
+        Ok(Some(NamedStream { name: name.to_owned(), id, content: stored }))
     }
 
     /// True if the content to which a pointer leads belongs to this file.
-    fn has_content(&self, pointer: &Pointer) -> VfsResult<bool> {
+    fn has_content(&self, pointer: &StreamPointer) -> VfsResult<bool> {
         if pointer.owner == self.key.file {
             return Ok(true);
         }
@@ -170,33 +177,33 @@ impl Owner<'_> {
     }
 
     /// True if this very file has stored the stream there.
-    fn owns(&self, pointer: &Pointer) -> VfsResult<bool> {
+    fn owns(&self, pointer: &StreamPointer) -> VfsResult<bool> {
         Ok(pointer.owner == self.key.file
             || self.volume.was_identified_as(&self.target(), pointer.owner)?)
     }
 
     /// The stream with this name. Its name is matched exactly first, then without case.
-    fn folded(&self, name: &str) -> VfsResult<Option<Stream>> {
-        if let Some(found) = self.exact(name)? {
+    fn find_ignoring_case(&self, name: &str) -> VfsResult<Option<NamedStream>> {
+        if let Some(found) = self.find_exact(name)? {
             return Ok(Some(found));
         }
         let fold = |name: &str| name.chars().map(fold_char).collect::<Vec<_>>();
-        let wanted = fold(name);
-        Ok(self.all()?.into_iter().find(|stream| fold(&stream.name) == wanted))
+        let requested = fold(name);
+        Ok(self.streams()?.into_iter().find(|stream| fold(&stream.name) == requested))
     }
 
     /// The stream with this id. `name` is its last known name.
-    fn by_id(&self, name: &str, id: u64) -> VfsResult<Option<Stream>> {
-        let found = self.exact(name)?.filter(|stream| stream.id == id);
+    fn find_by_id(&self, name: &str, id: u64) -> VfsResult<Option<NamedStream>> {
+        let found = self.find_exact(name)?.filter(|stream| stream.id == id);
         match found {
             Some(found) => Ok(Some(found)),
-            None => Ok(self.all()?.into_iter().find(|stream| stream.id == id)),
+            None => Ok(self.streams()?.into_iter().find(|stream| stream.id == id)),
         }
     }
 
     /// The stream with this name, if its key is the expected one.
-    fn at(&self, name: &str, expected: FileKey) -> VfsResult<Stream> {
-        let found = self.exact(name)?;
+    fn expect_stream(&self, name: &str, expected: FileKey) -> VfsResult<NamedStream> {
+        let found = self.find_exact(name)?;
         match found {
             Some(stream) if self.key_of(&stream) == expected => Ok(stream),
             other => {
@@ -206,51 +213,51 @@ impl Owner<'_> {
         }
     }
 
-    fn key_of(&self, stream: &Stream) -> FileKey {
-        attribute::key_of(self.key, stream.id)
+    fn key_of(&self, stream: &NamedStream) -> FileKey {
+        attribute::stream_key(self.key, stream.id)
     }
 
     /// Writes the attribute of a stream.
-    fn keep(&self, name: &str, kept: &StreamContent) -> VfsResult<()> {
-        let value = kept.encode();
+    fn store_stream(&self, name: &str, stored: &StreamContent) -> VfsResult<()> {
+        let value = stored.encode();
         self.target()
             .set_attribute(&attribute::attribute(name), &value, XattrFlags::empty())
-            .map_err(no_room("store a stream"))?;
-        self.remove_further(name)
+            .map_err(stream_attribute_error("store a stream"))?;
+        self.remove_continuations(name)
     }
 
     /// Removes all further attributes that Samba has used for this stream.
-    fn remove_further(&self, name: &str) -> VfsResult<()> {
+    fn remove_continuations(&self, name: &str) -> VfsResult<()> {
         for number in 1..=u8::MAX {
-            let attribute = attribute::further_attribute(name, number);
-            if self.target().attribute(&attribute).map_err(on("read a stream"))?.is_none() {
+            let attribute = attribute::continuation_attribute(name, number);
+            if self.target().attribute(&attribute).map_err(os_error("read a stream"))?.is_none() {
                 break;
             }
-            self.target().remove_attribute(&attribute).map_err(on("remove a stream"))?;
+            self.target().remove_attribute(&attribute).map_err(os_error("remove a stream"))?;
         }
         Ok(())
     }
 
     /// Moves a stream to a file of its own, unless it has one that may be written. The pointer is stable when this
     /// returns. Otherwise the old attribute could come back after a crash and hide what was written to the file.
-    fn part(&self, stream: &Stream) -> VfsResult<Pointer> {
-        let source = match &stream.kept {
-            StreamContent::Inline(content) => Source::Bytes(content),
+    fn move_to_external(&self, stream: &NamedStream) -> VfsResult<StreamPointer> {
+        let source = match &stream.content {
+            StreamContent::Inline(content) => ContentSource::Bytes(content),
             StreamContent::External(pointer) if self.owns(pointer)? => return Ok(*pointer),
             StreamContent::External(pointer) => {
-                Source::File(self.volume.open_external(self.fd.as_fd(), pointer, false)?)
+                ContentSource::File(self.volume.open_external(self.fd.as_fd(), pointer, false)?)
             }
         };
-        let pointer = Pointer { owner: self.key.file, id: stream.id };
+        let pointer = StreamPointer { owner: self.key.file, id: stream.id };
         // The lock of the new file keeps it from being collected before the pointer is written.
-        let _made = self.volume.create_external(self.fd.as_fd(), &pointer, &source)?;
-        self.keep(&stream.name, &StreamContent::External(pointer))?;
+        let _external_lock = self.volume.create_external(self.fd.as_fd(), &pointer, &source)?;
+        self.store_stream(&stream.name, &StreamContent::External(pointer))?;
         rustix::fs::fsync(&self.fd).map_err(sync_failed)?;
         Ok(pointer)
     }
 
-    fn info(&self, stream: &Stream) -> VfsResult<StreamInfo> {
-        let (len, allocated) = match &stream.kept {
+    fn info(&self, stream: &NamedStream) -> VfsResult<StreamInfo> {
+        let (len, allocated) = match &stream.content {
             // Allocated space of a stream in an attribute, as NTFS counts it.
             StreamContent::Inline(content) => {
                 let len = content.len() as u64;
@@ -258,7 +265,7 @@ impl Owner<'_> {
             }
             StreamContent::External(pointer) => {
                 let fd = self.volume.open_external(self.fd.as_fd(), pointer, false)?;
-                let stat = rustix::fs::fstat(&fd).map_err(on("stat"))?;
+                let stat = rustix::fs::fstat(&fd).map_err(os_error("stat"))?;
                 (stat.st_size as u64, (stat.st_blocks as u64).saturating_mul(512))
             }
         };
@@ -266,7 +273,7 @@ impl Owner<'_> {
     }
 
     /// Metadata of a stream. Most of it is that of its file.
-    fn stat(&self, stream: &Stream) -> VfsResult<FileStat> {
+    fn stat(&self, stream: &NamedStream) -> VfsResult<FileStat> {
         let file = self.volume.stat(&self.target(), self.key)?.ok_or(VfsError::NotAFile)?;
         let StreamInfo { len, allocated, .. } = self.info(stream)?;
         Ok(FileStat {
@@ -274,37 +281,37 @@ impl Owner<'_> {
             kind: FileKind::File,
             len,
             allocated,
-            attributes: shown_attributes(FileKind::File, file.attributes),
+            attributes: client_attributes(FileKind::File, file.attributes),
             ..file
         })
     }
 
     /// Records a change of a stream as a change of its file ([MS-FSA] 2.1.4.17).
-    fn note_write(&self) -> VfsResult<()> {
+    fn record_write(&self) -> VfsResult<()> {
         let at = |tv_nsec| Timespec { tv_sec: 0, tv_nsec };
         let times = Timestamps {
             last_access: at(rustix::fs::UTIME_OMIT),
             last_modification: at(rustix::fs::UTIME_NOW),
         };
-        rustix::fs::futimens(&self.fd, &times).map_err(on("set times"))?;
+        rustix::fs::futimens(&self.fd, &times).map_err(os_error("set times"))?;
         if self.kind == FileKind::File {
-            self.volume.mark_to_archive(&self.target())?;
+            self.volume.set_archive_flag(&self.target())?;
         }
         Ok(())
     }
 }
 
 /// Content that is to be stored in a file of its own.
-enum Source<'a> {
+enum ContentSource<'a> {
     Bytes(&'a [u8]),
     File(OwnedFd),
 }
 
 /// Converts errors of setting an attribute. File systems report in several ways that a file has no
 /// room for another one.
-fn no_room(operation: &'static str) -> impl Fn(Errno) -> VfsError {
+fn stream_attribute_error(operation: &'static str) -> impl Fn(Errno) -> VfsError {
     move |errno| match errno {
         Errno::TOOBIG | Errno::RANGE | Errno::NOSPC => VfsError::NoSpace,
-        other => on(operation)(other),
+        other => os_error(operation)(other),
     }
 }

@@ -5,43 +5,45 @@ use std::os::fd::BorrowedFd;
 use holdfast_proto::types::FileKey;
 use rustix::fs::XattrFlags;
 
-use super::attribute::{self, Pointer, StreamContent};
-use super::{Owner, Stream, no_room};
-use crate::local::errno::on;
-use crate::local::names::OwnedNamed;
-use crate::local::staging::{encode_mark, read_mark};
-use crate::local::target::Target;
-use crate::local::volume::Volume;
+use super::attribute::{self, StreamContent, StreamPointer};
+use super::{NamedStream, StreamOwner, stream_attribute_error};
+use crate::local::errno::os_error;
+use crate::local::fs_object::FsObject;
+use crate::local::names::OwnedEntryRef;
+use crate::local::staging::{decode_marker, encode_marker};
+use crate::local::volume::VolumeState;
 use crate::{
-    DirRef, Entry, FileKind, FileRef, FileStat, IntentMark, Marked, Removed, RenameMode, Renamed,
-    StreamInfo, VfsError, VfsResult, check_stream_name, is_stream,
+    DirEntry, DirRef, FileKind, FileRef, FileStat, IntentMarker, MarkedObject, RemoveResult,
+    RenameMode, RenameResult, StreamInfo, VfsError, VfsResult, check_stream_name, is_stream,
 };
 
 /// Prefix of the attribute for the mark of a stream. The stream's id follows.
-const MARK_PREFIX: &str = "user.holdfast.intent.";
+const MARKER_PREFIX: &str = "user.holdfast.intent.";
 
-fn mark_attribute(id: u64) -> String {
-    format!("{MARK_PREFIX}{id:016x}")
+fn marker_attribute(id: u64) -> String {
+    format!("{MARKER_PREFIX}{id:016x}")
 }
 
-impl Owner<'_> {
-    fn mark_of(&self, stream: &Stream) -> VfsResult<Option<IntentMark>> {
-        let value =
-            self.target().attribute(&mark_attribute(stream.id)).map_err(on("read a mark"))?;
-        Ok(value.and_then(|value| read_mark(&value, self.key_of(stream))))
+impl StreamOwner<'_> {
+    fn marker_of(&self, stream: &NamedStream) -> VfsResult<Option<IntentMarker>> {
+        let value = self
+            .target()
+            .attribute(&marker_attribute(stream.id))
+            .map_err(os_error("read a mark"))?;
+        Ok(value.and_then(|value| decode_marker(&value, self.key_of(stream))))
     }
 
-    fn remove_mark(&self, id: u64) -> VfsResult<()> {
-        self.target().remove_attribute(&mark_attribute(id)).map_err(on("clear a mark"))
+    fn remove_marker(&self, id: u64) -> VfsResult<()> {
+        self.target().remove_attribute(&marker_attribute(id)).map_err(os_error("clear a mark"))
     }
 
     /// Removes a stream with its content and its mark.
-    fn remove(&self, stream: &Stream) -> VfsResult<()> {
+    fn remove(&self, stream: &NamedStream) -> VfsResult<()> {
         let attribute = attribute::attribute(&stream.name);
-        self.target().remove_attribute(&attribute).map_err(on("remove a stream"))?;
-        self.remove_further(&stream.name)?;
-        self.remove_mark(stream.id)?;
-        match &stream.kept {
+        self.target().remove_attribute(&attribute).map_err(os_error("remove a stream"))?;
+        self.remove_continuations(&stream.name)?;
+        self.remove_marker(stream.id)?;
+        match &stream.content {
             // Other files may point to content that came with a copy of the volume.
             StreamContent::External(pointer) if self.owns(pointer)? => {
                 self.volume.remove_external(pointer)
@@ -51,29 +53,29 @@ impl Owner<'_> {
     }
 }
 
-impl Volume {
+impl VolumeState {
     /// Finds the stream that a name denotes, without case.
     pub(in crate::local) fn lookup_stream(
         &self,
         file: &DirRef,
         name: &str,
-    ) -> VfsResult<Option<Entry>> {
+    ) -> VfsResult<Option<DirEntry>> {
         check_stream_name(name)?;
-        let owner = self.owner(file, false)?;
-        let Some(stream) = owner.folded(name)? else { return Ok(None) };
-        Ok(Some(Entry { stat: owner.stat(&stream)?, name: stream.name, ea_size: 0 }))
+        let owner = self.open_owner(file, false)?;
+        let Some(stream) = owner.find_ignoring_case(name)? else { return Ok(None) };
+        Ok(Some(DirEntry { stat: owner.stat(&stream)?, name: stream.name, ea_size: 0 }))
     }
 
     /// Metadata of the stream at a place.
-    pub(in crate::local) fn stat_stream(&self, place: &FileRef) -> VfsResult<FileStat> {
-        let (owner, name) = self.owner_at(place, false)?;
-        owner.stat(&owner.at(name, place.key)?)
+    pub(in crate::local) fn stat_stream(&self, location: &FileRef) -> VfsResult<FileStat> {
+        let (owner, name) = self.open_owner_at(location, false)?;
+        owner.stat(&owner.expect_stream(name, location.key)?)
     }
 
     /// The named streams of an open file.
     pub(in crate::local) fn streams_of(&self, fd: BorrowedFd<'_>) -> VfsResult<Vec<StreamInfo>> {
-        let owner = self.owner_open(fd, false)?;
-        owner.all()?.iter().map(|stream| owner.info(stream)).collect()
+        let owner = self.reopen_owner(fd, false)?;
+        owner.streams()?.iter().map(|stream| owner.info(stream)).collect()
     }
 
     /// Creates an empty stream. Its mark is written first. Under the reservation of the name, a
@@ -82,71 +84,74 @@ impl Volume {
         &self,
         file: &DirRef,
         name: &str,
-        mark: Option<IntentMark>,
+        marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey> {
         check_stream_name(name)?;
-        let owner = self.owner(file, true)?;
-        let others = owner.all()?;
+        let owner = self.open_owner(file, true)?;
+        let others = owner.streams()?;
         if others.iter().any(|other| other.name == name) {
             return Err(VfsError::AlreadyExists);
         }
         let taken = |id: u64| {
-            attribute::key_of(owner.key, id) == owner.key
+            attribute::stream_key(owner.key, id) == owner.key
                 || others.iter().any(|other| other.id == id)
         };
-        let id = attribute::id_of(owner.key, name);
-        let kept = StreamContent::Inline(Vec::new());
-        let mut stream = Stream { name: name.to_owned(), id, kept };
+        let id = attribute::inline_stream_id(owner.key, name);
+        let content = StreamContent::Inline(Vec::new());
+        let mut stream = NamedStream { name: name.to_owned(), id, content };
         // The id belongs to a stream that once had this name: a renamed stream keeps its id.
         let is_taken = taken(stream.id);
         while taken(stream.id) {
             stream.id = getrandom::u64().map_err(|_| VfsError::Unavailable)?;
         }
         let key = owner.key_of(&stream);
-        if let Some(mark) = mark {
-            let attribute = mark_attribute(stream.id);
-            let value = encode_mark(mark, key);
+        if let Some(marker) = marker {
+            let attribute = marker_attribute(stream.id);
+            let value = encode_marker(marker, key);
             owner
                 .target()
                 .set_attribute(&attribute, &value, XattrFlags::empty())
-                .map_err(no_room("mark a stream"))?;
+                .map_err(stream_attribute_error("mark a stream"))?;
         }
         match is_taken {
-            true => owner.part(&stream).map(drop)?,
-            false => owner.keep(name, &stream.kept)?,
+            true => owner.move_to_external(&stream).map(drop)?,
+            false => owner.store_stream(name, &stream.content)?,
         }
         Ok(key)
     }
 
     /// The mark of the stream of exactly this name.
-    pub(in crate::local) fn find_stream_mark(
+    pub(in crate::local) fn find_stream_marker(
         &self,
         file: &DirRef,
         name: &str,
-    ) -> VfsResult<Option<Marked>> {
-        let owner = self.owner(file, false)?;
-        let Some(stream) = owner.exact(name)? else { return Ok(None) };
+    ) -> VfsResult<Option<MarkedObject>> {
+        let owner = self.open_owner(file, false)?;
+        let Some(stream) = owner.find_exact(name)? else { return Ok(None) };
         let key = owner.key_of(&stream);
         let kind = FileKind::File;
-        Ok(owner.mark_of(&stream)?.map(|mark| Marked { mark, key, kind }))
+        Ok(owner.marker_of(&stream)?.map(|marker| MarkedObject { marker, key, kind }))
     }
 
     /// The mark of the stream at a place.
-    pub(in crate::local) fn stream_mark(&self, place: &FileRef) -> VfsResult<Option<IntentMark>> {
-        let (owner, name) = self.owner_at(place, false)?;
-        owner.mark_of(&owner.at(name, place.key)?)
+    pub(in crate::local) fn stream_marker(
+        &self,
+        location: &FileRef,
+    ) -> VfsResult<Option<IntentMarker>> {
+        let (owner, name) = self.open_owner_at(location, false)?;
+        owner.marker_of(&owner.expect_stream(name, location.key)?)
     }
 
     /// Removes a mark, if it is the given one.
-    pub(in crate::local) fn clear_stream_mark(
+    pub(in crate::local) fn clear_stream_marker(
         &self,
-        place: &FileRef,
-        mark: IntentMark,
+        location: &FileRef,
+        marker: IntentMarker,
     ) -> VfsResult<()> {
-        let (owner, name) = self.owner_at(place, false)?;
-        let stream = owner.at(name, place.key)?;
-        match owner.mark_of(&stream)? {
-            Some(found) if found == mark => owner.remove_mark(stream.id),
+        let (owner, name) = self.open_owner_at(location, false)?;
+        let stream = owner.expect_stream(name, location.key)?;
+        match owner.marker_of(&stream)? {
+            Some(found) if found == marker => owner.remove_marker(stream.id),
             _ => Ok(()),
         }
     }
@@ -154,21 +159,22 @@ impl Volume {
     /// Renames a stream within its file.
     pub(in crate::local) fn rename_stream(
         &self,
-        from: &OwnedNamed,
+        from: &OwnedEntryRef,
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-    ) -> VfsResult<Renamed> {
+    ) -> VfsResult<RenameResult> {
         if !is_stream(&from.name) || !is_stream(name) || from.dir.key != dir.key {
             return Err(VfsError::NotSupported);
         }
         check_stream_name(name)?;
-        let owner = self.owner(dir, true)?;
-        let target = owner.exact(name)?;
-        let is_there = target.as_ref().is_some_and(|target| owner.key_of(target) == from.key);
-        let stream = match owner.exact(&from.name)? {
+        let owner = self.open_owner(dir, true)?;
+        let target = owner.find_exact(name)?;
+        let target_is_source =
+            target.as_ref().is_some_and(|target| owner.key_of(target) == from.key);
+        let stream = match owner.find_exact(&from.name)? {
             Some(stream) if owner.key_of(&stream) == from.key => stream,
-            _ if is_there => return Ok(Renamed::AlreadyThere),
+            _ if target_is_source => return Ok(RenameResult::AlreadyMoved),
             Some(other) => {
                 let found = Some(owner.key_of(&other));
                 return Err(VfsError::Replaced { expected: from.key, found });
@@ -176,9 +182,9 @@ impl Volume {
             None => return Err(VfsError::NotFound),
         };
         if stream.name == name {
-            return Ok(Renamed::AlreadyThere);
+            return Ok(RenameResult::AlreadyMoved);
         }
-        let replaced = target.filter(|_| !is_there);
+        let replaced = target.filter(|_| !target_is_source);
         match (&replaced, mode) {
             (Some(_), RenameMode::NeverReplace) => return Err(VfsError::AlreadyExists),
             (Some(target), RenameMode::Replace(expected)) if owner.key_of(target) != expected => {
@@ -187,39 +193,39 @@ impl Volume {
             }
             _ => {}
         }
-        let pointer = owner.part(&stream)?;
+        let pointer = owner.move_to_external(&stream)?;
         // From here on, the stream has both names until the old one is removed. After a crash, a
         // repetition completes this.
-        owner.keep(name, &StreamContent::External(pointer))?;
+        owner.store_stream(name, &StreamContent::External(pointer))?;
         if let Some(replaced) = replaced {
-            owner.remove_mark(replaced.id)?;
-            self.remove_external(&Pointer { owner: owner.key.file, id: replaced.id })?;
+            owner.remove_marker(replaced.id)?;
+            self.remove_external(&StreamPointer { owner: owner.key.file, id: replaced.id })?;
         }
         let old = attribute::attribute(&stream.name);
-        owner.target().remove_attribute(&old).map_err(on("rename a stream"))?;
-        owner.note_write()?;
-        Ok(Renamed::Moved)
+        owner.target().remove_attribute(&old).map_err(os_error("rename a stream"))?;
+        owner.record_write()?;
+        Ok(RenameResult::Moved)
     }
 
     /// Removes a stream.
-    pub(in crate::local) fn remove_stream(&self, what: &OwnedNamed) -> VfsResult<Removed> {
-        let owner = self.owner(&what.dir, true)?;
-        match owner.exact(&what.name)? {
+    pub(in crate::local) fn remove_stream(&self, entry: &OwnedEntryRef) -> VfsResult<RemoveResult> {
+        let owner = self.open_owner(&entry.dir, true)?;
+        match owner.find_exact(&entry.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
-                let id = what.key.file as u64;
-                owner.remove_mark(id)?;
-                self.remove_external(&Pointer { owner: owner.key.file, id })?;
-                Ok(Removed::AlreadyGone)
+                let id = entry.key.file as u64;
+                owner.remove_marker(id)?;
+                self.remove_external(&StreamPointer { owner: owner.key.file, id })?;
+                Ok(RemoveResult::AlreadyRemoved)
             }
-            Some(stream) if owner.key_of(&stream) == what.key => {
+            Some(stream) if owner.key_of(&stream) == entry.key => {
                 owner.remove(&stream)?;
-                owner.note_write()?;
-                Ok(Removed::Gone)
+                owner.record_write()?;
+                Ok(RemoveResult::Removed)
             }
             Some(other) => {
                 let found = Some(owner.key_of(&other));
-                Err(VfsError::Replaced { expected: what.key, found })
+                Err(VfsError::Replaced { expected: entry.key, found })
             }
         }
     }
@@ -230,12 +236,13 @@ impl Volume {
         fd: BorrowedFd<'_>,
         in_use: &[FileKey],
     ) -> VfsResult<()> {
-        let attributes = Target::Open(fd).attribute_names().map_err(on("list attributes"))?;
-        if !attributes.iter().any(|attribute| attribute::stream_of(attribute).is_some()) {
+        let attributes =
+            FsObject::Open(fd).attribute_names().map_err(os_error("list attributes"))?;
+        if !attributes.iter().any(|attribute| attribute::stream_name(attribute).is_some()) {
             return Ok(());
         }
-        let owner = self.owner_open(fd, true)?;
-        for stream in owner.all()? {
+        let owner = self.reopen_owner(fd, true)?;
+        for stream in owner.streams()? {
             if !in_use.contains(&owner.key_of(&stream)) {
                 owner.remove(&stream)?;
             }

@@ -9,44 +9,44 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_proto::types::VolumeId;
 
-use super::external::{SELF_ATTRIBUTE, folder_of};
-use crate::conformance::{BY, Bench, named};
+use super::external::{FINGERPRINT_ATTRIBUTE, stream_directory_path};
+use crate::conformance::{ISSUER, TestVolume, entry_ref};
 use crate::local::LocalVolume;
-use crate::local::target::Target;
-use crate::local::tests::Scratch;
+use crate::local::fs_object::FsObject;
+use crate::local::tests::ScratchDirectory;
 use crate::{DirRef, OpenAccess, SnapshotPattern, Vfs, VolumePath};
 
-async fn open(path: &Path) -> Bench {
-    Bench::new(Arc::new(LocalVolume::open(path, VolumeId(7)).unwrap())).await
+async fn open(path: &Path) -> TestVolume {
+    TestVolume::new(Arc::new(LocalVolume::open(path, VolumeId(7)).unwrap())).await
 }
 
 /// A file with a small stream `:s` and a large one `:l` that is full of this byte.
-async fn with_streams(bench: &Bench, name: &str, byte: u8) -> DirRef {
-    let file = bench.root.child_dir(name, bench.file(&bench.root, name, "").await);
+async fn with_streams(fixture: &TestVolume, name: &str, byte: u8) -> DirRef {
+    let file = fixture.root.child_dir(name, fixture.create_file(&fixture.root, name, "").await);
     for (stream, len) in [(":s", 100), (":l", 2000)] {
-        let key = bench.vfs.create_stream(BY, &file, stream, None).await.unwrap();
-        let open = bench.open(&file.child(stream, key)).await;
+        let key = fixture.vfs.create_stream(ISSUER, &file, stream, None).await.unwrap();
+        let open = fixture.open(&file.child(stream, key)).await;
         open.write_at(0, Bytes::from(vec![byte; len]), false).await.unwrap();
     }
     file
 }
 
-async fn found(bench: &Bench, name: &str) -> DirRef {
-    bench.root.child_dir(name, bench.key(&bench.root, name).await.unwrap())
+async fn found(fixture: &TestVolume, name: &str) -> DirRef {
+    fixture.root.child_dir(name, fixture.key(&fixture.root, name).await.unwrap())
 }
 
 /// The lengths of the streams of a file, and the first byte of the large one.
-async fn streams(bench: &Bench, file: &DirRef) -> (Vec<u64>, Option<u8>) {
-    let open = bench.vfs.open(BY, &file.place(), OpenAccess::METADATA).await.unwrap();
+async fn streams(fixture: &TestVolume, file: &DirRef) -> (Vec<u64>, Option<u8>) {
+    let open = fixture.vfs.open(ISSUER, &file.file_ref(), OpenAccess::METADATA).await.unwrap();
     let lengths = open.streams().await.unwrap().iter().skip(1).map(|stream| stream.len).collect();
-    let Some(large) = bench.key(file, ":l").await else { return (lengths, None) };
-    let open = bench.vfs.open(BY, &file.child(":l", large), OpenAccess::READ).await.unwrap();
+    let Some(large) = fixture.key(file, ":l").await else { return (lengths, None) };
+    let open = fixture.vfs.open(ISSUER, &file.child(":l", large), OpenAccess::READ).await.unwrap();
     (lengths, open.read_at(0, 1).await.unwrap().first().copied())
 }
 
-async fn write(bench: &Bench, file: &DirRef, byte: u8) {
-    let large = bench.key(file, ":l").await.unwrap();
-    let open = bench.open(&file.child(":l", large)).await;
+async fn write(fixture: &TestVolume, file: &DirRef, byte: u8) {
+    let large = fixture.key(file, ":l").await.unwrap();
+    let open = fixture.open(&file.child(":l", large)).await;
     open.write_at(0, Bytes::from(vec![byte]), false).await.unwrap();
     assert_eq!(open.read_at(0, 2).await.unwrap()[0], byte);
 }
@@ -58,52 +58,52 @@ fn copy(options: &str, from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn large_streams_survive_a_copy_of_the_volume() {
-    let scratch = Scratch::new();
-    let elsewhere = Scratch::new();
-    let bench = open(scratch.path()).await;
-    with_streams(&bench, "f", 1).await;
-    let old = with_streams(&bench, "old", 2).await;
+    let scratch = ScratchDirectory::new();
+    let elsewhere = ScratchDirectory::new();
+    let fixture = open(scratch.path()).await;
+    with_streams(&fixture, "f", 1).await;
+    let old = with_streams(&fixture, "old", 2).await;
     // An older program stored no attribute with the content.
-    let folder = scratch.path().join(folder_of(old.key.file));
-    for stream in std::fs::read_dir(folder).unwrap() {
+    let directory = scratch.path().join(stream_directory_path(old.key.file));
+    for stream in std::fs::read_dir(directory).unwrap() {
         let stream = std::fs::File::open(stream.unwrap().path()).unwrap();
-        Target::Open(stream.as_fd()).remove_attribute(SELF_ATTRIBUTE).unwrap();
+        FsObject::Open(stream.as_fd()).remove_attribute(FINGERPRINT_ATTRIBUTE).unwrap();
     }
-    assert_eq!(streams(&bench, &old).await, (vec![2000, 100], Some(2)));
+    assert_eq!(streams(&fixture, &old).await, (vec![2000, 100], Some(2)));
     copy("-a", &scratch.path().join("f"), &scratch.path().join("single"));
-    let single = found(&bench, "single").await;
-    assert_eq!(streams(&bench, &single).await, (vec![100], None), "the stream is the original's");
+    let single = found(&fixture, "single").await;
+    assert_eq!(streams(&fixture, &single).await, (vec![100], None), "the stream is the original's");
 
     tokio::time::sleep(Duration::from_millis(20)).await;
     let restored = elsewhere.path().join("volume");
     copy("-a", scratch.path(), &restored);
-    let bench = open(&restored).await;
+    let fixture = open(&restored).await;
     for (name, byte) in [("f", 1), ("old", 2)] {
-        let file = found(&bench, name).await;
-        assert_eq!(streams(&bench, &file).await, (vec![2000, 100], Some(byte)), "{name}");
+        let file = found(&fixture, name).await;
+        assert_eq!(streams(&fixture, &file).await, (vec![2000, 100], Some(byte)), "{name}");
     }
     // A copy and its original have separate content from now on.
     copy("-a", &restored.join("f"), &restored.join("twin"));
-    let f = found(&bench, "f").await;
-    let twin = found(&bench, "twin").await;
-    write(&bench, &f, 8).await;
-    assert_eq!(streams(&bench, &twin).await.1, Some(1));
-    write(&bench, &twin, 9).await;
-    assert_eq!(streams(&bench, &f).await, (vec![2000, 100], Some(8)));
+    let f = found(&fixture, "f").await;
+    let twin = found(&fixture, "twin").await;
+    write(&fixture, &f, 8).await;
+    assert_eq!(streams(&fixture, &twin).await.1, Some(1));
+    write(&fixture, &twin, 9).await;
+    assert_eq!(streams(&fixture, &f).await, (vec![2000, 100], Some(8)));
     copy("-a", &restored.join("f"), &restored.join("late"));
-    assert_eq!(streams(&bench, &found(&bench, "late").await).await, (vec![100], None));
+    assert_eq!(streams(&fixture, &found(&fixture, "late").await).await, (vec![100], None));
     // The content survives another restore.
     let again = elsewhere.path().join("again");
     copy("-a", &restored, &again);
-    let bench = open(&again).await;
+    let fixture = open(&again).await;
     for (name, byte) in [("f", 8), ("twin", 9), ("old", 2)] {
-        assert_eq!(streams(&bench, &found(&bench, name).await).await.1, Some(byte), "{name}");
+        assert_eq!(streams(&fixture, &found(&fixture, name).await).await.1, Some(byte), "{name}");
     }
 }
 
 #[tokio::test]
 async fn previous_versions_have_large_streams() {
-    let scratch = Scratch::new();
+    let scratch = ScratchDirectory::new();
     with_streams(&open(scratch.path()).await, "f", 3).await;
     // One snapshot has the files of the volume itself, as on btrfs, and one has copies. Another has no streams.
     let all: &[&str] = &["f", ".holdfast-streams"];
@@ -118,17 +118,17 @@ async fn previous_versions_have_large_streams() {
     }
     let pattern = SnapshotPattern::parse(".snapshots/%Y%m%d").ok();
     let volume = LocalVolume::with_snapshots(scratch.path(), VolumeId(7), pattern).unwrap();
-    let times = volume.snapshots(BY).await.unwrap();
-    let bench = Bench::new(Arc::new(volume)).await;
-    let now = found(&bench, "f").await;
-    bench.vfs.remove(BY, named(&bench.root, "f", now.key)).await.unwrap();
+    let times = volume.snapshots(ISSUER).await.unwrap();
+    let fixture = TestVolume::new(Arc::new(volume)).await;
+    let now = found(&fixture, "f").await;
+    fixture.vfs.remove(ISSUER, entry_ref(&fixture.root, "f", now.key)).await.unwrap();
     assert_eq!(times.len(), 3);
     for at in times.iter().copied() {
-        let root = bench.vfs.root_at(BY, &VolumePath::root(), at).await.unwrap();
-        let found = bench.vfs.resolve(BY, &root, &["f"]).await.unwrap().place().unwrap();
+        let root = fixture.vfs.snapshot_share_root(ISSUER, &VolumePath::root(), at).await.unwrap();
+        let found = fixture.vfs.resolve(ISSUER, &root, &["f"]).await.unwrap().file_ref().unwrap();
         let file = root.child_dir("f", found.key);
         let whole = (vec![2000, 100], Some(3));
         let expected = if at == times[2] { (vec![100], None) } else { whole };
-        assert_eq!(streams(&bench, &file).await, expected, "{at:?}");
+        assert_eq!(streams(&fixture, &file).await, expected, "{at:?}");
     }
 }

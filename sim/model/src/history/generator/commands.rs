@@ -3,19 +3,19 @@
 use fastrand::Rng;
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
-use super::{Features, Generator, Topology};
-use crate::history::{Command, HandleState, Step};
+use super::{HistoryGenerator, ServerFeatures, ServerTopology};
+use crate::history::{ClientCommand, HandleState, HistoryStep};
 use crate::operation::{
-    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, LockRequest,
-    OpenRequest, Operation, Range,
+    BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
+    LeaseNumber, ModelDurability, ModelFileKind, OpenParameters, RangeLockRequest,
 };
-use crate::path::{Name, Path};
+use crate::path::{ModelPath, NameLetter};
 
 /// Opens that exist at most. The search for the order in which failed sessions end grows exponentially with them.
 const OPENS_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum CommandKind {
     OpenFile,
     OpenDirectory,
     Close,
@@ -41,35 +41,35 @@ enum Kind {
 }
 
 /// How often each kind of command is drawn. Every history has the first two.
-const WEIGHTS: [(Kind, usize); 22] = [
-    (Kind::OpenFile, 20),
-    (Kind::Close, 10),
-    (Kind::OpenDirectory, 8),
-    (Kind::Stat, 4),
-    (Kind::Read, 6),
-    (Kind::Write, 9),
-    (Kind::Zero, 1),
-    (Kind::Resize, 3),
-    (Kind::Flush, 1),
-    (Kind::Lock, 9),
-    (Kind::Unlock, 3),
-    (Kind::Rename, 12),
-    (Kind::Link, 3),
-    (Kind::Delete, 5),
-    (Kind::Touch, 2),
-    (Kind::Query, 3),
-    (Kind::ListStreams, 1),
-    (Kind::List, 4),
-    (Kind::Watch, 5),
-    (Kind::Cancel, 2),
-    (Kind::Echo, 1),
-    (Kind::Leave, 3),
+const WEIGHTS: [(CommandKind, usize); 22] = [
+    (CommandKind::OpenFile, 20),
+    (CommandKind::Close, 10),
+    (CommandKind::OpenDirectory, 8),
+    (CommandKind::Stat, 4),
+    (CommandKind::Read, 6),
+    (CommandKind::Write, 9),
+    (CommandKind::Zero, 1),
+    (CommandKind::Resize, 3),
+    (CommandKind::Flush, 1),
+    (CommandKind::Lock, 9),
+    (CommandKind::Unlock, 3),
+    (CommandKind::Rename, 12),
+    (CommandKind::Link, 3),
+    (CommandKind::Delete, 5),
+    (CommandKind::Touch, 2),
+    (CommandKind::Query, 3),
+    (CommandKind::ListStreams, 1),
+    (CommandKind::List, 4),
+    (CommandKind::Watch, 5),
+    (CommandKind::Cancel, 2),
+    (CommandKind::Echo, 1),
+    (CommandKind::Leave, 3),
 ];
 
 /// The preferences of one history. Each switches some commands and features off, so that the others meet more often.
-pub(super) struct Profile {
-    kinds: Vec<Kind>,
-    features: Features,
+pub(super) struct GeneratorProfile {
+    kinds: Vec<CommandKind>,
+    features: ServerFeatures,
     share_all_percent: u8,
     caching_percent: u8,
     delete_on_close_percent: u8,
@@ -85,11 +85,11 @@ pub(super) struct Profile {
     pub favours_one_node: bool,
 }
 
-impl Profile {
-    pub fn draw(random: &mut Rng, topology: &Topology) -> Profile {
+impl GeneratorProfile {
+    pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
         let offered = topology.features;
         let favours_one_node = random.u8(..5) < 2;
-        let features = Features {
+        let features = ServerFeatures {
             oplocks: offered.oplocks && random.u8(..3) == 0,
             leases: offered.leases && random.u8(..6) > 0,
             directory_leases: offered.directory_leases && random.bool(),
@@ -102,21 +102,21 @@ impl Profile {
         let mut kinds = Vec::new();
         for (index, (kind, weight)) in WEIGHTS.into_iter().enumerate() {
             let is_offered = match kind {
-                Kind::Zero => features.zero_data,
-                Kind::Link => features.hard_links,
-                Kind::ListStreams => features.streams,
+                CommandKind::Zero => features.zero_data,
+                CommandKind::Link => features.hard_links,
+                CommandKind::ListStreams => features.streams,
                 _ => true,
             };
             if index < 2 || random.u8(..3) > 0 && is_offered {
                 let weight = match kind {
-                    Kind::OpenDirectory if favours_one_node => weight / 3,
+                    CommandKind::OpenDirectory if favours_one_node => weight / 3,
                     _ => weight,
                 };
                 kinds.extend(std::iter::repeat_n(kind, weight));
             }
         }
         let mut pick = |values: [u8; 3]| values[random.usize(..3)];
-        Profile {
+        GeneratorProfile {
             kinds,
             features,
             share_all_percent: pick([40, 75, 95]),
@@ -133,62 +133,78 @@ impl Profile {
     }
 }
 
-impl Generator<'_> {
+impl HistoryGenerator<'_> {
     /// A command of any kind that the profile allows. None if nothing is there for the kind that was drawn.
-    pub(super) fn any_command(&mut self) -> Option<(ClientId, Command)> {
+    pub(super) fn random_command(&mut self) -> Option<(HistoryClientId, ClientCommand)> {
         let kind = self.profile.kinds[self.random.usize(..self.profile.kinds.len())];
         let client = self.random.choice(self.clients.connected.iter().copied())?;
         let command = match kind {
-            Kind::OpenFile => self.open(client, FileKind::File)?,
-            Kind::OpenDirectory => self.open(client, FileKind::Directory)?,
-            Kind::Stat => {
-                let kind = self.pick(&[FileKind::File, FileKind::File, FileKind::Directory]);
-                Command::Stat(self.new_handle(), self.path(kind))
+            CommandKind::OpenFile => self.open(client, ModelFileKind::File)?,
+            CommandKind::OpenDirectory => self.open(client, ModelFileKind::Directory)?,
+            CommandKind::Stat => {
+                let kind = self.pick(&[
+                    ModelFileKind::File,
+                    ModelFileKind::File,
+                    ModelFileKind::Directory,
+                ]);
+                ClientCommand::Stat(self.new_handle(), self.path(kind))
             }
-            Kind::Echo => Command::Echo,
-            Kind::Leave => self.leave(client),
-            Kind::Cancel => {
+            CommandKind::Echo => ClientCommand::Echo,
+            CommandKind::Leave => self.leave_command(client),
+            CommandKind::Cancel => {
                 let (client, operation) = self.random.choice(self.clients.requests.values())?;
-                return Some((*client, Command::Cancel(operation.handle()?)));
+                return Some((*client, ClientCommand::Cancel(operation.handle()?)));
             }
             _ => return self.on_handle(kind),
         };
         Some((client, command))
     }
 
-    fn leave(&mut self, client: ClientId) -> Command {
+    fn leave_command(&mut self, client: HistoryClientId) -> ClientCommand {
         let node = self.random.u8(..self.topology.nodes);
         let share = self.shares[usize::from(client.0)];
-        let moves = Command::LogOn { node, share };
-        self.pick(&[Command::Drop, Command::Drop, moves, Command::LogOff, Command::DisconnectTree])
+        let log_on_elsewhere = ClientCommand::LogOn { node, share };
+        self.pick(&[
+            ClientCommand::Drop,
+            ClientCommand::Drop,
+            log_on_elsewhere,
+            ClientCommand::LogOff,
+            ClientCommand::DisconnectTree,
+        ])
     }
 
-    fn name(&mut self, name: Name) -> Name {
+    fn name(&mut self, name: NameLetter) -> NameLetter {
         if self.percent(self.profile.upper_case_percent) { name.to_ascii_uppercase() } else { name }
     }
 
     /// A path that may or may not exist, usually in a directory that does.
-    fn path(&mut self, kind: FileKind) -> Path {
+    fn path(&mut self, kind: ModelFileKind) -> ModelPath {
         let mut directories = self.model.paths();
-        directories.retain(|(path, kind)| *kind == FileKind::Directory && path.names.len() < 3);
+        directories
+            .retain(|(path, kind)| *kind == ModelFileKind::Directory && path.names.len() < 3);
         let directory = match self.percent(95) {
             true => self.pick(&directories).0,
-            false => Path::default().join(self.pick(&['d', 'e', 'a'])),
+            false => ModelPath::default().join(self.pick(&['d', 'e', 'a'])),
         };
-        let name = match (kind == FileKind::File) == self.percent(96) {
+        let name = match (kind == ModelFileKind::File) == self.percent(96) {
             true => self.pick(&['a', 'a', 'b']),
             false => self.pick(&['d', 'd', 'e']),
         };
         let names = directory.join(name).names.into_iter().map(|name| self.name(name)).collect();
-        Path { names, stream: None }
+        ModelPath { names, stream: None }
     }
 
-    fn open(&mut self, client: ClientId, kind: FileKind) -> Option<Command> {
+    fn open(&mut self, client: HistoryClientId, kind: ModelFileKind) -> Option<ClientCommand> {
         let path = self.path_to_open(kind);
         self.open_path(client, path, kind)
     }
 
-    fn open_path(&mut self, client: ClientId, path: Path, kind: FileKind) -> Option<Command> {
+    fn open_path(
+        &mut self,
+        client: HistoryClientId,
+        path: ModelPath,
+        kind: ModelFileKind,
+    ) -> Option<ClientCommand> {
         if self.clients.handles.len() >= OPENS_MAX {
             return None;
         }
@@ -198,7 +214,7 @@ impl Generator<'_> {
             [(AccessMask::READ_DATA, 75), (AccessMask::WRITE_DATA, 60), (AccessMask::DELETE, 45)]
         {
             let is_possible = match right {
-                AccessMask::WRITE_DATA => kind == FileKind::File,
+                AccessMask::WRITE_DATA => kind == ModelFileKind::File,
                 AccessMask::DELETE => !path.names.is_empty(),
                 _ => true,
             };
@@ -209,10 +225,14 @@ impl Generator<'_> {
         let share =
             if self.percent(self.profile.share_all_percent) { 7 } else { self.random.u32(..8) };
         let durability = match self.profile.features.durable_handles {
-            true => self.pick(&[Durability::Volatile, Durability::Durable, Durability::Persistent]),
-            false => Durability::Volatile,
+            true => self.pick(&[
+                ModelDurability::Volatile,
+                ModelDurability::Durable,
+                ModelDurability::Persistent,
+            ]),
+            false => ModelDurability::Volatile,
         };
-        let request = OpenRequest {
+        let request = OpenParameters {
             kind,
             disposition: self.disposition(kind),
             access,
@@ -223,43 +243,43 @@ impl Generator<'_> {
                 && self.percent(self.profile.delete_on_close_percent),
             path,
         };
-        Some(Command::Open(handle, request))
+        Some(ClientCommand::Open(handle, request))
     }
 
     /// A path that a waiting request has examined, and that may be out of date when the request goes on.
-    fn contested_path(&mut self) -> Option<Path> {
+    fn contested_path(&mut self) -> Option<ModelPath> {
         let paths = self.clients.requests.values().filter_map(|(_, operation)| match operation {
-            Operation::Open(_, request) => Some(request.path.clone()),
-            Operation::OnHandle(_, HandleOperation::Rename { to, .. }) => Some(to.clone()),
+            ClientOperation::Open(_, request) => Some(request.path.clone()),
+            ClientOperation::OnHandle(_, HandleOperation::Rename { to, .. }) => Some(to.clone()),
             _ => None,
         });
         self.random.choice(paths.collect::<Vec<_>>())
     }
 
     /// Perhaps an open that gets in the way of a waiting request.
-    pub(super) fn interference(&mut self) -> Option<(ClientId, Command)> {
+    pub(super) fn interfering_open(&mut self) -> Option<(HistoryClientId, ClientCommand)> {
         let path =
             self.contested_path().filter(|_| self.percent(self.profile.interference_percent))?;
         let client = self.random.choice(self.clients.connected.iter().copied())?;
-        Some((client, self.open_path(client, path, FileKind::File)?))
+        Some((client, self.open_path(client, path, ModelFileKind::File)?))
     }
 
-    fn path_to_open(&mut self, kind: FileKind) -> Path {
+    fn path_to_open(&mut self, kind: ModelFileKind) -> ModelPath {
         let mut existing = self.model.paths();
         existing.retain(|(_, its_kind)| *its_kind == kind);
         let mut path = match !existing.is_empty() && self.percent(55) {
             true => self.pick(&existing).0,
             false => self.path(kind),
         };
-        if kind == FileKind::File && self.profile.features.streams && self.percent(35) {
+        if kind == ModelFileKind::File && self.profile.features.streams && self.percent(35) {
             let stream = self.pick(&['s', 's', 't']);
             path.stream = Some(self.name(stream));
         }
         path
     }
 
-    fn disposition(&mut self, kind: FileKind) -> CreateDisposition {
-        match self.random.u8(..if kind == FileKind::File { 20 } else { 16 }) {
+    fn disposition(&mut self, kind: ModelFileKind) -> CreateDisposition {
+        match self.random.u8(..if kind == ModelFileKind::File { 20 } else { 16 }) {
             0..10 => CreateDisposition::OPEN_IF,
             10..14 => CreateDisposition::OPEN,
             14..16 => CreateDisposition::CREATE,
@@ -271,25 +291,25 @@ impl Generator<'_> {
 
     fn caching(
         &mut self,
-        client: ClientId,
-        handle: HandleId,
-        path: &Path,
-        kind: FileKind,
-    ) -> Caching {
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        path: &ModelPath,
+        kind: ModelFileKind,
+    ) -> CachingRequest {
         let features = self.profile.features;
-        let is_file = kind == FileKind::File;
+        let is_file = kind == ModelFileKind::File;
         if !self.percent(self.profile.caching_percent) {
-            return Caching::None;
+            return CachingRequest::None;
         }
         if is_file && features.oplocks && self.percent(50) {
-            return Caching::Oplock(self.pick(&[
+            return CachingRequest::Oplock(self.pick(&[
                 LeaseState::READ,
                 LeaseState::RW,
                 LeaseState::RWH,
             ]));
         }
         if !features.leases || !is_file && !features.directory_leases {
-            return Caching::None;
+            return CachingRequest::None;
         }
         let state = self.pick(&[
             LeaseState::READ,
@@ -300,10 +320,12 @@ impl Generator<'_> {
             LeaseState::RWH,
         ]);
         let key = self.lease_of(client, path).filter(|_| self.percent(60));
-        let directory =
-            path.names.split_last().map(|(_, names)| Path { names: names.to_vec(), stream: None });
+        let directory = path
+            .names
+            .split_last()
+            .map(|(_, names)| ModelPath { names: names.to_vec(), stream: None });
         let parent = directory.and_then(|directory| self.lease_of(client, &directory));
-        Caching::Lease {
+        CachingRequest::Lease {
             key: key.unwrap_or(LeaseNumber(handle.0)),
             state,
             parent: parent.filter(|_| self.percent(50)),
@@ -311,9 +333,9 @@ impl Generator<'_> {
     }
 
     /// The key of a lease that the client has asked for on this path.
-    fn lease_of(&self, client: ClientId, path: &Path) -> Option<LeaseNumber> {
+    fn lease_of(&self, client: HistoryClientId, path: &ModelPath) -> Option<LeaseNumber> {
         self.clients.handles.values().find_map(|handle| match handle.request.caching {
-            Caching::Lease { key, .. }
+            CachingRequest::Lease { key, .. }
                 if handle.client == client && handle.request.path == *path =>
             {
                 Some(key)
@@ -322,7 +344,7 @@ impl Generator<'_> {
         })
     }
 
-    fn on_handle(&mut self, kind: Kind) -> Option<(ClientId, Command)> {
+    fn on_handle(&mut self, kind: CommandKind) -> Option<(HistoryClientId, ClientCommand)> {
         let access = if self.percent(4) { AccessMask::NONE } else { kind.access() };
         let mut handles: Vec<_> = self.clients.handles.iter().collect();
         handles.retain(|(_, handle)| {
@@ -332,39 +354,39 @@ impl Generator<'_> {
         let id = *id;
         let client = handle.client;
         let file_kind = handle.request.kind;
-        let range = Range { offset: self.random.u16(..5), length: self.random.u16(1..4) };
+        let range = BlockRange { offset: self.random.u16(..5), length: self.random.u16(1..4) };
         let operation = match kind {
-            Kind::Read => HandleOperation::Read(range),
-            Kind::Write => HandleOperation::Write(range, self.steps.len() as u8),
-            Kind::Zero => HandleOperation::Zero(range),
-            Kind::Resize => HandleOperation::Resize(self.random.u16(..8)),
-            Kind::Flush => HandleOperation::Flush,
-            Kind::Lock => HandleOperation::Lock(LockRequest {
+            CommandKind::Read => HandleOperation::Read(range),
+            CommandKind::Write => HandleOperation::Write(range, self.steps.len() as u8),
+            CommandKind::Zero => HandleOperation::Zero(range),
+            CommandKind::Resize => HandleOperation::Resize(self.random.u16(..8)),
+            CommandKind::Flush => HandleOperation::Flush,
+            CommandKind::Lock => HandleOperation::Lock(RangeLockRequest {
                 range,
                 exclusive: self.percent(55),
                 wait: self.percent(30),
             }),
-            Kind::Unlock => HandleOperation::Unlock(self.locked_range(id).unwrap_or(range)),
-            Kind::Rename => {
+            CommandKind::Unlock => HandleOperation::Unlock(self.locked_range(id).unwrap_or(range)),
+            CommandKind::Rename => {
                 HandleOperation::Rename { to: self.path(file_kind), replace: self.percent(65) }
             }
-            Kind::Link => HandleOperation::Link(self.path(file_kind)),
-            Kind::Delete => HandleOperation::SetDeletePending(self.percent(80)),
-            Kind::Touch => HandleOperation::Touch(self.steps.len() as u8),
-            Kind::Query => HandleOperation::Query,
-            Kind::ListStreams => HandleOperation::ListStreams,
-            Kind::List => HandleOperation::List,
+            CommandKind::Link => HandleOperation::Link(self.path(file_kind)),
+            CommandKind::Delete => HandleOperation::SetDeletePending(self.percent(80)),
+            CommandKind::Touch => HandleOperation::Touch(self.steps.len() as u8),
+            CommandKind::Query => HandleOperation::Query,
+            CommandKind::ListStreams => HandleOperation::ListStreams,
+            CommandKind::List => HandleOperation::List,
             // The first request of an open decides what it watches ([MS-FSA] 2.1.5.11).
-            Kind::Watch => HandleOperation::Watch { tree: id.0 % 2 == 0 },
+            CommandKind::Watch => HandleOperation::Watch { tree: id.0 % 2 == 0 },
             _ => HandleOperation::Close,
         };
-        Some((client, Command::OnHandle(id, operation)))
+        Some((client, ClientCommand::OnHandle(id, operation)))
     }
 
     /// A range that the open has asked to lock.
-    fn locked_range(&mut self, handle: HandleId) -> Option<Range> {
+    fn locked_range(&mut self, handle: HistoryHandleId) -> Option<BlockRange> {
         let ranges = self.steps.iter().filter_map(|step| match step {
-            Step::Act(_, Command::OnHandle(id, HandleOperation::Lock(lock)), _)
+            HistoryStep::Act(_, ClientCommand::OnHandle(id, HandleOperation::Lock(lock)), _)
                 if *id == handle =>
             {
                 Some(lock.range)
@@ -375,13 +397,15 @@ impl Generator<'_> {
     }
 }
 
-impl Kind {
+impl CommandKind {
     /// The access that a command of this kind needs.
     fn access(self) -> AccessMask {
         match self {
-            Kind::Read | Kind::List | Kind::Watch => AccessMask::READ_DATA,
-            Kind::Write | Kind::Zero | Kind::Resize | Kind::Flush => AccessMask::WRITE_DATA,
-            Kind::Rename | Kind::Delete => AccessMask::DELETE,
+            CommandKind::Read | CommandKind::List | CommandKind::Watch => AccessMask::READ_DATA,
+            CommandKind::Write | CommandKind::Zero | CommandKind::Resize | CommandKind::Flush => {
+                AccessMask::WRITE_DATA
+            }
+            CommandKind::Rename | CommandKind::Delete => AccessMask::DELETE,
             _ => AccessMask::NONE,
         }
     }

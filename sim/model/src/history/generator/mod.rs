@@ -4,13 +4,13 @@ mod commands;
 
 use std::time::Duration;
 
-use super::clients::Handle;
-use super::{Clients, Command, HandleState, History, Pace, Step};
-use crate::deviation::Tolerances;
-use crate::event::{Event, RequestId};
-use crate::model::Model;
-use crate::operation::{ClientId, HandleId, HandleOperation, Operation};
-use commands::Profile;
+use super::clients::TrackedHandle;
+use super::{ClientCommand, ClientTracker, HandleState, History, HistoryStep, StepPacing};
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryEvent, HistoryRequestId};
+use crate::model::ServerModel;
+use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
+use commands::GeneratorProfile;
 use fastrand::Rng;
 
 /// Requests that overlap at most.
@@ -19,23 +19,23 @@ const BURST_MAX: usize = 4;
 const WAITING_MAX: usize = 4;
 /// What a history consists of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
+pub enum GenerationMode {
     /// Each request is sent when the server has settled.
     Stepwise,
     /// Requests overlap.
     Concurrent,
 }
 
-impl Mode {
+impl GenerationMode {
     /// Stepwise and concurrent in turn.
-    pub fn of_seed(seed: u64) -> Mode {
-        if seed.is_multiple_of(2) { Mode::Stepwise } else { Mode::Concurrent }
+    pub fn of_seed(seed: u64) -> GenerationMode {
+        if seed.is_multiple_of(2) { GenerationMode::Stepwise } else { GenerationMode::Concurrent }
     }
 }
 
 /// What a server offers. Histories leave out the rest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Features {
+pub struct ServerFeatures {
     pub oplocks: bool,
     pub leases: bool,
     pub directory_leases: bool,
@@ -45,8 +45,8 @@ pub struct Features {
     pub zero_data: bool,
 }
 
-impl Features {
-    pub const ALL: Features = Features {
+impl ServerFeatures {
+    pub const ALL: ServerFeatures = ServerFeatures {
         oplocks: true,
         leases: true,
         directory_leases: true,
@@ -59,29 +59,29 @@ impl Features {
 
 /// The server for which a history is drawn.
 #[derive(Clone, Debug)]
-pub struct Topology {
+pub struct ServerTopology {
     pub nodes: u8,
     /// For each share, whether it is continuously available. All have the same directory.
     pub shares: Vec<bool>,
-    pub features: Features,
+    pub features: ServerFeatures,
 }
 
-struct Generator<'a> {
+struct HistoryGenerator<'a> {
     random: Rng,
-    topology: &'a Topology,
-    profile: Profile,
+    topology: &'a ServerTopology,
+    profile: GeneratorProfile,
     /// The share of each client.
     shares: Vec<u8>,
-    model: Model,
-    clients: Clients,
-    steps: Vec<Step>,
+    model: ServerModel,
+    clients: ClientTracker,
+    steps: Vec<HistoryStep>,
     next_handle: u16,
 }
 
 /// The history of a seed. Equal arguments give equal histories.
-pub fn generate(seed: u64, mode: Mode, topology: &Topology) -> History {
+pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> History {
     let mut random = Rng::with_seed(seed);
-    let profile = Profile::draw(&mut random, topology);
+    let profile = GeneratorProfile::draw(&mut random, topology);
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|is_available| !is_available);
     let usual_share = match ordinary_share {
@@ -93,27 +93,27 @@ pub fn generate(seed: u64, mode: Mode, topology: &Topology) -> History {
         .map(|_| if is_mixed { random.u8(..share_count) } else { usual_share })
         .collect();
     let block_size = if random.u8(..4) == 0 { 1024 } else { 1 };
-    let mut generator = Generator {
+    let mut generator = HistoryGenerator {
         random,
         topology,
         profile,
         shares,
-        model: Model::default(),
-        clients: Clients::default(),
+        model: ServerModel::default(),
+        clients: ClientTracker::default(),
         steps: Vec::new(),
         next_handle: 1,
     };
     for client in 0..generator.shares.len() as u8 {
-        generator.log_on(ClientId(client));
+        generator.log_on(HistoryClientId(client));
     }
     match mode {
-        Mode::Stepwise => generator.work(0),
-        Mode::Concurrent => generator.work(60),
+        GenerationMode::Stepwise => generator.generate_steps(0),
+        GenerationMode::Concurrent => generator.generate_steps(60),
     }
     History { block_size, steps: generator.steps }
 }
 
-impl Generator<'_> {
+impl HistoryGenerator<'_> {
     fn percent(&mut self, percent: u8) -> bool {
         self.random.u8(..100) < percent
     }
@@ -122,12 +122,12 @@ impl Generator<'_> {
         items[self.random.usize(..items.len())].clone()
     }
 
-    fn new_handle(&mut self) -> HandleId {
+    fn new_handle(&mut self) -> HistoryHandleId {
         self.next_handle += 1;
-        HandleId(self.next_handle - 1)
+        HistoryHandleId(self.next_handle - 1)
     }
 
-    fn work(&mut self, overlap_percent: u8) {
+    fn generate_steps(&mut self, overlap_percent: u8) {
         let length = self.random.usize(30..120);
         let mut burst = 0;
         // Attempts fail if the profile allows nothing that makes sense now.
@@ -142,16 +142,16 @@ impl Generator<'_> {
                 } else {
                     self.random.u64(10..150) * 1_000
                 };
-                self.steps.push(Step::Pause(Duration::from_micros(micros)));
+                self.steps.push(HistoryStep::Pause(Duration::from_micros(micros)));
             }
-            if self.return_to_server() {
+            if self.maybe_log_on_again() {
                 burst = 0;
                 continue;
             }
             let Some((client, command)) = self
-                .interference()
-                .or_else(|| self.reaction())
-                .or_else(|| self.any_command())
+                .interfering_open()
+                .or_else(|| self.react_to_break_or_loss())
+                .or_else(|| self.random_command())
                 .filter(|(_, command)| self.has_room_for(command))
             else {
                 continue;
@@ -159,34 +159,38 @@ impl Generator<'_> {
             // A listing is no snapshot of its directory ([MS-FSA] 2.1.5.6.3).
             let is_listing = matches!(
                 command,
-                Command::OnHandle(_, HandleOperation::List | HandleOperation::ListStreams)
+                ClientCommand::OnHandle(_, HandleOperation::List | HandleOperation::ListStreams)
             );
             if is_listing && burst > 0 {
                 continue;
             }
             let overlaps = !is_listing && burst + 1 < BURST_MAX && self.percent(overlap_percent);
-            if self.act(client, command, if overlaps { Pace::Overlap } else { Pace::Settle }) {
+            if self.append_step(
+                client,
+                command,
+                if overlaps { StepPacing::Overlap } else { StepPacing::Settle },
+            ) {
                 burst = if overlaps { burst + 1 } else { 0 };
             }
         }
     }
 
     /// False if the command could make one waiting request too many.
-    fn has_room_for(&self, command: &Command) -> bool {
+    fn has_room_for(&self, command: &ClientCommand) -> bool {
         let ends_waits = matches!(
             command,
-            Command::Acknowledge { .. }
-                | Command::Cancel(_)
-                | Command::Drop
-                | Command::Reclaim(_)
-                | Command::OnHandle(_, HandleOperation::Close | HandleOperation::Unlock(_))
+            ClientCommand::Acknowledge { .. }
+                | ClientCommand::Cancel(_)
+                | ClientCommand::Drop
+                | ClientCommand::Reclaim(_)
+                | ClientCommand::OnHandle(_, HandleOperation::Close | HandleOperation::Unlock(_))
         );
         ends_waits || self.clients.requests.len() < WAITING_MAX
     }
 
     /// Perhaps logs a client on that is away.
-    fn return_to_server(&mut self) -> bool {
-        let client = ClientId(self.random.u8(..self.shares.len() as u8));
+    fn maybe_log_on_again(&mut self) -> bool {
+        let client = HistoryClientId(self.random.u8(..self.shares.len() as u8));
         let returns = !self.clients.connected.contains(&client) && self.percent(60);
         if returns {
             self.log_on(client);
@@ -195,8 +199,8 @@ impl Generator<'_> {
     }
 
     /// Perhaps what a client does about a break, or about an open that it has lost.
-    fn reaction(&mut self) -> Option<(ClientId, Command)> {
-        let needs_reaction = |(id, handle): &(&HandleId, &Handle)| {
+    fn react_to_break_or_loss(&mut self) -> Option<(HistoryClientId, ClientCommand)> {
+        let needs_reaction = |(id, handle): &(&HistoryHandleId, &TrackedHandle)| {
             self.clients.connected.contains(&handle.client)
                 && match handle.state {
                     HandleState::Open => self.clients.is_breaking(**id),
@@ -213,56 +217,61 @@ impl Generator<'_> {
         let (handle, client, state) = self.pick(&handles);
         let command = match state {
             HandleState::Open if self.percent(25) => {
-                Command::OnHandle(handle, HandleOperation::Close)
+                ClientCommand::OnHandle(handle, HandleOperation::Close)
             }
-            HandleState::Open => Command::Acknowledge { handle, give_up: self.percent(15) },
-            _ => Command::Reclaim(handle),
+            HandleState::Open => ClientCommand::Acknowledge { handle, give_up: self.percent(15) },
+            _ => ClientCommand::Reclaim(handle),
         };
         Some((client, command))
     }
 
-    fn log_on(&mut self, client: ClientId) {
+    fn log_on(&mut self, client: HistoryClientId) {
         let node = match self.percent(self.profile.home_node_percent) {
             true => self.profile.home_node,
             false => self.random.u8(..self.topology.nodes),
         };
         let share = self.shares[usize::from(client.0)];
-        self.act(client, Command::LogOn { node, share }, Pace::Settle);
+        self.append_step(client, ClientCommand::LogOn { node, share }, StepPacing::Settle);
     }
 
     /// Appends a step and predicts what it causes. False if it makes no sense now.
-    fn act(&mut self, client: ClientId, command: Command, pace: Pace) -> bool {
+    fn append_step(
+        &mut self,
+        client: HistoryClientId,
+        command: ClientCommand,
+        pace: StepPacing,
+    ) -> bool {
         match &command {
-            Command::LogOn { share, .. } => {
+            ClientCommand::LogOn { share, .. } => {
                 let continuously_available = self.topology.shares[usize::from(*share)];
-                self.submit(client, Operation::LogOn { continuously_available });
+                self.submit(client, ClientOperation::LogOn { continuously_available });
             }
-            Command::Drop => {
-                self.clients.observe(&Event::Disconnected(client));
+            ClientCommand::Drop => {
+                self.clients.observe(&HistoryEvent::Disconnected(client));
                 self.model.disconnect(client);
             }
-            Command::Cancel(handle) => {
+            ClientCommand::Cancel(handle) => {
                 self.clients.requests_for(*handle).for_each(|(id, _)| self.model.cancel(id));
             }
-            _ => match self.clients.operation(client, &command, &self.model) {
+            _ => match self.clients.operation_for(client, &command, &self.model) {
                 Some(operation) => self.submit(client, operation),
                 None => return false,
             },
         }
-        let tolerances = Tolerances::of_holdfast();
+        let tolerances = ModelTolerances::of_holdfast();
         while let Some(outcomes) = self.model.due_step(&tolerances) {
             self.model = self.pick(&outcomes);
         }
         for (client, message) in self.model.take_outbox() {
-            self.clients.observe(&Event::Received(client, message));
+            self.clients.observe(&HistoryEvent::Received(client, message));
         }
-        self.steps.push(Step::Act(client, command, pace));
+        self.steps.push(HistoryStep::Act(client, command, pace));
         true
     }
 
-    fn submit(&mut self, client: ClientId, operation: Operation) {
-        let id = RequestId(self.steps.len() as u32);
-        self.clients.observe(&Event::Sent(client, id, operation.clone()));
+    fn submit(&mut self, client: HistoryClientId, operation: ClientOperation) {
+        let id = HistoryRequestId(self.steps.len() as u32);
+        self.clients.observe(&HistoryEvent::Sent(client, id, operation.clone()));
         self.model.submit(client, id, operation);
     }
 }

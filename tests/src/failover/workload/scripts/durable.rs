@@ -5,36 +5,36 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::LogoffRequest;
 use holdfast_proto::types::LeaseState;
 
-use super::{Cast, expect, leased, open};
+use super::{ScriptClients, await_lease_state, expect, open};
 use crate::client::is_gone;
 
-pub async fn play(cast: &mut Cast, file: String) -> Result<(), String> {
-    let Cast { a, b } = cast;
+pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+    let ScriptClients { a, b } = clients;
     let handle = open(a, b, &file, LeaseState::RWH).await?;
-    leased(a, handle, LeaseState::RWH).await?;
+    await_lease_state(a, handle, LeaseState::RWH).await?;
     a.write(handle, 0).await;
 
-    let ask = a.reconnect_request(handle).ok_or("the handle is gone")?;
-    a.drop_link();
-    let answer = b.settled(ask.clone()).await;
-    expect(is_gone(answer), &format!("another client asks for the open and is told {answer}"))?;
+    let reconnect = a.reconnect_request(handle).ok_or("the handle is gone")?;
+    a.disconnect();
+    let status = b.retry_until_final(reconnect.clone()).await;
+    expect(is_gone(status), &format!("another client asks for the open and is told {status}"))?;
 
-    a.go_elsewhere();
-    a.ensure_link().await;
-    leased(a, handle, LeaseState::RWH).await?;
+    a.switch_node();
+    a.ensure_connected().await;
+    await_lease_state(a, handle, LeaseState::RWH).await?;
     a.read(handle, 0).await;
 
     // A node that dies may not have received the LOGOFF. The session is then lost with the connection.
-    let answer = a.ask(LogoffRequest, false, a.patience()).await;
-    let is_right = answer.is_err() || matches!(answer, Ok((NtStatus::SUCCESS, _)));
-    expect(is_right, &format!("LOGOFF is answered by {answer:?}"))?;
-    a.drop_link();
-    a.ensure_link().await;
-    leased(a, handle, LeaseState::RWH).await?;
+    let status = a.send_request(LogoffRequest, false, a.timeouts()).await;
+    let is_expected = status.is_err() || matches!(status, Ok((NtStatus::SUCCESS, _)));
+    expect(is_expected, &format!("LOGOFF is answered by {status:?}"))?;
+    a.disconnect();
+    a.ensure_connected().await;
+    await_lease_state(a, handle, LeaseState::RWH).await?;
     a.write(handle, 1).await;
     a.read(handle, 0).await;
 
     a.close(handle).await;
-    let answer = a.settled(ask).await;
-    expect(is_gone(answer), &format!("an open that was closed is asked for: {answer}"))
+    let status = a.retry_until_final(reconnect).await;
+    expect(is_gone(status), &format!("an open that was closed is asked for: {status}"))
 }

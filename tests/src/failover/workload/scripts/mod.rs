@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::super::history::HandleId;
-use super::handle::Purpose;
-use super::worker::Worker;
+use super::handle::HandlePurpose;
+use super::worker::WorkloadClient;
 
 /// Time limit for a client to receive a lease break, failover included.
-const HEARD_LIMIT: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(1);
+const LEASE_BREAK_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What is played.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum)]
@@ -47,75 +47,80 @@ impl Script {
     }
 
     /// Plays the script once, on a new file. The error describes the first wrong response.
-    pub async fn play(self, cast: &mut Cast, turn: u64) -> Result<(), String> {
-        let file = cast.a.around.scripted_file(turn);
+    pub async fn play(self, clients: &mut ScriptClients, turn: u64) -> Result<(), String> {
+        let file = clients.a.workload.scripted_file(turn);
         match self {
-            Script::Durable => durable::play(cast, file).await,
-            Script::Lease => lease::play(cast, file).await,
-            Script::Lock => lock::play(cast, file).await,
-            Script::Replay => replay::play(cast, file).await,
+            Script::Durable => durable::play(clients, file).await,
+            Script::Lease => lease::play(clients, file).await,
+            Script::Lock => lock::play(clients, file).await,
+            Script::Replay => replay::play(clients, file).await,
         }
     }
 }
 
 /// The two clients of a script.
-pub struct Cast {
-    pub a: Worker,
-    pub b: Worker,
+pub struct ScriptClients {
+    pub a: WorkloadClient,
+    pub b: WorkloadClient,
 }
 
-impl Cast {
+impl ScriptClients {
     /// Both clients close their handles and disconnect.
-    pub async fn end(&mut self) {
-        self.a.end().await;
-        self.b.end().await;
+    pub async fn finish(&mut self) {
+        self.a.finish().await;
+        self.b.finish().await;
     }
 }
 
 /// Lets one client act while the other stays connected and receives lease breaks.
 async fn act<T>(
-    actor: &mut Worker,
-    other: &mut Worker,
-    act: impl AsyncFnOnce(&mut Worker) -> T,
+    actor: &mut WorkloadClient,
+    other: &mut WorkloadClient,
+    action: impl AsyncFnOnce(&mut WorkloadClient) -> T,
 ) -> T {
     let done = Notify::new();
     let acting = async {
-        let told = act(actor).await;
+        let result = action(actor).await;
         done.notify_one();
-        told
+        result
     };
-    tokio::join!(acting, other.attend(&done)).0
+    tokio::join!(acting, other.stay_connected_until(&done)).0
 }
 
 /// Opens a file with one client while the other stays connected.
 async fn open(
-    actor: &mut Worker,
-    other: &mut Worker,
+    actor: &mut WorkloadClient,
+    other: &mut WorkloadClient,
     file: &str,
     lease: LeaseState,
 ) -> Result<HandleId, String> {
-    let opened =
-        act(actor, other, async |actor| actor.open(file.to_owned(), Purpose::Shared, lease).await);
+    let opened = act(actor, other, async |actor| {
+        actor.open(file.to_owned(), HandlePurpose::Shared, lease).await
+    });
     opened.await.ok_or_else(|| format!("{file} is not opened"))
 }
 
-/// Waits until the client's lease has the state `wanted`.
-async fn leased(worker: &Worker, handle: HandleId, wanted: LeaseState) -> Result<(), String> {
-    let begun = Instant::now();
+/// Waits until the client's lease has the state `expected`.
+async fn await_lease_state(
+    worker: &WorkloadClient,
+    handle: HandleId,
+    expected: LeaseState,
+) -> Result<(), String> {
+    let started_at = Instant::now();
     loop {
         let state = worker.lease_of(handle);
-        if state == wanted {
+        if state == expected {
             return Ok(());
         }
-        if begun.elapsed() > HEARD_LIMIT {
-            return Err(format!("a lease is {state:?}, and should be {wanted:?}"));
+        if started_at.elapsed() > LEASE_BREAK_TIMEOUT {
+            return Err(format!("a lease is {state:?}, and should be {expected:?}"));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn expect(is_so: bool, otherwise: &str) -> Result<(), String> {
-    if is_so { Ok(()) } else { Err(otherwise.to_owned()) }
+fn expect(condition: bool, failure: &str) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(failure.to_owned()) }
 }
 
 #[cfg(test)]

@@ -6,43 +6,47 @@ use std::time::Duration;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::LeaseState;
 
-use super::super::handle::Purpose;
-use super::super::locking::LockAct;
-use super::{Cast, act, expect, open};
+use super::super::handle::HandlePurpose;
+use super::super::locking::LockAction;
+use super::{ScriptClients, act, expect, open};
 
 /// Longest time to wait for the next response, in microseconds: short enough that some responses are lost.
-const HASTE: u64 = 6_000;
+const SHORT_TIMEOUT_MAX_MICROS: u64 = 6_000;
 
-pub async fn play(cast: &mut Cast, file: String) -> Result<(), String> {
-    let Cast { a, b } = cast;
-    a.ensure_link().await;
-    hurry(a);
-    let handle = a.open(file.clone(), Purpose::Created, LeaseState::NONE).await;
+pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+    let ScriptClients { a, b } = clients;
+    a.ensure_connected().await;
+    shorten_next_timeout(a);
+    let handle = a.open(file.clone(), HandlePurpose::Created, LeaseState::NONE).await;
     let handle = handle.ok_or_else(|| format!("{file} is not created"))?;
-    hurry(a);
+    shorten_next_timeout(a);
     a.write(handle, 0).await;
-    hurry(a);
-    expect(a.lock(handle, 0, LockAct::Lock).await, "a lock that was sent again is refused")?;
-    hurry(a);
-    expect(a.lock(handle, 0, LockAct::Unlock).await, "an unlock that was sent again is refused")?;
+    shorten_next_timeout(a);
+    expect(a.lock(handle, 0, LockAction::Lock).await, "a lock that was sent again is refused")?;
+    shorten_next_timeout(a);
+    expect(
+        a.lock(handle, 0, LockAction::Unlock).await,
+        "an unlock that was sent again is refused",
+    )?;
 
     let other = open(b, a, &file, LeaseState::NONE).await?;
-    let locked = act(b, a, async |b| b.lock(other, 0, LockAct::Lock).await).await;
+    let locked = act(b, a, async |b| b.lock(other, 0, LockAction::Lock).await).await;
     expect(locked, "a lock that was given back still stands")?;
     act(b, a, async |b| b.read(other, 0).await).await;
     act(b, a, async |b| b.close(other).await).await;
 
-    a.drop_link();
+    a.disconnect();
     a.write(handle, 0).await;
-    if let Some(answer) = a.write_late(handle, 0).await {
-        let refused = answer == NtStatus::FILE_NOT_AVAILABLE;
-        expect(refused, &format!("a write of a lost connection is answered by {answer}"))?;
+    if let Some(status) = a.write_late(handle, 0).await {
+        let refused = status == NtStatus::FILE_NOT_AVAILABLE;
+        expect(refused, &format!("a write of a lost connection is answered by {status}"))?;
     }
     a.read(handle, 0).await;
     a.close(handle).await;
     Ok(())
 }
 
-fn hurry(worker: &mut super::Worker) {
-    worker.haste = Some(Duration::from_micros(worker.random.below(HASTE)));
+fn shorten_next_timeout(worker: &mut super::WorkloadClient) {
+    worker.next_request_timeout =
+        Some(Duration::from_micros(worker.random.below(SHORT_TIMEOUT_MAX_MICROS)));
 }

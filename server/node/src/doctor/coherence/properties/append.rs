@@ -4,16 +4,16 @@
 use futures::future::join;
 use holdfast_proto::pb::doctor::seen::Kind;
 
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair, fresh, is_data};
+use super::{PropertyObservation, SidePair, create_new_file, is_data};
+use crate::doctor::coherence::executor::{StepError, steps};
 
 const ROUNDS: u32 = 16;
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let name = on.name("append");
-    fresh(on.first, &name).await?;
-    on.first.does(steps::hold(&name)).await?;
-    on.second.does(steps::hold(&name)).await?;
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let name = pair.name("append");
+    create_new_file(pair.actor, &name).await?;
+    pair.actor.run(steps::open(&name)).await?;
+    pair.observer.run(steps::open(&name)).await?;
     let mut wrong = 0;
     let mut rounds = 0;
     // After the first wrong round the end of the file is unknown.
@@ -21,8 +21,8 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
         let offset = u64::from(rounds) * 8;
         rounds += 1;
         let (first, second) = join(
-            on.first.succeeds(steps::append(&name, offset, b"of first")),
-            on.second.succeeds(steps::append(&name, offset, b"ofsecond")),
+            pair.actor.try_run(steps::append(&name, offset, b"of first")),
+            pair.observer.try_run(steps::append(&name, offset, b"ofsecond")),
         )
         .await;
         let written: &[u8] = match (first?, second?) {
@@ -33,8 +33,12 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
                 continue;
             }
         };
-        let kept: Kind = on.first.sees(steps::read(&name, offset, 8)).await?;
-        wrong += u32::from(!is_data(&kept, written));
+        let stored: Kind = pair.actor.observe(steps::read(&name, offset, 8)).await?;
+        wrong += u32::from(!is_data(&stored, written));
     }
-    Ok(vec![Observation::times("if two nodes append at one offset, one succeeds", wrong, rounds)])
+    Ok(vec![PropertyObservation::repeated(
+        "if two nodes append at one offset, one succeeds",
+        wrong,
+        rounds,
+    )])
 }

@@ -1,20 +1,20 @@
 //! If one node creates a file, the others find its name, even if they have just looked for it in
 //! vain. The file has the same identity for all of them.
 
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair, fresh, has_key, is_found, lists};
+use super::{PropertyObservation, SidePair, create_new_file, has_key, is_found, lists};
+use crate::doctor::coherence::executor::{StepError, steps};
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let name = on.name("new");
-    on.second.sees(steps::look(&name)).await?;
-    on.second.sees(steps::list()).await?;
-    let key = fresh(on.first, &name).await?;
-    let seen = on.second.comes_to_see(steps::look(&name), is_found).await?;
-    let listed = on.second.comes_to_see(steps::list(), |seen| lists(seen, &name)).await?;
-    let same = has_key(&on.second.sees(steps::look(&name)).await?, &key);
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let name = pair.name("new");
+    pair.observer.observe(steps::lookup(&name)).await?;
+    pair.observer.observe(steps::list()).await?;
+    let key = create_new_file(pair.actor, &name).await?;
+    let seen = pair.observer.poll_until(steps::lookup(&name), is_found).await?;
+    let listed = pair.observer.poll_until(steps::list(), |seen| lists(seen, &name)).await?;
+    let same = has_key(&pair.observer.observe(steps::lookup(&name)).await?, &key);
     Ok(vec![
-        Observation::seen("a file that another node created is found", seen),
-        Observation::seen("a file that another node created is listed", listed),
-        Observation::once("the file has the same identity on both nodes", same),
+        PropertyObservation::visibility("a file that another node created is found", seen),
+        PropertyObservation::visibility("a file that another node created is listed", listed),
+        PropertyObservation::once("the file has the same identity on both nodes", same),
     ])
 }

@@ -1,27 +1,27 @@
 //! If one node writes data, the other reads it, through a descriptor with which it has read the
 //! same bytes before.
 
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair, fresh, is_data};
+use super::{PropertyObservation, SidePair, create_new_file, is_data};
+use crate::doctor::coherence::executor::{StepError, steps};
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let name = on.name("data");
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let name = pair.name("data");
     let block = |letter: u8| [letter; 4096];
-    fresh(on.first, &name).await?;
-    on.first.does(steps::hold(&name)).await?;
-    on.first.does(steps::write(&name, 0, &block(b'a'), true)).await?;
-    on.second.does(steps::hold(&name)).await?;
-    on.second.sees(steps::read(&name, 0, 4096)).await?;
+    create_new_file(pair.actor, &name).await?;
+    pair.actor.run(steps::open(&name)).await?;
+    pair.actor.run(steps::write(&name, 0, &block(b'a'), true)).await?;
+    pair.observer.run(steps::open(&name)).await?;
+    pair.observer.observe(steps::read(&name, 0, 4096)).await?;
     let mut seen = Vec::new();
-    for (letter, stable, what) in [
+    for (letter, stable, expectation) in [
         (b'b', true, "data that another node wrote and synced are read"),
         (b'c', false, "data that another node wrote are read before they are synced"),
     ] {
         let data = block(letter);
-        on.first.does(steps::write(&name, 0, &data, stable)).await?;
-        let look = steps::read(&name, 0, 4096);
-        let lag = on.second.comes_to_see(look, |seen| is_data(seen, &data)).await?;
-        seen.push(Observation::seen(what, lag));
+        pair.actor.run(steps::write(&name, 0, &data, stable)).await?;
+        let step = steps::read(&name, 0, 4096);
+        let delay = pair.observer.poll_until(step, |seen| is_data(seen, &data)).await?;
+        seen.push(PropertyObservation::visibility(expectation, delay));
     }
     Ok(seen)
 }

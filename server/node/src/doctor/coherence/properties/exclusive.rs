@@ -4,21 +4,28 @@
 use futures::future::join;
 use tokio::time::Instant;
 
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair};
+use super::{PropertyObservation, SidePair};
+use crate::doctor::coherence::executor::{StepError, steps};
 
 const ROUNDS: u32 = 16;
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let begun = Instant::now();
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let started_at = Instant::now();
     let mut wrong = 0;
     let mut rounds = 0;
-    while rounds < ROUNDS && begun.elapsed() < on.race_duration {
-        let name = on.name(&format!("exclusive{rounds}"));
+    while rounds < ROUNDS && started_at.elapsed() < pair.race_duration {
+        let name = pair.name(&format!("exclusive{rounds}"));
         rounds += 1;
-        let (first, second) =
-            join(on.first.makes(steps::make(&name)), on.second.makes(steps::make(&name))).await;
+        let (first, second) = join(
+            pair.actor.try_create(steps::create(&name)),
+            pair.observer.try_create(steps::create(&name)),
+        )
+        .await;
         wrong += u32::from(first?.is_some() == second?.is_some());
     }
-    Ok(vec![Observation::times("if two nodes create one name, one succeeds", wrong, rounds)])
+    Ok(vec![PropertyObservation::repeated(
+        "if two nodes create one name, one succeeds",
+        wrong,
+        rounds,
+    )])
 }

@@ -5,15 +5,17 @@
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::pb::doctor::step::Action;
 
-use super::super::hand::{LOCK_TIMEOUT, Lag, Side, Trouble, steps};
-use super::{Observation, Pair, fresh};
+use super::{PropertyObservation, SidePair, create_new_file};
+use crate::doctor::coherence::executor::{
+    LOCK_TIMEOUT, StepError, TestSide, VisibilityDelay, steps,
+};
 
 /// Stands for the examination's own folder in steps about locks.
-const FOLDER: &str = "";
+const DIRECTORY: &str = "";
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let file = on.name("locked");
-    fresh(on.first, &file).await?;
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let file = pair.name("locked");
+    create_new_file(pair.actor, &file).await?;
     let mut seen = Vec::new();
     for (name, excludes, passes) in [
         (
@@ -22,27 +24,31 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
             "a file can be locked once the other node has unlocked it",
         ),
         (
-            FOLDER,
+            DIRECTORY,
             "a directory that one node has locked cannot be locked by another",
             "a directory can be locked once the other node has unlocked it",
         ),
     ] {
-        let first = gets(on.first, steps::lock(name)).await?;
-        let second = on.second.succeeds(steps::lock(name)).await?;
-        seen.push(Observation::once(excludes, first && !second));
+        let first = acquire(pair.actor, steps::lock(name)).await?;
+        let second = pair.observer.try_run(steps::lock(name)).await?;
+        seen.push(PropertyObservation::once(excludes, first && !second));
         if second {
-            on.second.does(steps::unlock(name)).await?;
+            pair.observer.run(steps::unlock(name)).await?;
         }
-        on.first.does(steps::unlock(name)).await?;
-        seen.push(Observation::once(passes, gets(on.second, steps::lock(name)).await?));
-        on.second.does(steps::unlock(name)).await?;
+        pair.actor.run(steps::unlock(name)).await?;
+        seen.push(PropertyObservation::once(
+            passes,
+            acquire(pair.observer, steps::lock(name)).await?,
+        ));
+        pair.observer.run(steps::unlock(name)).await?;
     }
     Ok(seen)
 }
 
 /// Takes a lock. Several directories may share one lock, so another directory can be in the way for a moment.
-async fn gets(side: Side<'_>, lock: Action) -> Result<bool, Trouble> {
-    let lag =
-        side.comes_to_see_within(LOCK_TIMEOUT, lock, |seen| matches!(seen, Kind::Done(_))).await?;
-    Ok(!matches!(lag, Lag::Longer(_)))
+async fn acquire(side: TestSide<'_>, lock: Action) -> Result<bool, StepError> {
+    let delay = side
+        .poll_until_with_timeout(LOCK_TIMEOUT, lock, |seen| matches!(seen, Kind::Done(_)))
+        .await?;
+    Ok(!matches!(delay, VisibilityDelay::Exceeded(_)))
 }

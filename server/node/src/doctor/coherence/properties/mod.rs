@@ -10,8 +10,8 @@ mod case;
 mod creation;
 mod data;
 mod exclusive;
+mod intent_markers;
 mod locks;
-mod marks;
 mod removal;
 mod rename;
 mod replace;
@@ -22,14 +22,14 @@ use std::time::Duration;
 use holdfast_proto::pb::doctor::Found;
 use holdfast_proto::pb::doctor::seen::Kind;
 
-use super::hand::{Lag, Side, Trouble};
+use super::executor::{StepError, TestSide, VisibilityDelay};
 
 /// State machine version from which on all nodes know the steps about locks.
 const LOCKS_SINCE: u32 = 4;
 
 /// A property that the server relies on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Property {
+pub enum CoherenceProperty {
     /// A new name is found, with the same identity.
     Creation,
     /// If two nodes create one name, one of them succeeds.
@@ -51,93 +51,95 @@ pub enum Property {
     /// Extended attributes are up to date.
     Attributes,
     /// The mark of a file identifies the CREATE that made it.
-    Marks,
+    IntentMarkers,
     /// The storage distinguishes names that differ only by case.
     Case,
 }
 
-impl Property {
+impl CoherenceProperty {
     /// All properties, in the order in which they are examined.
-    pub const ALL: [Property; 12] = [
-        Property::Creation,
-        Property::Exclusive,
-        Property::Data,
-        Property::Size,
-        Property::Append,
-        Property::Locks,
-        Property::Rename,
-        Property::Replace,
-        Property::Removal,
-        Property::Attributes,
-        Property::Marks,
-        Property::Case,
+    pub const ALL: [CoherenceProperty; 12] = [
+        CoherenceProperty::Creation,
+        CoherenceProperty::Exclusive,
+        CoherenceProperty::Data,
+        CoherenceProperty::Size,
+        CoherenceProperty::Append,
+        CoherenceProperty::Locks,
+        CoherenceProperty::Rename,
+        CoherenceProperty::Replace,
+        CoherenceProperty::Removal,
+        CoherenceProperty::Attributes,
+        CoherenceProperty::IntentMarkers,
+        CoherenceProperty::Case,
     ];
 
     /// The properties that every node can help to examine if the log has this version.
-    pub fn known_to(version: u32) -> Vec<Property> {
-        let is_known = |property: &Property| *property != Property::Locks || version >= LOCKS_SINCE;
-        Property::ALL.into_iter().filter(is_known).collect()
+    pub fn supported_by(version: u32) -> Vec<CoherenceProperty> {
+        let is_known = |property: &CoherenceProperty| {
+            *property != CoherenceProperty::Locks || version >= LOCKS_SINCE
+        };
+        CoherenceProperty::ALL.into_iter().filter(is_known).collect()
     }
 
     /// Name of the property, for operators.
     pub fn name(self) -> &'static str {
         match self {
-            Property::Creation => "new names",
-            Property::Exclusive => "exclusive creates",
-            Property::Data => "data",
-            Property::Size => "size and times",
-            Property::Append => "appends",
-            Property::Locks => "locks",
-            Property::Rename => "renames",
-            Property::Replace => "replacing",
-            Property::Removal => "removal",
-            Property::Attributes => "extended attributes",
-            Property::Marks => "marks of creates",
-            Property::Case => "case of names",
+            CoherenceProperty::Creation => "new names",
+            CoherenceProperty::Exclusive => "exclusive creates",
+            CoherenceProperty::Data => "data",
+            CoherenceProperty::Size => "size and times",
+            CoherenceProperty::Append => "appends",
+            CoherenceProperty::Locks => "locks",
+            CoherenceProperty::Rename => "renames",
+            CoherenceProperty::Replace => "replacing",
+            CoherenceProperty::Removal => "removal",
+            CoherenceProperty::Attributes => "extended attributes",
+            CoherenceProperty::IntentMarkers => "marks of creates",
+            CoherenceProperty::Case => "case of names",
         }
     }
 }
 
 /// Result of one look or one race.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Observation {
+pub struct PropertyObservation {
     /// What should be the case.
-    pub what: &'static str,
-    pub came: Came,
+    pub expectation: &'static str,
+    pub outcome: ObservedOutcome,
 }
 
 /// Kind and outcome of an observation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Came {
+pub enum ObservedOutcome {
     /// A change that should have been seen at once.
-    Seen(Lag),
+    Visible(VisibilityDelay),
     /// Something that should have been right every time.
-    Times { wrong: u32, of: u32 },
+    Repeated { wrong: u32, total: u32 },
     /// True if the storage treats names that differ only by case as one.
     CaseFolded(bool),
 }
 
-impl Observation {
-    fn seen(what: &'static str, lag: Lag) -> Observation {
-        Observation { what, came: Came::Seen(lag) }
+impl PropertyObservation {
+    fn visibility(expectation: &'static str, delay: VisibilityDelay) -> PropertyObservation {
+        PropertyObservation { expectation, outcome: ObservedOutcome::Visible(delay) }
     }
 
-    fn times(what: &'static str, wrong: u32, of: u32) -> Observation {
-        Observation { what, came: Came::Times { wrong, of } }
+    fn repeated(expectation: &'static str, wrong: u32, total: u32) -> PropertyObservation {
+        PropertyObservation { expectation, outcome: ObservedOutcome::Repeated { wrong, total } }
     }
 
-    fn once(what: &'static str, right: bool) -> Observation {
-        Observation::times(what, u32::from(!right), 1)
+    fn once(expectation: &'static str, is_correct: bool) -> PropertyObservation {
+        PropertyObservation::repeated(expectation, u32::from(!is_correct), 1)
     }
 }
 
 /// The two sides, and what distinguishes this pair.
 #[derive(Clone, Copy)]
-pub struct Pair<'a> {
+pub struct SidePair<'a> {
     /// The side that acts.
-    pub first: Side<'a>,
+    pub actor: TestSide<'a>,
     /// The side that looks.
-    pub second: Side<'a>,
+    pub observer: TestSide<'a>,
     /// Distinguishes the names of this pair from those of others.
     pub tag: &'a str,
     /// Number of the examination.
@@ -146,52 +148,55 @@ pub struct Pair<'a> {
     pub race_duration: Duration,
 }
 
-impl Pair<'_> {
-    fn name(&self, of: &str) -> String {
-        format!("{of}-{}", self.tag)
+impl SidePair<'_> {
+    fn name(&self, prefix: &str) -> String {
+        format!("{prefix}-{}", self.tag)
     }
 }
 
 /// Examines one property.
-pub async fn examine(property: Property, on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
+pub async fn examine(
+    property: CoherenceProperty,
+    pair: &SidePair<'_>,
+) -> Result<Vec<PropertyObservation>, StepError> {
     match property {
-        Property::Creation => creation::examine(on).await,
-        Property::Exclusive => exclusive::examine(on).await,
-        Property::Data => data::examine(on).await,
-        Property::Size => size::examine(on).await,
-        Property::Append => append::examine(on).await,
-        Property::Locks => locks::examine(on).await,
-        Property::Rename => rename::examine(on).await,
-        Property::Replace => replace::examine(on).await,
-        Property::Removal => removal::examine(on).await,
-        Property::Attributes => attributes::examine(on).await,
-        Property::Marks => marks::examine(on).await,
-        Property::Case => case::examine(on).await,
+        CoherenceProperty::Creation => creation::examine(pair).await,
+        CoherenceProperty::Exclusive => exclusive::examine(pair).await,
+        CoherenceProperty::Data => data::examine(pair).await,
+        CoherenceProperty::Size => size::examine(pair).await,
+        CoherenceProperty::Append => append::examine(pair).await,
+        CoherenceProperty::Locks => locks::examine(pair).await,
+        CoherenceProperty::Rename => rename::examine(pair).await,
+        CoherenceProperty::Replace => replace::examine(pair).await,
+        CoherenceProperty::Removal => removal::examine(pair).await,
+        CoherenceProperty::Attributes => attributes::examine(pair).await,
+        CoherenceProperty::IntentMarkers => intent_markers::examine(pair).await,
+        CoherenceProperty::Case => case::examine(pair).await,
     }
 }
 
-fn is_found(seen: &Kind) -> bool {
-    matches!(seen, Kind::Found(_))
+fn is_found(result: &Kind) -> bool {
+    matches!(result, Kind::Found(_))
 }
 
-fn is_nothing(seen: &Kind) -> bool {
-    matches!(seen, Kind::Nothing(_))
+fn is_nothing(result: &Kind) -> bool {
+    matches!(result, Kind::Nothing(_))
 }
 
-fn is_data(seen: &Kind, data: &[u8]) -> bool {
-    matches!(seen, Kind::Data(found) if found == data)
+fn is_data(result: &Kind, data: &[u8]) -> bool {
+    matches!(result, Kind::Data(found) if found == data)
 }
 
-fn has_key(seen: &Kind, key: &[u8]) -> bool {
-    matches!(seen, Kind::Found(Found { key: found, .. }) if found == key)
+fn has_key(result: &Kind, key: &[u8]) -> bool {
+    matches!(result, Kind::Found(Found { key: found, .. }) if found == key)
 }
 
-fn lists(seen: &Kind, name: &str) -> bool {
-    matches!(seen, Kind::Names(names) if names.names.iter().any(|listed| listed == name))
+fn lists(result: &Kind, name: &str) -> bool {
+    matches!(result, Kind::Names(names) if names.names.iter().any(|listed| listed == name))
 }
 
 /// Creates a file under a name that only this examination uses.
-async fn fresh(side: Side<'_>, name: &str) -> Result<Vec<u8>, Trouble> {
-    let key = side.makes(super::hand::steps::make(name)).await?;
-    key.ok_or_else(|| Trouble::Storage(format!("somebody else made «{name}»")))
+async fn create_new_file(side: TestSide<'_>, name: &str) -> Result<Vec<u8>, StepError> {
+    let key = side.try_create(super::executor::steps::create(name)).await?;
+    key.ok_or_else(|| StepError::Storage(format!("somebody else made «{name}»")))
 }

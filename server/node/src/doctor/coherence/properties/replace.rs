@@ -5,43 +5,46 @@ use futures::future::join;
 use holdfast_proto::pb::doctor::seen::Kind;
 use tokio::time::Instant;
 
-use super::super::bench::WATCH_MAX;
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair, fresh, has_key};
+use super::{PropertyObservation, SidePair, create_new_file, has_key};
+use crate::doctor::coherence::executor::{StepError, steps};
+use crate::doctor::coherence::side_state::WATCH_DURATION_MAX;
 
 const ROUNDS: u32 = 16;
 const READS_PER_ROUND: u32 = 200;
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let name = on.name("replaced");
-    fresh(on.first, &name).await?;
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let name = pair.name("replaced");
+    create_new_file(pair.actor, &name).await?;
     let replacing = async {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut last = Vec::new();
         for round in 0..ROUNDS {
-            if round > 0 && begun.elapsed() > WATCH_MAX {
+            if round > 0 && started_at.elapsed() > WATCH_DURATION_MAX {
                 break;
             }
-            let next = on.name(&format!("next{round}"));
-            last = fresh(on.first, &next).await?;
-            on.first.does(steps::rename(&next, &name, true)).await?;
+            let next = pair.name(&format!("next{round}"));
+            last = create_new_file(pair.actor, &next).await?;
+            pair.actor.run(steps::rename(&next, &name, true)).await?;
         }
-        Ok::<_, Trouble>(last)
+        Ok::<_, StepError>(last)
     };
     let (last, watched) =
-        join(replacing, on.second.sees(steps::watch(&name, READS_PER_ROUND))).await;
+        join(replacing, pair.observer.observe(steps::watch(&name, READS_PER_ROUND))).await;
     let last = last?;
     let watched = watched?;
     let Kind::Watched(watched) = watched else {
-        return Err(Trouble::Storage(format!("unexpected answer {watched:?}")));
+        return Err(StepError::Storage(format!("unexpected answer {watched:?}")));
     };
-    let seen = on.second.comes_to_see(steps::look(&name), |seen| has_key(seen, &last)).await?;
+    let seen = pair.observer.poll_until(steps::lookup(&name), |seen| has_key(seen, &last)).await?;
     Ok(vec![
-        Observation::times(
+        PropertyObservation::repeated(
             "a name that another node replaces is never missing",
             watched.missing,
             watched.looks,
         ),
-        Observation::seen("the file that another node put in its place is found", seen),
+        PropertyObservation::visibility(
+            "the file that another node put in its place is found",
+            seen,
+        ),
     ])
 }

@@ -3,37 +3,38 @@
 
 use holdfast_proto::pb::doctor::seen::Kind;
 
-use super::super::hand::{Trouble, steps};
-use super::{Observation, Pair, fresh};
+use super::{PropertyObservation, SidePair, create_new_file};
+use crate::doctor::coherence::executor::{StepError, steps};
 
-pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let name = on.name("size");
-    fresh(on.first, &name).await?;
-    on.first.does(steps::hold(&name)).await?;
-    on.second.does(steps::hold(&name)).await?;
+pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
+    let name = pair.name("size");
+    create_new_file(pair.actor, &name).await?;
+    pair.actor.run(steps::open(&name)).await?;
+    pair.observer.run(steps::open(&name)).await?;
     let mut seen = Vec::new();
-    for (length, what) in [
+    for (length, expectation) in [
         (10_000, "a file that another node extended is longer"),
         (5, "a file that another node truncated is shorter"),
     ] {
-        on.second.sees(steps::stat(&name)).await?;
-        on.second.sees(steps::look(&name)).await?;
-        on.first.does(steps::resize(&name, length)).await?;
-        let right = |seen: &Kind| matches!(seen, Kind::Found(found) if found.length == length);
-        seen.push(Observation::seen(
-            what,
-            on.second.comes_to_see(steps::stat(&name), right).await?,
+        pair.observer.observe(steps::stat(&name)).await?;
+        pair.observer.observe(steps::lookup(&name)).await?;
+        pair.actor.run(steps::resize(&name, length)).await?;
+        let is_expected =
+            |seen: &Kind| matches!(seen, Kind::Found(found) if found.length == length);
+        seen.push(PropertyObservation::visibility(
+            expectation,
+            pair.observer.poll_until(steps::stat(&name), is_expected).await?,
         ));
-        let by_name = on.second.comes_to_see(steps::look(&name), right).await?;
-        seen.push(Observation::seen("a lookup by name finds the new size", by_name));
+        let by_name = pair.observer.poll_until(steps::lookup(&name), is_expected).await?;
+        seen.push(PropertyObservation::visibility("a lookup by name finds the new size", by_name));
     }
-    on.first.does(steps::write(&name, 0, b"later", true)).await?;
-    let written = match on.first.sees(steps::stat(&name)).await? {
+    pair.actor.run(steps::write(&name, 0, b"later", true)).await?;
+    let written = match pair.actor.observe(steps::stat(&name)).await? {
         Kind::Found(found) => found.written,
-        other => return Err(Trouble::Storage(format!("unexpected answer {other:?}"))),
+        other => return Err(StepError::Storage(format!("unexpected answer {other:?}"))),
     };
-    let right = |seen: &Kind| matches!(seen, Kind::Found(found) if found.written == written);
-    let lag = on.second.comes_to_see(steps::stat(&name), right).await?;
-    seen.push(Observation::seen("the time of another node's write is seen", lag));
+    let is_expected = |seen: &Kind| matches!(seen, Kind::Found(found) if found.written == written);
+    let delay = pair.observer.poll_until(steps::stat(&name), is_expected).await?;
+    seen.push(PropertyObservation::visibility("the time of another node's write is seen", delay));
     Ok(seen)
 }

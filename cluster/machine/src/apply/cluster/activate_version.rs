@@ -1,0 +1,30 @@
+//! Begins a version of the state machine, once every node supports it.
+
+use std::collections::BTreeSet;
+
+use crate::apply::*;
+use crate::version::{COHERENCE, FIRST};
+
+impl StateTransition<'_> {
+    pub(in crate::apply) fn activate_version(&mut self, version: u32) -> CommandResult {
+        let all_support =
+            self.state.nodes().all(|(_, record)| record.identity.supported_version() >= version);
+        let share_volumes: Vec<_> =
+            self.state.shares().map(|share| share.settings.volume).collect();
+        let Some(cluster) = &mut self.state.cluster else { return Err(CommandRefusal::NotFound) };
+        if !all_support {
+            return Err(CommandRefusal::OldVersion);
+        }
+        if cluster.version < 4 && version >= 4 {
+            cluster.timers = cluster.timers.upgraded_to_version_4();
+        }
+        // A new cluster goes from the first version straight to the newest. Any other has run an older program.
+        if cluster.version > FIRST && cluster.version < COHERENCE && version >= COHERENCE {
+            let with_id_file = cluster.volume_marks.iter().map(|mark| mark.volume);
+            let served: BTreeSet<_> = with_id_file.chain(share_volumes).collect();
+            cluster.exempt_volumes = served.into_iter().collect();
+        }
+        cluster.version = cluster.version.max(version);
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,78 @@
+//! Sets the identity of a cluster: its first entry.
+
+use holdfast_proto::types::Guid;
+
+use crate::apply::*;
+use crate::command::ClusterTimers;
+use crate::state::{ClusterInfo, limits};
+
+/// A cluster as it is founded.
+fn initial_cluster_info(
+    cluster_id: Guid,
+    server_guid: Guid,
+    name: &str,
+    timers: ClusterTimers,
+) -> ClusterInfo {
+    ClusterInfo {
+        cluster_id,
+        server_guid,
+        name: name.to_owned(),
+        timers,
+        encrypt_data: false,
+        accept_unencrypted: false,
+        unfit_volumes: Vec::new(),
+        version: 0,
+        volume_marks: Vec::new(),
+        domain: None,
+        audit: 0,
+        access_changed: 0,
+        coherence_records: Vec::new(),
+        exempt_volumes: Vec::new(),
+    }
+}
+
+/// The cluster as it was founded, without what was changed since. Every field is named, so that the compiler asks
+/// whether a new one belongs to the identity.
+fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
+    let ClusterInfo {
+        cluster_id,
+        server_guid,
+        name,
+        timers,
+        encrypt_data: _,
+        accept_unencrypted: _,
+        unfit_volumes: _,
+        version: _,
+        volume_marks: _,
+        domain: _,
+        audit: _,
+        access_changed: _,
+        coherence_records: _,
+        exempt_volumes: _,
+    } = cluster;
+    initial_cluster_info(*cluster_id, *server_guid, name, *timers)
+}
+
+impl StateTransition<'_> {
+    pub(in crate::apply) fn bootstrap_cluster(
+        &mut self,
+        cluster_id: Guid,
+        server_guid: Guid,
+        name: &str,
+        timers: ClusterTimers,
+    ) -> CommandResult {
+        if name.len() > limits::TEXT_BYTES {
+            return Err(CommandRefusal::InvalidParameter);
+        }
+        let info = initial_cluster_info(cluster_id, server_guid, name, timers);
+        match &self.state.cluster {
+            // Settings that were changed since are not part of the identity.
+            Some(cluster) if identity_of(cluster) == info => Ok(Outcome::Done),
+            Some(_) => Err(CommandRefusal::Exists),
+            None => {
+                self.state.cluster = Some(info);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+}

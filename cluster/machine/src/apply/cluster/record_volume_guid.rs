@@ -1,0 +1,28 @@
+//! Records the mark by which a volume is recognized.
+
+use holdfast_proto::types::{Guid, VolumeId};
+
+use crate::apply::*;
+use crate::state::{VolumeGuidRecord, limits};
+
+impl StateTransition<'_> {
+    pub(in crate::apply) fn record_volume_guid(
+        &mut self,
+        volume: VolumeId,
+        guid: Guid,
+        replace: bool,
+    ) -> CommandResult {
+        let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
+        let records = &mut cluster.volume_marks;
+        match records.binary_search_by_key(&volume, |record| record.volume) {
+            Ok(at) if records[at].guid == guid => {}
+            Ok(at) if replace => records[at].guid = guid,
+            Ok(_) => return Err(CommandRefusal::Exists),
+            Err(_) if records.len() >= limits::VOLUME_GUIDS => {
+                return Err(CommandRefusal::InsufficientResources);
+            }
+            Err(at) => records.insert(at, VolumeGuidRecord { volume, guid }),
+        }
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,131 @@
+//! The end of a node's life, by proof or in order: one entry moves everything that it served.
+
+use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
+
+use crate::apply::opens::open_end::SurvivalRule;
+use crate::apply::wait_resolution::in_deterministic_order;
+use crate::apply::*;
+use crate::command::FenceProof;
+use crate::state::{IncarnationEnd, NodeStatus, OpenBinding};
+
+impl StateTransition<'_> {
+    /// Ends a life. Its opens wait for their clients or are closed, its sessions and waiting requests end, and its
+    /// intents and duties get another owner.
+    pub(in crate::apply) fn end_incarnation(
+        &mut self,
+        incarnation: NodeIncarnation,
+        end: IncarnationEnd,
+        survival: SurvivalRule,
+    ) {
+        let Some(record) = self.state.nodes.get_mut(&incarnation.node) else { return };
+        if record.incarnation != incarnation.number || record.has_ended() {
+            return;
+        }
+        let proof = match &end {
+            IncarnationEnd::Fenced(proof) => Some(proof.clone()),
+            IncarnationEnd::Left => None,
+        };
+        record.status = NodeStatus::Ended(end);
+        record.unfenced_volumes.clear();
+        record.fencers.clear();
+        record.volume_troubles.clear();
+        self.deactivate(incarnation, proof.as_ref());
+        self.end_delegations(incarnation);
+        let opens = in_deterministic_order(self.state.node_opens(incarnation).collect());
+        if proof.is_some() {
+            self.report_lost_changes(&opens);
+        }
+        let (_, duties) = self.detach_or_close(opens, survival);
+        self.remove_sessions(&self.state.node_sessions(incarnation).collect());
+        for duty in duties {
+            self.dispatch_duty(duty);
+        }
+        self.reassign_orphaned_steps();
+        self.emit(Effect::IncarnationEnded { incarnation });
+    }
+
+    /// Fences a life on all volumes but those that are `unfenced_volumes`. What it served on the others moves as at the end of a
+    /// life, and it gets nothing new. Its sessions stay for what it still holds.
+    pub(in crate::apply) fn fence_partially(
+        &mut self,
+        incarnation: NodeIncarnation,
+        unfenced_volumes: BTreeSet<VolumeId>,
+        proof: &FenceProof,
+    ) {
+        let fencer = self.submit.node;
+        let Some(record) = self.state.nodes.get_mut(&incarnation.node) else { return };
+        if record.unfenced_volumes == unfenced_volumes {
+            return;
+        }
+        sometimes!("proven_for_one_volume_alone");
+        record.unfenced_volumes = unfenced_volumes;
+        if record.status == NodeStatus::Live {
+            record.status = NodeStatus::Suspected { fencer };
+        }
+        self.deactivate(incarnation, Some(proof));
+        self.end_delegations(incarnation);
+        let is_on_fenced_volume = |open: &OpenId| {
+            let file = self.state.file_of_open(*open);
+            file.is_some_and(|file| self.state.is_fenced_on(incarnation, file.volume))
+        };
+        let opens = in_deterministic_order(
+            self.state.node_opens(incarnation).filter(is_on_fenced_volume).collect(),
+        );
+        self.report_lost_changes(&opens);
+        let (_, duties) = self.detach_or_close(opens, survival_rule(proof, false));
+        let sessions =
+            self.state.node_sessions(incarnation).filter_map(|id| self.state.session(id));
+        let clients: BTreeSet<ClientGuid> = sessions.map(|session| session.client_guid).collect();
+        for client in clients {
+            self.on_client_disconnected(client, incarnation);
+        }
+        for duty in duties {
+            self.dispatch_duty(duty);
+        }
+        self.reassign_orphaned_steps();
+    }
+
+    /// Drops the submit history, waiting requests and floating addresses of a life that is over or doomed.
+    fn deactivate(&mut self, incarnation: NodeIncarnation, proof: Option<&FenceProof>) {
+        self.state.submit_histories.remove(&incarnation);
+        self.drop_waits_of(incarnation);
+        // The addresses are taken while the sessions still exist, because these list the connected clients.
+        self.revoke_addresses(incarnation, proof.is_some_and(|proof| !proof.proves_process_exit()));
+    }
+
+    /// Gives each disconnected open at least its whole timeout again. The cluster may have been down, so that clients
+    /// could not reconnect.
+    pub(in crate::apply) fn extend_reconnect_deadlines(&mut self) {
+        let disconnected: Vec<_> = self
+            .state
+            .opens()
+            .filter(|(_, open)| open.is_disconnected())
+            .map(|(_, open)| (open.id, self.reconnect_deadline(open.durability)))
+            .collect();
+        sometimes!("deadlines_begin_anew", !disconnected.is_empty());
+        for (id, full_deadline) in disconnected {
+            if let Some(OpenBinding::Disconnected { deadline }) =
+                self.state.open(id).map(|open| open.binding)
+            {
+                self.bind_open(
+                    id,
+                    OpenBinding::Disconnected { deadline: deadline.max(full_deadline) },
+                );
+            }
+        }
+    }
+}
+
+/// Which opens survive a life that ended with that proof. `same_boot`: the kernel that served it is known to run on,
+/// and has all data that was written to it.
+pub(in crate::apply) fn survival_rule(proof: &FenceProof, same_boot: bool) -> SurvivalRule {
+    match proof {
+        FenceProof::ProcessEnded { .. } => SurvivalRule::Reclaimable,
+        FenceProof::Rejoined if same_boot => SurvivalRule::Reclaimable,
+        // The host may have lost its power, or its access to the storage, before it wrote all data.
+        FenceProof::Rejoined
+        | FenceProof::HostRebooted
+        | FenceProof::Command { .. }
+        | FenceProof::LeaseExpired => SurvivalRule::ReclaimableIfStable,
+    }
+}

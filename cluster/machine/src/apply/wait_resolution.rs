@@ -1,0 +1,115 @@
+//! Settles waiting requests. Each ends by exactly one outcome, which its node receives as an effect.
+//!
+//! Events that may resolve a wait mark the file or name: an acknowledgement, a close, a timeout, a fence, the end of a
+//! reservation. At the end of the entry, the requests that wait there are decided again, in the order in which they
+//! began to wait.
+
+use imbl::OrdSet;
+
+use super::*;
+use crate::coverage;
+use crate::planted::{self, PlantedBug};
+use crate::state::{WaitNumber, WaitTarget};
+
+impl StateTransition<'_> {
+    /// Decides the requests again that wait at marked files and names, until nothing is marked. The loop ends, because
+    /// each round settles a request, moves it, or leaves its place unmarked.
+    pub(super) fn resolve_waits(&mut self) {
+        loop {
+            if let Some(file) = self.dirty_files.pop_first() {
+                let waiters = self.state.file(file).map(|state| state.waiters.clone());
+                self.retry_waiters(waiters.unwrap_or_default());
+                if let Some(duty) = self.begin_delete(file) {
+                    self.dispatch_duty(duty);
+                }
+                self.remove_file_if_idle(file);
+            } else if let Some((_, waiters)) = self.freed_names.pop_first() {
+                self.retry_waiters(waiters);
+            } else {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn retry_waiters(&mut self, waiters: OrdSet<WaitNumber>) {
+        for number in in_deterministic_order(waiters.into_iter().collect()) {
+            let Some(wait) = self.state.waits.get(&number).cloned() else { continue };
+            match self.decide_waitable(wait.submit, &wait.command) {
+                Some(CommandDecision::Now(outcome)) => self.resolve_wait(number, outcome),
+                Some(CommandDecision::Wait(wait_target))
+                    if wait_target != wait.target
+                        || matches!(wait_target, WaitTarget::Name(_))
+                            && !planted::is(PlantedBug::WaitForNameForgotten) =>
+                {
+                    sometimes!("waits_for_something_else_by_now", wait_target != wait.target);
+                    self.retarget_wait(number, wait_target);
+                }
+                Some(CommandDecision::Wait(_)) | None => {}
+            }
+        }
+    }
+
+    /// Ends one wait with that outcome.
+    pub(super) fn resolve_wait(&mut self, number: WaitNumber, outcome: Outcome) {
+        let Some(wait) = self.remove_wait(number) else { return };
+        if let Some(history) = self.state.submit_histories.get_mut(&submitter_of(wait.submit)) {
+            history.replace_outcome(wait.submit.sequence, outcome.clone());
+        }
+        self.emit(Effect::WaitResolved { wait: wait.submit, outcome });
+    }
+
+    /// Refuses requests that wait for something that no longer exists.
+    pub(super) fn refuse_waiters(&mut self, waiters: OrdSet<WaitNumber>, refusal: CommandRefusal) {
+        for number in waiters {
+            self.resolve_wait(number, Outcome::Refused(refusal));
+        }
+    }
+
+    /// Drops the requests of a life that ended: no node expects their outcomes.
+    pub(super) fn drop_waits_of(&mut self, incarnation: NodeIncarnation) {
+        let orphaned: Vec<WaitNumber> = self
+            .state
+            .waits()
+            .filter(|(_, wait)| submitter_of(wait.submit) == incarnation)
+            .map(|(number, _)| number)
+            .collect();
+        for number in orphaned {
+            if let Some(wait) = self.remove_wait(number)
+                && let WaitTarget::File(file) = wait.target
+            {
+                self.mark_dirty(file);
+            }
+        }
+    }
+}
+
+impl ClusterState {
+    /// A request that waits although it could succeed, because a command forgot to mark what it waits for. Refusals and
+    /// opens of an earlier sending are not reported: they are found when the request is decided next.
+    pub(crate) fn find_missed_wakeup(&self) -> Option<String> {
+        self.waits().find_map(|(number, wait)| {
+            let mut copy = self.clone();
+            let mut transition = StateTransition::new(&mut copy, 0, wait.submit);
+            match coverage::without_recording(|| {
+                transition.decide_waitable(wait.submit, &wait.command)
+            }) {
+                Some(CommandDecision::Now(Outcome::Refused(_) | Outcome::OwnedBy { .. })) => None,
+                Some(CommandDecision::Now(Outcome::Granted(grant))) if grant.reattached => None,
+                Some(CommandDecision::Now(outcome)) => {
+                    Some(format!("{number:?} {wait:?}: {outcome:?}"))
+                }
+                Some(CommandDecision::Wait(_)) | None => None,
+            }
+        })
+    }
+}
+
+/// Returns the items in their own order.
+#[allow(clippy::disallowed_types, reason = "the planted bug is that order")]
+pub(super) fn in_deterministic_order<T: Ord + std::hash::Hash + Eq>(items: Vec<T>) -> Vec<T> {
+    if planted::is(PlantedBug::MapOrderInApply) {
+        // The hash keys differ from process to process.
+        return items.into_iter().collect::<std::collections::HashSet<T>>().into_iter().collect();
+    }
+    items
+}

@@ -1,0 +1,115 @@
+//! What a node must know of a command before it submits or applies it. A new command has to be added here: the
+//! compiler asks for it.
+
+use super::Command;
+
+/// The command creates nothing that lasts, or finishes what was begun with enough free space.
+const WINDS_DOWN: u8 = 1;
+/// The command restores what was promised before, or is needed for that.
+const RESTORES_STATE: u8 = 2;
+/// The leader or the node itself submits the command, not a client's request.
+const INTERNAL: u8 = 4;
+/// The command concerns no open and no session.
+const ADMINISTRATIVE: u8 = 8;
+
+impl Command {
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
+    fn class_flags(&self) -> u8 {
+        match self {
+            Command::Tick => RESTORES_STATE | INTERNAL,
+            Command::BootstrapCluster { .. } => INTERNAL | ADMINISTRATIVE,
+            Command::ActivateVersion { .. }
+            | Command::OpenFile { .. }
+            | Command::BeginCreate { .. }
+            | Command::GrantBarrierPassed { .. }
+            | Command::MakeResilient { .. }
+            | Command::SetPosition { .. }
+            | Command::Lock { .. }
+            | Command::SetDeletePending { .. }
+            | Command::BeginRename { .. }
+            | Command::Delegate { .. }
+            | Command::WatchTree { .. }
+            | Command::RecordSearchPosition { .. } => 0,
+            Command::JoinNode { .. } | Command::LeaveNode { .. } => WINDS_DOWN | INTERNAL,
+            Command::RemoveNode { .. }
+            | Command::PutShare { .. }
+            | Command::PutUser { .. }
+            | Command::ImportUsers { .. }
+            | Command::PutGroup { .. }
+            | Command::ImportShare { .. }
+            | Command::ImportGroup { .. }
+            | Command::ChangeMembers { .. }
+            | Command::ChangeShareAccess { .. }
+            | Command::SetAudit { .. }
+            | Command::SetEncryption { .. }
+            | Command::SetDomain { .. }
+            | Command::JudgeVolume { .. }
+            | Command::RecordVolumeGuid { .. }
+            | Command::AddAddress { .. }
+            | Command::MoveAddress { .. }
+            | Command::SpreadAddresses => ADMINISTRATIVE,
+            Command::SuspectNode { .. }
+            | Command::RecordFencing { .. }
+            | Command::ClearSuspicion { .. }
+            | Command::ReportVolumes { .. }
+            | Command::FenceNode { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
+            Command::RemoveShare { .. }
+            | Command::RemoveUser { .. }
+            | Command::RemoveGroup { .. }
+            | Command::RemoveAddress { .. } => WINDS_DOWN | ADMINISTRATIVE,
+            Command::SetAddressEligibility { .. }
+            | Command::ReleaseAddress { .. }
+            | Command::ConnectionsReset { .. }
+            | Command::EndSession { .. }
+            | Command::GrantCreate { .. }
+            | Command::FailCreate { .. }
+            | Command::EndCreate { .. }
+            | Command::ReleaseOpen { .. }
+            | Command::CloseOpen { .. }
+            | Command::CloseDisconnected { .. }
+            | Command::ReportChanges { .. }
+            | Command::CloseOpens { .. }
+            | Command::RecordOpenUsed { .. }
+            | Command::BreakSent { .. }
+            | Command::AckLeaseBreak { .. }
+            | Command::AckOplockBreak { .. }
+            | Command::BreakForIo { .. }
+            | Command::BreakListing { .. }
+            | Command::BreakDirectoryLeases { .. }
+            | Command::WithdrawLease { .. }
+            | Command::Unlock { .. }
+            | Command::WithdrawLock { .. }
+            | Command::CancelWait { .. }
+            | Command::RecordFiles { .. }
+            | Command::EndDuty { .. } => WINDS_DOWN,
+            Command::RecordAuthenticator { .. }
+            | Command::RecordCoherence { .. }
+            | Command::LogOn { .. }
+            | Command::ReconnectOpen { .. } => RESTORES_STATE,
+        }
+    }
+
+    /// True if the command creates nothing that lasts, or finishes what was begun with enough free space. Fences and
+    /// joins are among these, because promises on other nodes wait for the end of an earlier life. Lease breaks are,
+    /// too, so that reads and writes go on.
+    pub fn only_winds_down(&self) -> bool {
+        self.class_flags() & WINDS_DOWN != 0
+    }
+
+    /// True if the command restores what was promised before, or is needed for that. Ticks are, because clients may
+    /// wait for a timeout.
+    pub fn restores_state(&self) -> bool {
+        self.class_flags() & RESTORES_STATE != 0
+    }
+
+    /// True for commands of the leader, and of nodes that join or leave. They are not limited.
+    pub fn is_internal(&self) -> bool {
+        self.class_flags() & INTERNAL != 0
+    }
+
+    /// True for commands that a node may submit before its join: those of administrators and of the leader, which
+    /// concern no open and no session.
+    pub(crate) fn is_administrative(&self) -> bool {
+        self.class_flags() & ADMINISTRATIVE != 0
+    }
+}

@@ -1,0 +1,73 @@
+//! The place of a file in the directory tree.
+
+use holdfast_proto::types::{FileKey, FoldedName};
+
+use crate::state::limits;
+
+/// The place of a file in the directory tree. A named stream is placed beneath its file, as if the file were a
+/// directory. Its name begins with a colon.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct FileLocation {
+    /// The directory that holds the name. For the root of the volume: the root itself.
+    pub parent: FileKey,
+    /// The directories above `parent`, beginning with the root of the volume. `parent` is not among them.
+    pub ancestors: Vec<FileKey>,
+    /// Path from the root of the volume, spelt as on the storage, with `/` between components. Empty for the root.
+    /// Another node opens the file by this path and then checks the FileKey.
+    pub path: String,
+}
+
+impl FileLocation {
+    /// The last component as it is spelt on the storage.
+    pub fn name(&self) -> &str {
+        self.path.rsplit('/').next().unwrap_or("")
+    }
+
+    /// True for a named stream: `parent` is its file.
+    pub fn is_stream(&self) -> bool {
+        self.name().starts_with(':')
+    }
+
+    /// The place of the directory that this lies in, or of the file that the stream belongs to.
+    pub fn parent_location(&self) -> FileLocation {
+        let (parent, ancestors) = match self.ancestors.split_last() {
+            Some((parent, above)) => (*parent, above.to_vec()),
+            None => (self.parent, Vec::new()),
+        };
+        let path = self.path.rsplit_once('/').map_or("", |(file, _)| file).to_owned();
+        FileLocation { parent, ancestors, path }
+    }
+
+    /// The directory whose listing shows changes at this place. For a stream that is the directory of its file, whose
+    /// times change too.
+    pub fn listing_directory(&self) -> FileKey {
+        match self.ancestors.last() {
+            Some(above) if self.is_stream() => *above,
+            _ => self.parent,
+        }
+    }
+
+    /// This place after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
+    pub(crate) fn after_move_of(&self, dir: FileKey, to: &FileLocation) -> Option<FileLocation> {
+        let directories = self.ancestors.iter().copied().chain([self.parent]);
+        let from_dir: Vec<FileKey> =
+            directories.skip_while(|directories| *directories != dir).collect();
+        let (parent, between) = from_dir.split_last()?;
+        // Each of these directories contributes the name of one entry to the path.
+        let mut names: Vec<&str> = self.path.rsplit('/').take(from_dir.len()).collect();
+        names.push(&to.path);
+        names.reverse();
+        let ancestors = [&to.ancestors[..], &[to.parent], between].concat();
+        Some(FileLocation { parent: *parent, ancestors, path: names.join("/") })
+    }
+
+    /// Approximate memory that an open needs for its place, in bytes.
+    pub fn approximate_size(&self) -> usize {
+        self.path.len() + limits::ANCESTOR_BYTES * self.ancestors.len()
+    }
+
+    /// The last component, case-folded. Together with `parent` it is the key of reservations.
+    pub fn folded_name(&self) -> FoldedName {
+        FoldedName::new(self.name())
+    }
+}

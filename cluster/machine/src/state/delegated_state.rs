@@ -1,0 +1,126 @@
+//! What a node decides by itself in its delegated directories: a state of its own, to which the same rules apply.
+//!
+//! The node adds this state to the replicated one that it publishes to itself, so that queries find both. Time,
+//! sessions, shares, users and nodes are always those of the replicated state.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use holdfast_proto::types::{FileKey, OpenId, SessionId};
+
+use super::{ClusterState, SubtreeItem};
+use crate::command::{IntentId, RecordedFile};
+use crate::planted::{self, PlantedBug};
+
+impl ClusterState {
+    /// The replicated state with what this node decides by itself.
+    pub fn with_delegated_state(&self, delegated_state: Arc<ClusterState>) -> ClusterState {
+        ClusterState { overlay: Some(delegated_state), ..self.clone() }
+    }
+
+    /// Replaces what this node decides by itself, in a state that [`Self::with_delegated_state`] has made.
+    pub fn set_delegated_state(&mut self, delegated_state: Arc<ClusterState>) {
+        self.overlay = Some(delegated_state);
+    }
+
+    /// True if this node decides by itself about the open and the directory in which it lies. No other node can then have
+    /// a lease on that directory.
+    pub fn is_delegated_open(&self, open: OpenId) -> bool {
+        self.overlay.as_ref().is_some_and(|delegated| delegated.file_of_open(open).is_some())
+    }
+
+    /// True if this node has decided by itself about a CREATE that is under way.
+    pub fn is_delegated_intent(&self, intent: IntentId) -> bool {
+        self.overlay.as_ref().is_some_and(|delegated| delegated.intents.contains_key(&intent))
+    }
+
+    /// Takes over everything from the replicated state that this node cannot decide by itself.
+    pub fn copy_shared_tables_from(&mut self, replicated: &ClusterState) {
+        self.time = replicated.time;
+        self.cluster = replicated.cluster.clone();
+        self.nodes = replicated.nodes.clone();
+        self.shares = replicated.shares.clone();
+        self.users = replicated.users.clone();
+        self.domain_users = replicated.domain_users.clone();
+        self.sessions = replicated.sessions.clone();
+        self.indexes.shares = replicated.indexes.shares.clone();
+        self.indexes.user_sids = replicated.indexes.user_sids.clone();
+        self.indexes.client_sessions = replicated.indexes.client_sessions.clone();
+        self.indexes.node_sessions = replicated.indexes.node_sessions.clone();
+    }
+
+    /// True if both have the same sessions. A look at the tables themselves: false does not mean that they differ.
+    pub fn has_same_sessions(&self, other: &ClusterState) -> bool {
+        self.sessions.ptr_eq(&other.sessions)
+    }
+
+    /// True if both have the same waiting requests. As with sessions, false does not mean that they differ.
+    pub fn has_same_waits(&self, other: &ClusterState) -> bool {
+        self.waits.ptr_eq(&other.waits)
+    }
+
+    /// The sessions that have something open.
+    pub fn sessions_with_opens(&self) -> impl Iterator<Item = SessionId> {
+        let mut next = self.indexes.session_opens.get_min().map(|(session, _)| *session);
+        std::iter::from_fn(move || {
+            let session = next?;
+            let after = (Bound::Excluded((session, OpenId(u64::MAX))), Bound::Unbounded);
+            next = self.indexes.session_opens.range(after).next().map(|(session, _)| *session);
+            Some(session)
+        })
+    }
+
+    /// True if there are no files or storage steps.
+    pub fn is_unused(&self) -> bool {
+        self.files.is_empty() && self.intents.is_empty() && self.duties.is_empty()
+    }
+
+    /// True if a storage step is under way that changes the listing of a directory.
+    pub fn has_storage_steps_in(&self, dir: FileKey) -> bool {
+        self.items_directly_in(dir).any(|item| !matches!(item, SubtreeItem::Open(_)))
+    }
+
+    /// The open files of a directory.
+    pub fn open_files_in(&self, dir: FileKey) -> BTreeSet<FileKey> {
+        let file_of_item = |item| match item {
+            SubtreeItem::Open(open) => self.file_of_open(open),
+            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+        };
+        self.items_directly_in(dir).filter_map(file_of_item).collect()
+    }
+
+    fn items_directly_in(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {
+        self.subtree_items(dir).filter(move |item| self.is_directly_in(*item, dir))
+    }
+
+    /// Gives out ids from `first` on.
+    pub fn allocate_ids_from(&mut self, first: u64) {
+        let before = first - 1;
+        let counters = &mut self.counters;
+        counters.open = before;
+        counters.intent = before;
+        counters.duty = before;
+    }
+
+    /// The highest id that was given out.
+    pub fn last_allocated_id(&self) -> u64 {
+        self.counters.open.max(self.counters.intent).max(self.counters.duty)
+    }
+
+    /// The state of a file, to be recorded in the log.
+    pub fn export_file(&self, file: FileKey) -> Option<RecordedFile> {
+        let mut state = Arc::clone(self.files.get(&file)?);
+        if planted::is(PlantedBug::RecordedWithoutLocks) {
+            Arc::make_mut(&mut state).locks.clear();
+        }
+        Some(RecordedFile { file, state })
+    }
+
+    /// Forgets a file that is decided in the log from now on.
+    pub fn remove_file(&mut self, file: FileKey) {
+        if let Some(state) = self.files.remove(&file) {
+            self.indexes.unlink_file(file, &state);
+        }
+    }
+}

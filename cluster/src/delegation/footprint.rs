@@ -1,0 +1,223 @@
+//! The footprint of a command: every file, name, lease and CreateGuid that it refers to.
+//!
+//! A command is decided where its whole footprint is. A local step that writes a file outside its footprint is dropped.
+
+use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId};
+
+use crate::command::{Command, FileLocation, LeaseName, OpenTerms};
+use crate::state::{ClusterState, GuidUse, LeaseId, NameKey};
+
+/// Something that is decided either by one node or in the log, never in both places.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum FootprintResource {
+    File(FileKey),
+    Name(NameKey),
+    Lease(LeaseId),
+    CreateGuid(CreateGuid),
+    /// All present and future opens of a session that ends.
+    Session(SessionId),
+}
+
+/// What one command refers to.
+#[derive(Default, Debug)]
+pub struct CommandFootprint {
+    pub(super) resources: Vec<FootprintResource>,
+    /// The directories of the names that the command itself contains. The log refuses it while another node holds one.
+    pub(super) directories: Vec<FileKey>,
+    /// A directory that the command may lease or mark for deletion. Storage steps that the node has begun there by itself
+    /// would not notice that, and must end first.
+    pub(super) guarded_directory: Option<FileKey>,
+}
+
+impl CommandFootprint {
+    /// The footprint of a command. Its opens and leases are looked up in both `states`.
+    pub(super) fn of(command: &Command, states: [&ClusterState; 2]) -> CommandFootprint {
+        let mut builder = FootprintBuilder { footprint: CommandFootprint::default(), states };
+        builder.add_command(command);
+        builder.footprint
+    }
+
+    /// True if the command refers to no file, name or session.
+    pub fn is_empty(&self) -> bool {
+        self.resources.is_empty()
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = FileKey> {
+        self.resources.iter().filter_map(|resource| match resource {
+            FootprintResource::File(file) => Some(*file),
+            _ => None,
+        })
+    }
+
+    /// The directories of all names, also of those that the command's opens have.
+    pub(super) fn parents(&self) -> impl Iterator<Item = FileKey> {
+        self.resources.iter().filter_map(|resource| match resource {
+            FootprintResource::Name(name) => Some(name.parent),
+            _ => None,
+        })
+    }
+}
+
+struct FootprintBuilder<'s> {
+    footprint: CommandFootprint,
+    states: [&'s ClusterState; 2],
+}
+
+impl FootprintBuilder<'_> {
+    /// A new kind of command has to be added here: the compiler asks for it.
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
+    fn add_command(&mut self, command: &Command) {
+        match command {
+            Command::OpenFile { terms, file, location, directory } => {
+                self.add_create(terms, location, Some(*file));
+                self.footprint.guarded_directory = directory.then_some(*file);
+            }
+            Command::BeginCreate { terms, location, target, .. } => self.add_create(terms, location, *target),
+            Command::GrantCreate { file, .. } | Command::EndCreate { file, .. } => self.add_file(*file),
+            Command::BeginRename { open, to, replace, .. } => {
+                self.add_open(open.open);
+                self.add_location(to, *replace);
+            }
+            Command::SetDeletePending { open, .. } => {
+                self.add_open(open.open);
+                let is_directory = |file: &FileKey| {
+                    self.states.iter().any(|it| it.file(*file).is_some_and(|it| it.is_directory()))
+                };
+                let directory = self.footprint.files().find(is_directory);
+                self.footprint.guarded_directory = directory;
+            }
+            Command::ReconnectOpen { open, .. } => self.add_open(*open),
+            Command::ReleaseOpen { open }
+            | Command::CloseOpen { open, .. }
+            | Command::CloseDisconnected { open }
+            | Command::GrantBarrierPassed { open }
+            | Command::RecordOpenUsed { open }
+            | Command::MakeResilient { open, .. }
+            | Command::SetPosition { open, .. }
+            | Command::AckOplockBreak { open, .. }
+            | Command::BreakForIo { open }
+            | Command::BreakListing { open }
+            | Command::Lock { open, .. }
+            | Command::Unlock { open, .. }
+            | Command::WithdrawLock { open, .. }
+            | Command::WatchTree { open }
+            | Command::RecordSearchPosition { open, .. } => self.add_open(open.open),
+            Command::CloseOpens { opens, .. } => opens.iter().for_each(|open| self.add_open(*open)),
+            Command::ReportChanges { opens } => opens.iter().for_each(|it| self.add_open(it.open.open)),
+            Command::EndSession { session, .. } => self.add_session(*session),
+            Command::BreakSent { client_guid, key, .. }
+            | Command::WithdrawLease { client_guid, key, .. } => self.add_lease(*client_guid, *key),
+            Command::AckLeaseBreak { client_guid, key, .. } => {
+                self.add_lease(*client_guid, (*key).into());
+            }
+            // The intent, duty or wait has its footprint already. Directories are always in the log.
+            Command::FailCreate { .. }
+            | Command::EndDuty { .. }
+            | Command::CancelWait { .. }
+            | Command::BreakDirectoryLeases { .. }
+            // These commands refer to no file.
+            | Command::Delegate { .. }
+            | Command::RecordFiles { .. }
+            | Command::Tick
+            | Command::BootstrapCluster { .. }
+            | Command::ActivateVersion { .. }
+            | Command::JoinNode { .. }
+            | Command::LeaveNode { .. }
+            | Command::RemoveNode { .. }
+            | Command::SuspectNode { .. }
+            | Command::RecordFencing { .. }
+            | Command::ClearSuspicion { .. }
+            | Command::FenceNode { .. }
+            | Command::PutShare { .. }
+            | Command::RemoveShare { .. }
+            | Command::PutUser { .. }
+            | Command::RemoveUser { .. }
+            | Command::ChangeShareAccess { .. }
+            | Command::SetAudit { .. }
+            | Command::ImportUsers { .. }
+            | Command::PutGroup { .. }
+            | Command::RemoveGroup { .. }
+            | Command::ChangeMembers { .. }
+            | Command::ImportShare { .. }
+            | Command::ImportGroup { .. }
+            | Command::SetEncryption { .. }
+            | Command::SetDomain { .. }
+            | Command::JudgeVolume { .. }
+            | Command::RecordVolumeGuid { .. }
+            | Command::RecordCoherence { .. }
+            | Command::ReportVolumes { .. }
+            | Command::AddAddress { .. }
+            | Command::RemoveAddress { .. }
+            | Command::MoveAddress { .. }
+            | Command::SpreadAddresses
+            | Command::SetAddressEligibility { .. }
+            | Command::ReleaseAddress { .. }
+            | Command::ConnectionsReset { .. }
+            | Command::RecordAuthenticator { .. }
+            | Command::LogOn { .. } => {}
+        }
+    }
+
+    fn add_resource(&mut self, resource: FootprintResource) {
+        self.footprint.resources.push(resource);
+    }
+
+    fn add_file(&mut self, file: FileKey) {
+        self.add_resource(FootprintResource::File(file));
+    }
+
+    fn add_create(&mut self, terms: &OpenTerms, location: &FileLocation, file: Option<FileKey>) {
+        self.add_location(location, file);
+        if let Some(lease) = terms.lease {
+            self.add_lease(terms.client_guid, lease.key.into());
+        }
+        let Some(guid) = terms.create_guid else { return };
+        self.add_resource(FootprintResource::CreateGuid(guid));
+        for state in self.states {
+            for (_, guid_use) in state.create_guid_uses(guid) {
+                if let GuidUse::Open(open) = guid_use {
+                    self.add_open(open);
+                }
+            }
+        }
+    }
+
+    /// A name that the command contains, and the file that has it.
+    fn add_location(&mut self, location: &FileLocation, file: Option<FileKey>) {
+        self.footprint.directories.push(location.listing_directory());
+        self.add_name(location);
+        self.footprint.resources.extend(file.map(FootprintResource::File));
+    }
+
+    /// A name. That of a stream depends on its file, and on the file's name.
+    fn add_name(&mut self, location: &FileLocation) {
+        self.add_resource(FootprintResource::Name(NameKey::of(location)));
+        if location.is_stream() {
+            self.add_file(location.parent);
+            self.add_resource(FootprintResource::Name(NameKey::of(&location.parent_location())));
+        }
+    }
+
+    fn add_open(&mut self, id: OpenId) {
+        let found = self.states.into_iter().find_map(|it| it.file_of_open(id).zip(it.open(id)));
+        if let Some((file, open)) = found {
+            self.add_file(file);
+            self.add_name(&open.location);
+        }
+    }
+
+    fn add_lease(&mut self, client_guid: ClientGuid, key: LeaseName) {
+        let id = LeaseId { client_guid, key };
+        self.add_resource(FootprintResource::Lease(id));
+        if let Some((file, _)) = self.states.into_iter().find_map(|state| state.lease(id)) {
+            self.add_file(file);
+        }
+    }
+
+    fn add_session(&mut self, session: SessionId) {
+        self.add_resource(FootprintResource::Session(session));
+        for state in self.states {
+            state.session_opens(session).for_each(|open| self.add_open(open));
+        }
+    }
+}

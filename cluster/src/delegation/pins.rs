@@ -1,0 +1,32 @@
+//! Pins: what commands of this node concern while they are on their way to the log, or wait there. The node decides
+//! nothing alone about a pinned resource.
+
+use std::collections::BTreeMap;
+
+use super::footprint::{CommandFootprint, FootprintResource};
+
+/// How many commands have pinned each resource.
+#[derive(Default)]
+pub(super) struct PinCounts(BTreeMap<FootprintResource, u32>);
+
+impl PinCounts {
+    pub fn add(&mut self, footprint: &CommandFootprint) {
+        for resource in &footprint.resources {
+            *self.0.entry(resource.clone()).or_default() += 1;
+        }
+    }
+
+    pub fn remove(&mut self, footprint: &CommandFootprint) {
+        for resource in &footprint.resources {
+            let Some(count) = self.0.get_mut(resource) else { continue };
+            *count -= 1;
+            if *count == 0 {
+                self.0.remove(resource);
+            }
+        }
+    }
+
+    pub fn contains(&self, resource: &FootprintResource) -> bool {
+        self.0.contains_key(resource)
+    }
+}

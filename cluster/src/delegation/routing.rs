@@ -1,0 +1,264 @@
+//! Decides a command on this node if that needs nothing from the log, and otherwise prepares it for the log.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_proto::types::{CreateOptions, FileKey, ShareId};
+
+use super::footprint::{CommandFootprint, FootprintResource};
+use super::{DelegatedMachine, OPENS_MAX};
+use crate::command::{Command, DutyId, OpenDurability, OpenTerms, SubmitId};
+use crate::outcome::{DutyKind, Outcome};
+use crate::planted::{self, PlantedBug};
+use crate::sometimes;
+use crate::state::{ApplyResult, CommandEntry, DelegatedStep, TransientOpen};
+
+/// Distinguishes the submits that are decided here from those in the log.
+const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
+
+/// What becomes of a command.
+#[derive(Debug)]
+pub enum CommandRoute {
+    /// The command was decided here. The log must break the leases of `stale_listings` before its client hears of that.
+    Decided { outcome: Outcome, stale_listings: BTreeSet<FileKey> },
+    /// The command has to be decided in the log. Its footprint is pinned until [`DelegatedMachine::unpin`].
+    SubmitToLog(Command, CommandFootprint),
+    /// The state of these files has to be recorded in the log first.
+    RecordFirst(Command, BTreeSet<FileKey>),
+    /// A file of the command is on its way into the log. Decide again later.
+    AwaitRecording(Command),
+    /// A storage step that was decided here has to end first. Decide again later.
+    AwaitStorageStep(Command),
+}
+
+impl DelegatedMachine {
+    /// Decides a command, or tells where it has to be decided. `now`: time on the boot clock.
+    pub fn decide(
+        &mut self,
+        command: Command,
+        now: Duration,
+    ) -> (CommandRoute, Option<ApplyResult>) {
+        let entry = self.next_entry(command);
+        if self.ends_delegated_storage_step(&entry.command) {
+            let step =
+                self.delegated.try_apply_delegated(&self.replicated, self.applied_index, &entry);
+            return self.commit_step(step, now);
+        }
+        let footprint = CommandFootprint::of(&entry.command, [&self.delegated, &self.replicated]);
+        let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file))
+            && !planted::is(PlantedBug::DecidedWhileRecorded);
+        if !is_being_recorded && let Some(step) = self.try_step(&entry, &footprint) {
+            for dir in footprint.parents() {
+                self.directory_usage.record_use(dir, now);
+            }
+            return self.commit_step(step, now);
+        }
+        let command = entry.command;
+        let delegated_files: BTreeSet<_> =
+            footprint.files().filter(|file| self.delegated.file(*file).is_some()).collect();
+        let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it))
+            && (delegated_files.is_empty() || !planted::is(PlantedBug::RecordedDuringStep));
+        let route = if is_in_storage_step {
+            sometimes!("command_waits_for_a_step_decided_alone");
+            CommandRoute::AwaitStorageStep(command)
+        } else if is_being_recorded {
+            CommandRoute::AwaitRecording(command)
+        } else if !delegated_files.is_empty() {
+            CommandRoute::RecordFirst(command, delegated_files)
+        } else {
+            self.submitted_pins.add(&footprint);
+            CommandRoute::SubmitToLog(command, footprint)
+        };
+        (route, None)
+    }
+
+    /// Ends the pins of a command that the log has decided, or will refuse.
+    pub fn unpin(&mut self, footprint: &CommandFootprint) {
+        self.submitted_pins.remove(footprint);
+    }
+
+    /// True while a storage step that was decided here keeps a pinned command from being submitted.
+    pub fn is_blocked_by_storage_step(&self, footprint: &CommandFootprint) -> bool {
+        footprint.guarded_directory.is_some_and(|dir| self.delegated.has_storage_steps_in(dir))
+    }
+
+    fn next_entry(&mut self, command: Command) -> CommandEntry {
+        self.sequence += 1;
+        let submit = SubmitId {
+            node: self.incarnation.node,
+            incarnation: self.incarnation.number,
+            sequence: DELEGATED_SEQUENCE_BIT | self.sequence,
+        };
+        CommandEntry { elapsed_nanos: 0, submit, command }
+    }
+
+    /// True for the end of an intent or a duty that only this node knows.
+    fn ends_delegated_storage_step(&self, command: &Command) -> bool {
+        match command {
+            Command::GrantCreate { intent, .. }
+            | Command::FailCreate { intent, .. }
+            | Command::EndCreate { intent, .. } => self.delegated.intent(*intent).is_some(),
+            Command::EndDuty { duty, .. } => self.delegated.duty(*duty).is_some(),
+            _ => false,
+        }
+    }
+
+    /// The step that decides a command here. None if the log has to decide it.
+    fn try_step(
+        &self,
+        entry: &CommandEntry,
+        footprint: &CommandFootprint,
+    ) -> Option<DelegatedStep> {
+        // One step takes at most one id of each kind for each open.
+        let has_ids = self.remaining_ids() > 2 * OPENS_MAX as u64;
+        let is_delegated = has_ids
+            && self.is_eligible(&entry.command, footprint)
+            && footprint.parents().all(|dir| self.active_delegation(dir).is_some())
+            && !footprint.resources.iter().any(|resource| self.is_or_may_be_in_log(resource));
+        if !is_delegated {
+            return None;
+        }
+        let step = self.delegated.try_apply_delegated(&self.replicated, self.applied_index, entry);
+        // A directory that is being opened in the log may get a lease before the storage step ends.
+        let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
+        let must_drop = step.needs_log
+            || !step.written_files.is_subset(&footprint.files().collect())
+            || step.begins_storage_step && footprint.parents().any(is_pinned);
+        sometimes!("local_step_is_dropped", must_drop);
+        (!must_drop).then_some(step)
+    }
+
+    fn commit_step(
+        &mut self,
+        step: DelegatedStep,
+        now: Duration,
+    ) -> (CommandRoute, Option<ApplyResult>) {
+        let DelegatedStep { state, result, written_files, stale_listings, .. } = step;
+        self.delegated = Arc::new(state);
+        sometimes!("command_is_decided_alone");
+        for file in written_files {
+            self.recording_schedule.update(file, self.delegated.file(file), now);
+        }
+        (CommandRoute::Decided { outcome: result.outcome.clone(), stale_listings }, Some(result))
+    }
+
+    /// True if a command promises nothing that only the log can keep, as far as the state after it would not show that.
+    fn is_eligible(&self, command: &Command, footprint: &CommandFootprint) -> bool {
+        let is_on_available_share = |open| {
+            self.delegated.open(open).is_none_or(|open| self.is_continuously_available(open.share))
+        };
+        match command {
+            Command::OpenFile { terms, location, directory, .. } => {
+                !directory && self.allows_create(terms) && self.is_delegated_here(location)
+            }
+            Command::BeginCreate { terms, location, target, directory } => {
+                !directory
+                    && self.allows_create(terms)
+                    && self.is_delegated_here(location)
+                    && !terms.durability.survives_node()
+                    && (target.is_some() || !self.is_continuously_available(terms.share))
+            }
+            Command::BeginRename { open, to, link, .. } => {
+                !link && self.is_delegated_here(to) && !is_on_available_share(open.open)
+            }
+            Command::SetDeletePending { open, .. } => !is_on_available_share(open.open),
+            Command::EndSession { .. } | Command::ReconnectOpen { .. } => false,
+            _ => footprint.files().any(|file| self.delegated.file(file).is_some()),
+        }
+    }
+
+    fn allows_create(&self, terms: &OpenTerms) -> bool {
+        self.allows_terms(terms)
+            && self.delegated.open_count() < OPENS_MAX
+            && !self.is_pinned(&FootprintResource::Session(terms.session))
+    }
+
+    /// True for a CREATE that does not depend on what other nodes know, and that its share lets one node decide.
+    pub(super) fn allows_terms(&self, terms: &OpenTerms) -> bool {
+        let is_linked = terms.has_hard_links && !planted::is(PlantedBug::SecondNameUnnoticed);
+        let share = self.replicated.share(terms.share);
+        let is_recorded_first = terms.durability != OpenDurability::None
+            && share.is_some_and(|share| share.settings.record_durable_first);
+        let must_log_deletion = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+            && self.is_continuously_available(terms.share);
+        !is_linked
+            && !terms.replay
+            && terms.app_instance.is_none()
+            && !is_recorded_first
+            && !must_log_deletion
+    }
+
+    /// True if changes of names survive any failure on this share. A node may fail after a name has appeared and before
+    /// it is stable. Another node then has to make it stable, and finds that task only in the log.
+    fn is_continuously_available(&self, share: ShareId) -> bool {
+        self.replicated.share(share).is_some_and(|share| share.settings.continuously_available)
+    }
+
+    fn is_pinned(&self, resource: &FootprintResource) -> bool {
+        self.submitted_pins.contains(resource) || self.waiting_pins.contains(resource)
+    }
+
+    /// True if the log has a resource, or may get it.
+    fn is_or_may_be_in_log(&self, resource: &FootprintResource) -> bool {
+        let replicated = &self.replicated;
+        self.is_pinned(resource)
+            || match resource {
+                // Streams are beneath their file.
+                FootprintResource::File(file) => {
+                    replicated.file(*file).is_some()
+                        || replicated.subtree_items(*file).next().is_some()
+                }
+                FootprintResource::Name(name) => replicated.reservation(name).is_some(),
+                FootprintResource::Lease(lease) => replicated.lease(*lease).is_some(),
+                FootprintResource::CreateGuid(guid) => {
+                    replicated.create_guid_uses(*guid).next().is_some()
+                }
+                FootprintResource::Session(_) => true,
+            }
+    }
+
+    /// True while an intent or a duty that was decided here has a resource.
+    fn is_in_storage_step(&self, resource: &FootprintResource) -> bool {
+        let mut terms = self.delegated.intents().map(|(_, intent)| &intent.terms);
+        match resource {
+            FootprintResource::File(file) => self.has_storage_step_on(*file),
+            FootprintResource::Name(name) => self.delegated.reservation(name).is_some(),
+            FootprintResource::Lease(id) => terms.any(|terms| {
+                terms.client_guid == id.client_guid
+                    && terms.lease.is_some_and(|lease| id.key == lease.key.into())
+            }),
+            FootprintResource::CreateGuid(guid) => {
+                terms.any(|terms| terms.create_guid == Some(*guid))
+            }
+            FootprintResource::Session(session) => terms.any(|terms| terms.session == *session),
+        }
+    }
+
+    /// True if no other node can have changed what a transient open depends on: its file has one name, in a directory that
+    /// this node holds.
+    pub fn covers_transient_open(&mut self, open: TransientOpen<'_>, now: Duration) -> bool {
+        let is_delegated = !open.terms.has_hard_links && self.is_delegated_here(open.location);
+        if is_delegated {
+            self.directory_usage.record_use(open.location.parent, now);
+        }
+        is_delegated
+    }
+
+    /// True if no client can tell whether the log has recorded the end of a deletion that the storage has carried out. No
+    /// client may have the directory open then, and no other node may be about to let one open it.
+    pub fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
+        let record = self.replicated.duty(duty);
+        let Some(DutyKind::Delete { file, location, directory: false }) =
+            record.map(|record| &record.duty.kind)
+        else {
+            return false;
+        };
+        let is_unobservable = self.is_delegated_here(location)
+            && self.replicated.file(location.parent).is_none()
+            && !self.is_pinned(&FootprintResource::File(location.parent));
+        !location.is_stream()
+            && self.replicated.file(*file).is_some_and(|file| file.open_count() == 0)
+            && (is_unobservable || planted::is(PlantedBug::DeletionEndsLaterEverywhere))
+    }
+}

@@ -1,0 +1,440 @@
+//! A node that has joined: the [`Cluster`] that the server works with, and the node's services to
+//! its peers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_proto::types::{FileKey, NodeId};
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::log_health::LogHealth;
+use super::network::acceptor::PeerServices;
+use super::network::{
+    FrameBody, PeerLinks, decode_change_status, decode_reply, encode_change_status,
+    encode_member_change, encode_request, pb,
+};
+use super::node_lease::RENEWAL_INTERVAL;
+use super::node_lease::fence_requests::FenceRequester;
+use super::node_lease::fencing::FencingService;
+use super::node_lease::grantor::{LeaseGrantor, RenewalHealth};
+use super::replica::LocalReplica;
+use super::task_scope::TaskScope;
+use super::{Raft, leadership_transfer};
+use crate::change::ChangeFeed;
+use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::durations::DurationHistogram;
+use crate::handle::{Cluster, NodeLease, SubmitError};
+use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
+use crate::outcome::{CommandRefusal, Outcome};
+use crate::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
+use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::membership::{MemberChangeExecutor, MemberRoster, leadership_successors};
+use crate::raft::network::peer_requests;
+use crate::raft::submit::proposer::ProposalResult;
+use crate::raft::submit::read_batches::ReadIndexBatcher;
+use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
+use crate::shared_ticks;
+use crate::state::ClusterState;
+
+/// How long a submit or a read index is repeated without a result.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an orderly leave may take.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one step of a change of the members is waited for.
+const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long another node has to take over leadership.
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A node of the cluster.
+pub struct ClusterMember {
+    pub(super) incarnation: NodeIncarnation,
+    pub(super) session_prefix: u32,
+    pub(super) raft: Raft,
+    pub(super) replica: Arc<LocalReplica>,
+    pub(super) submitter: Arc<CommandSubmitter>,
+    pub(super) read_batcher: ReadIndexBatcher,
+    pub(super) log_health: Arc<LogHealth>,
+    pub(super) links: Arc<PeerLinks>,
+    pub(super) roster: Arc<MemberRoster>,
+    pub(super) member_changes: Arc<MemberChangeExecutor>,
+    pub(super) identities: Arc<PeerIdentities>,
+    pub(super) peer_handler: Arc<dyn PeerHandler>,
+    pub(super) grantor: Arc<LeaseGrantor>,
+    pub(super) fencing: Arc<FencingService>,
+    pub(super) tasks: Arc<TaskScope>,
+}
+
+impl ClusterMember {
+    /// Ends this incarnation in order. The caller has sealed its gate and drained: what this node
+    /// owned may be taken over at once.
+    ///
+    /// # Errors
+    /// No leader has accepted it in time. The other nodes must then fence this one.
+    pub async fn leave(&self) -> Result<(), SubmitError> {
+        if self.is_arbiter() {
+            self.transfer_leadership().await;
+            return Ok(());
+        }
+        let command = Command::LeaveNode { incarnation: self.incarnation };
+        let result = self.submitter.submit(command, LEAVE_TIMEOUT).await.map(drop);
+        self.transfer_leadership().await;
+        result
+    }
+
+    /// Stops everything that runs for this node, and returns when the log is closed.
+    pub async fn shutdown(&self) {
+        self.submitter.lease.set_connected(false);
+        self.tasks.close();
+        self.fencing.close();
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not stop cleanly");
+        }
+    }
+
+    /// True if this node is an arbiter: it votes and keeps the log, but serves no clients and has no life in the state.
+    pub fn is_arbiter(&self) -> bool {
+        self.incarnation.number.0 == 0
+    }
+
+    /// Resolves once the others turn this node away, with the reason: it was removed.
+    pub async fn wait_rejected(&self) -> String {
+        self.identities.turned_away().await
+    }
+
+    /// Resolves if this node cannot go on, with the reason: its log or machine failed.
+    pub async fn halted(&self) -> String {
+        halted(self.raft.clone(), self.log_health.clone()).await
+    }
+
+    /// What is wrong with this node's log, for administrators. It ends by itself with its cause.
+    pub fn log_trouble(&self) -> Option<String> {
+        self.log_health.unfit_reason()
+    }
+
+    /// How long commands of this node took until they were applied here.
+    pub fn commit_latencies(&self) -> Arc<DurationHistogram> {
+        self.submitter.commit_latencies.clone()
+    }
+
+    /// How long the syncs of this node's log took.
+    pub fn sync_latencies(&self) -> Arc<DurationHistogram> {
+        self.log_health.sync_latencies()
+    }
+
+    /// The members that do not reply to this node now, and why, for administrators.
+    pub async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
+        self.links.unreachable_members(&self.roster.members()).await
+    }
+
+    /// The node that seems to lead.
+    pub async fn leader(&self) -> Option<NodeId> {
+        self.raft.current_leader().await.map(NodeId)
+    }
+
+    /// Saves a snapshot soon, whatever the policy says.
+    ///
+    /// # Errors
+    /// Raft has stopped.
+    pub async fn trigger_snapshot(&self) -> Result<(), String> {
+        self.raft.trigger().snapshot().await.map_err(|fatal| fatal.to_string())
+    }
+
+    /// Asks the leader to have a node fenced that renews its lease.
+    fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {
+        let submitter = self.submitter.clone();
+        let grantor = self.grantor.clone();
+        tokio::spawn(async move {
+            let wire = pb::Life { node: incarnation.node.0, incarnation: incarnation.number.0 };
+            let ordered = requester == FenceRequester::Administrator;
+            let reported = submitter
+                .call_leader(
+                    Instant::now() + LEAVE_TIMEOUT,
+                    async |incarnation| grantor.request_fence(incarnation, requester),
+                    incarnation,
+                    FrameBody::Stuck(pb::Stuck { life: Some(wire), ordered }),
+                )
+                .await;
+            if reported.is_none() {
+                tracing::debug!(life = ?incarnation, "cannot report a stuck node to the leader");
+            }
+        });
+    }
+
+    /// Ends this incarnation if the others turn it away: it was removed while it was out of reach.
+    pub(super) async fn watch_rejection(self: Arc<Self>) {
+        let reason = self.identities.turned_away().await;
+        tracing::error!(why = reason, "the cluster refuses this node: it stops serving clients");
+        self.submitter.lease.set_fenced();
+        self.submitter.lease.set_connected(false);
+    }
+
+    /// Closes the node if Raft stops by itself.
+    pub(super) async fn watch_raft(self: Arc<Self>) {
+        let reason = self.halted().await;
+        tracing::error!(why = reason, "the Raft log or Raft itself has failed: this node stops");
+        self.submitter.lease.set_connected(false);
+        self.fencing.close();
+        self.tasks.close();
+    }
+}
+
+/// Resolves once the log has failed or Raft has stopped, with the reason.
+pub(super) async fn halted(raft: Raft, log: Arc<LogHealth>) -> String {
+    let metrics = raft.metrics();
+    let stopped = async {
+        loop {
+            if let Err(fatal) = &metrics.borrow_watched().running_state {
+                return fatal.to_string();
+            }
+            shared_ticks::sleep(RENEWAL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        failure = log.failed() => format!(
+            "the log failed: {failure}. Acknowledged changes are safe. What else the disk holds is \
+             unknown, so this process does not write to it again: repair the disk, then start the \
+             node"
+        ),
+        fatal = stopped => fatal,
+    }
+}
+
+#[async_trait]
+impl Cluster for ClusterMember {
+    fn incarnation(&self) -> NodeIncarnation {
+        self.incarnation
+    }
+
+    fn session_prefix(&self) -> u32 {
+        self.session_prefix
+    }
+
+    fn state(&self) -> Arc<ClusterState> {
+        self.replica.state()
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.replica.applied_index()
+    }
+
+    async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
+        let outcome = self.decide(command, SUBMIT_TIMEOUT).await?;
+        let ended = || !self.replica.state().is_active(self.incarnation);
+        if outcome == Outcome::Refused(CommandRefusal::NodeGone) && ended() {
+            self.submitter.lease.set_fenced();
+            self.submitter.lease.set_connected(false);
+            return Err(SubmitError::Ended);
+        }
+        Ok(outcome)
+    }
+
+    async fn wait_settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
+        loop {
+            // Registered before the state is read, so that no settlement is missed.
+            let settled = self.replica.register_wait(wait);
+            if let Some(known) = recorded_wait_status(&self.replica.state(), wait) {
+                drop(settled);
+                self.replica.prune_wait(wait);
+                return known.ok_or(SubmitError::Unknown);
+            }
+            tokio::select! {
+                biased;
+                outcome = settled => {
+                    if let Ok(outcome) = outcome {
+                        return Ok(outcome);
+                    }
+                }
+                () = self.tasks.closed() => return Err(SubmitError::Ended),
+            }
+        }
+    }
+
+    async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
+        self.check_transient_open(command, SUBMIT_TIMEOUT).await
+    }
+
+    fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
+        self.replica.with_delegated(|local| local.may_respond_before_end_duty(duty)) == Some(true)
+    }
+
+    async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {
+        self.return_with_timeout(dir).await
+    }
+
+    async fn read_index(&self) -> Result<(), SubmitError> {
+        self.submitter.read_index(SUBMIT_TIMEOUT).await
+    }
+
+    async fn wait_applied(&self, index: u64) {
+        self.replica.wait_applied(index).await;
+    }
+
+    async fn request_peer(
+        &self,
+        peer: NodeId,
+        request: PeerRequest,
+        limit: Duration,
+    ) -> Result<PeerReply, NoPeerReply> {
+        if peer == self.incarnation.node {
+            let reply = self.peer_handler.handle(self.incarnation, request);
+            return timeout(limit, reply).await.map_err(|_| NoPeerReply(peer));
+        }
+        let message = encode_request(self.incarnation.number.0, limit, &request);
+        let pending_reply = async {
+            match request {
+                // An examination is about the path between these two nodes.
+                PeerRequest::Examine(_) => {
+                    peer_requests::send_directly(&self.links, peer.0, message, limit).await
+                }
+                _ => peer_requests::send(&self.links, peer.0, message, limit).await,
+            }
+        };
+        // An arbiter has no life.
+        let peer_incarnation =
+            self.replica.state().node(peer).map(|record| record.node_incarnation(peer));
+        let ended = async {
+            match peer_incarnation {
+                Some(incarnation) => self.replica.wait_ended(incarnation).await,
+                None => std::future::pending().await,
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = pending_reply => reply,
+            // A life that has ended sends no reply any more.
+            () = ended => return Err(NoPeerReply(peer)),
+        };
+        reply.map(decode_reply).map_err(|error| {
+            tracing::debug!(%peer, %error, "a node did not reply to a request");
+            NoPeerReply(peer)
+        })
+    }
+
+    fn report_stuck(&self, incarnation: NodeIncarnation) {
+        // Without a lease, this node may be the one that is cut off.
+        if self.submitter.lease.is_valid_at(self.submitter.clock.boot()) {
+            self.request_fence(incarnation, FenceRequester::Node(self.incarnation.node));
+        }
+    }
+
+    fn order_fence(&self, incarnation: NodeIncarnation) {
+        self.request_fence(incarnation, FenceRequester::Administrator);
+    }
+
+    async fn transfer_leadership(&self) {
+        let successors = leadership_successors(
+            &self.roster.members(),
+            &self.replica.state(),
+            self.incarnation.node,
+        );
+        for successor in successors {
+            if self.raft.as_leader().is_err() {
+                return;
+            }
+            if let Err(fatal) =
+                leadership_transfer::start_transfer(&self.raft, successor.node.0).await
+            {
+                tracing::warn!(%fatal, "cannot hand leadership over: Raft has stopped");
+                return;
+            }
+            let deadline = Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT;
+            while self.raft.as_leader().is_ok() && Instant::now() < deadline {
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+    }
+
+    fn members(&self) -> Vec<MemberInfo> {
+        self.roster.members()
+    }
+
+    async fn change_members(&self, change: MemberChange) -> Option<MemberChangeStatus> {
+        let reply = self.submitter.call_leader(
+            Instant::now() + MEMBER_CHANGE_TIMEOUT,
+            async |change| self.member_changes.step(change).await,
+            change.clone(),
+            FrameBody::ChangeMembers(encode_member_change(&change)),
+        );
+        match reply.await? {
+            LeaderReply::Local(step) => step,
+            LeaderReply::Remote(FrameBody::MembersChanged(changed)) => {
+                decode_change_status(changed)
+            }
+            LeaderReply::Remote(_) => None,
+        }
+    }
+
+    fn changes(&self) -> &ChangeFeed {
+        &self.replica.changes
+    }
+
+    fn node_lease(&self) -> &Arc<NodeLease> {
+        &self.submitter.lease
+    }
+}
+
+/// How a wait has ended, as far as that is remembered; none while it goes on.
+fn recorded_wait_status(state: &ClusterState, wait: SubmitId) -> Option<Option<Outcome>> {
+    match state.outcome_of(wait) {
+        Some(Outcome::Waiting(_)) => None,
+        // Newer outcomes have displaced its record, but the request still waits.
+        None if state.wait(wait).is_some() => None,
+        known => Some(known.cloned()),
+    }
+}
+
+/// The services that a node offers its peers.
+pub(super) struct MemberServices {
+    pub submitter: Arc<CommandSubmitter>,
+    pub grantor: Arc<LeaseGrantor>,
+    pub fencing: Arc<FencingService>,
+    pub member_changes: Arc<MemberChangeExecutor>,
+    pub peer_handler: Arc<dyn PeerHandler>,
+}
+
+#[async_trait]
+impl PeerServices for MemberServices {
+    async fn propose(&self, entry: Bytes) -> pb::Submitted {
+        match self.submitter.proposer.propose_encoded(&entry).await {
+            ProposalResult::Committed(index) => pb::Submitted { index, leader: 0 },
+            ProposalResult::Rejected { leader } => {
+                pb::Submitted { index: 0, leader: leader.unwrap_or(0) }
+            }
+            ProposalResult::Unknown => pb::Submitted { index: 0, leader: 0 },
+        }
+    }
+
+    async fn read_index(&self) -> pb::ReadAt {
+        let index = self.submitter.own_read_index().await.unwrap_or(0);
+        pb::ReadAt { index, leader: 0 }
+    }
+
+    async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed {
+        let verdict = self.grantor.renew(incarnation, health).await;
+        pb::Renewed { verdict: verdict.to_wire().into(), ..pb::Renewed::default() }
+    }
+
+    fn record_boot_id(&self, node: u64, boot_id: String) {
+        self.fencing.record_boot_id(NodeId(node), boot_id);
+    }
+
+    fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {
+        self.grantor.request_fence(incarnation, requester);
+    }
+
+    async fn change_members(&self, change: MemberChange) -> pb::MembersChanged {
+        encode_change_status(self.member_changes.step(change).await)
+    }
+
+    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, String> {
+        peer_requests::forward(&self.submitter.links, from, forwarded).await
+    }
+
+    async fn handle_request(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply {
+        self.peer_handler.handle(from, request).await
+    }
+}

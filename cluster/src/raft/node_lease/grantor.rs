@@ -1,0 +1,445 @@
+//! The leader's side: grants leases, and records when each incarnation last renewed.
+//!
+//! A lease is granted only while the leader's own quorum lease holds, and after its replica has applied what was
+//! committed before its election. The records are the leader's alone. A new leader begins as if every incarnation had
+//! just renewed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_proto::types::NodeId;
+use openraft::ReadPolicy;
+use parking_lot::Mutex;
+
+use super::expiry::GrantedLeases;
+use super::fence_requests::{FenceRequester, FenceRequests, VoterSummary};
+use super::progress::ApplyRequirement;
+use super::{LENGTH, RENEWAL_INTERVAL, SUSPECT_AFTER};
+use crate::command::{Command, NodeIncarnation};
+use crate::planted::{self, PlantedBug};
+use crate::ports::Clock;
+use crate::raft::network::pb;
+use crate::raft::node_lease::incarnations;
+use crate::raft::node_lease::incarnations::IncarnationStatus;
+use crate::raft::submit::submitter::CommandSubmitter;
+use crate::sometimes;
+use crate::state::ClusterState;
+
+/// How long a command of the leader's own may take.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most time that other nodes get to reconnect after this node was without a quorum.
+const RECONNECT_GRACE_MAX: Duration = Duration::from_secs(5);
+
+/// How long after its missed renewals a fencer counts as gone.
+const FENCER_GONE_AFTER: Duration = Duration::from_secs(15);
+
+/// The reply to a renewal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RenewalVerdict {
+    NotLeading,
+    Granted,
+    Suspected,
+    /// The incarnation was fenced, or only its node's next one can get a lease again.
+    Ended,
+    /// The node lags too far behind the log.
+    Behind,
+}
+
+impl RenewalVerdict {
+    /// Encodes a verdict.
+    pub fn to_wire(self) -> pb::renewed::Verdict {
+        match self {
+            RenewalVerdict::NotLeading => pb::renewed::Verdict::NotLeading,
+            RenewalVerdict::Granted => pb::renewed::Verdict::Granted,
+            RenewalVerdict::Suspected => pb::renewed::Verdict::Suspected,
+            RenewalVerdict::Ended => pb::renewed::Verdict::Ended,
+            RenewalVerdict::Behind => pb::renewed::Verdict::Behind,
+        }
+    }
+
+    /// Decodes a verdict. An unknown one grants nothing.
+    pub fn from_wire(verdict: pb::renewed::Verdict) -> RenewalVerdict {
+        match verdict {
+            pb::renewed::Verdict::NotLeading => RenewalVerdict::NotLeading,
+            pb::renewed::Verdict::Granted => RenewalVerdict::Granted,
+            pb::renewed::Verdict::Suspected => RenewalVerdict::Suspected,
+            pb::renewed::Verdict::Ended => RenewalVerdict::Ended,
+            pb::renewed::Verdict::Behind => RenewalVerdict::Behind,
+        }
+    }
+}
+
+/// What a node reports about itself when it renews.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RenewalHealth {
+    /// The node's log is fit to lead.
+    pub fit_to_lead: bool,
+    /// How far the node has applied the log. An older version does not report that.
+    pub applied_index: Option<u64>,
+}
+
+/// The leases that this node grants while it leads.
+pub struct LeaseGrantor {
+    submitter: Arc<CommandSubmitter>,
+    clock: Arc<dyn Clock>,
+    granted_leases: Arc<GrantedLeases>,
+    term_state: Mutex<GrantorState>,
+    /// Until when no node is suspected for missed renewals, and no report counts. It outlasts terms.
+    grace_until: Mutex<Duration>,
+}
+
+#[derive(Default)]
+struct GrantorState {
+    /// The term in which `suspect_at` was filled.
+    term: Option<u64>,
+    /// When each incarnation is to be suspected, unless it renews before.
+    suspect_at: BTreeMap<NodeIncarnation, Duration>,
+    /// Incarnations that are to be fenced although they renew.
+    fence_requests: FenceRequests,
+    /// Incarnations whose log is fit to lead, as their last renewal said.
+    fit_to_lead: BTreeSet<NodeIncarnation>,
+    /// Suspicions being cleared.
+    clearing_suspicion: BTreeSet<NodeIncarnation>,
+    /// How far every node must have applied the log.
+    apply_requirement: ApplyRequirement,
+    /// Incarnations that had not applied that much at their last renewal.
+    lagging: BTreeSet<NodeIncarnation>,
+}
+
+impl LeaseGrantor {
+    /// No lease is granted yet.
+    pub fn new(
+        submitter: Arc<CommandSubmitter>,
+        clock: Arc<dyn Clock>,
+        granted_leases: Arc<GrantedLeases>,
+    ) -> Arc<LeaseGrantor> {
+        Arc::new(LeaseGrantor {
+            submitter,
+            clock,
+            granted_leases,
+            term_state: Mutex::default(),
+            grace_until: Mutex::default(),
+        })
+    }
+
+    /// Answers a renewal.
+    pub async fn renew(
+        self: &Arc<Self>,
+        incarnation: NodeIncarnation,
+        health: RenewalHealth,
+    ) -> RenewalVerdict {
+        {
+            let mut term_state = self.term_state.lock();
+            match health.fit_to_lead {
+                true => term_state.fit_to_lead.insert(incarnation),
+                false => term_state.fit_to_lead.remove(&incarnation),
+            };
+        }
+        let raft = &self.submitter.raft;
+        let Ok(term) = raft.as_leader().map(|leader| leader.term()) else {
+            return RenewalVerdict::NotLeading;
+        };
+        // The quorum lease is measured on a clock that stops if the host is paused. For other nodes, their own clocks
+        // limit the error. For its own renewal, this node therefore asks the others.
+        let policy = match incarnation.node == self.submitter.node {
+            true => ReadPolicy::ReadIndex,
+            false => ReadPolicy::LeaseRead,
+        };
+        if raft.ensure_linearizable(policy).await.is_err() {
+            return RenewalVerdict::NotLeading;
+        }
+        let state = self.submitter.replica.state();
+        // Other nodes may own some of its volumes by now, so the node must begin a new life.
+        if state.is_partially_fenced(incarnation) {
+            return RenewalVerdict::Ended;
+        }
+        let status = incarnations::status(&state, incarnation);
+        let is_live_or_suspected =
+            matches!(status, Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. }));
+        if is_live_or_suspected && self.is_behind(incarnation, health.applied_index) {
+            return RenewalVerdict::Behind;
+        }
+        match status {
+            Some(IncarnationStatus::Live) => {
+                self.record_renewal(incarnation);
+                match self.granted_leases.try_grant(term, incarnation, self.clock.boot()) {
+                    true => RenewalVerdict::Granted,
+                    false => RenewalVerdict::Suspected,
+                }
+            }
+            // Its fencer has begun. Once cut off, the life could only return errors to its clients.
+            Some(IncarnationStatus::Suspected { .. })
+                if state.is_being_fenced(incarnation)
+                    && !planted::is(PlantedBug::HeardWhileCutOff) =>
+            {
+                sometimes!("renews_while_it_is_cut_off");
+                let all_fencers_gone =
+                    self.term_state.lock().all_fencers_gone(&state, incarnation, self.clock.boot());
+                match all_fencers_gone {
+                    true => {
+                        tracing::warn!(
+                            life = ?incarnation,
+                            "the nodes that were fencing a node are gone: the fenced node has to \
+                             restart"
+                        );
+                        RenewalVerdict::Ended
+                    }
+                    false => RenewalVerdict::Suspected,
+                }
+            }
+            Some(IncarnationStatus::Suspected { .. }) => {
+                self.record_renewal(incarnation);
+                self.clear_suspicion(incarnation);
+                RenewalVerdict::Suspected
+            }
+            Some(IncarnationStatus::Ended) => RenewalVerdict::Ended,
+            // Its join is not applied here yet.
+            None => RenewalVerdict::NotLeading,
+        }
+    }
+
+    /// Whether a renewal counts as missed because the node has not applied what it must have.
+    fn is_behind(&self, incarnation: NodeIncarnation, applied: Option<u64>) -> bool {
+        let mut term_state = self.term_state.lock();
+        let behind = applied.is_some_and(|applied| term_state.apply_requirement.is_behind(applied));
+        match behind {
+            true if term_state.lagging.insert(incarnation) => {
+                sometimes!("renews_but_does_not_follow_the_log");
+                tracing::warn!(
+                    life = ?incarnation,
+                    applied,
+                    "a node renews its lease but does not apply the log"
+                );
+            }
+            false if term_state.lagging.remove(&incarnation) => {
+                tracing::info!(life = ?incarnation, "a node applies the log again");
+            }
+            _ => {}
+        }
+        behind
+    }
+
+    /// Records that this leader has applied the log up to `applied_index`.
+    pub fn record_applied(&self, now: Duration, applied: u64) {
+        self.term_state.lock().apply_requirement.record(now, applied);
+    }
+
+    /// Records that another node leads in `term`.
+    pub fn record_other_leader(&self, term: u64, node: NodeId) {
+        self.granted_leases.record_other_leader(term, node, self.clock.boot());
+    }
+
+    /// Begins to watch the other nodes in a term in which this node leads. Each has as much time as after a renewal.
+    /// The previous leader has less, because its silence began before the election.
+    pub fn start_term(&self, term: u64, incarnations: impl Iterator<Item = NodeIncarnation>) {
+        let mut term_state = self.term_state.lock();
+        if term_state.term != Some(term) {
+            term_state.term = Some(term);
+            let now = self.clock.boot();
+            self.granted_leases.start_term(term, now);
+            let timeout =
+                |incarnation| match self.granted_leases.led_previous_term(term, incarnation) {
+                    true => RENEWAL_INTERVAL * 2,
+                    false => SUSPECT_AFTER,
+                };
+            term_state.suspect_at =
+                incarnations.map(|incarnation| (incarnation, now + timeout(incarnation))).collect();
+        }
+    }
+
+    /// Forgets everything, because this node does not lead any more.
+    pub fn end_term(&self) {
+        *self.term_state.lock() = GrantorState::default();
+    }
+
+    /// Whether `incarnation` has missed its renewals at `now`. One that was never seen before gets a
+    /// whole lease.
+    pub fn is_overdue(&self, incarnation: NodeIncarnation, now: Duration) -> bool {
+        let mut term_state = self.term_state.lock();
+        let suspect_at = *term_state.suspect_at.entry(incarnation).or_insert(now + LENGTH);
+        term_state.fence_requests.is_accepted(incarnation)
+            || suspect_at.max(*self.grace_until.lock()) <= now
+    }
+
+    /// Records that this node leads no quorum at `now`. If its own lease has ended, too, the whole network may be down.
+    /// Nodes then come back one by one, as their connections are retried: the longer the outage, the later.
+    pub fn record_no_quorum(&self, now: Duration) {
+        let deadline = self.submitter.lease.deadline();
+        if !deadline.is_zero() && deadline < now {
+            *self.grace_until.lock() = now + (now - deadline).min(RECONNECT_GRACE_MAX);
+        }
+    }
+
+    /// Whether `incarnation` said that its log is fit to lead.
+    pub fn is_fit_to_lead(&self, incarnation: NodeIncarnation) -> bool {
+        self.term_state.lock().fit_to_lead.contains(&incarnation)
+    }
+
+    /// Whether `incarnation` is to be fenced although it renews.
+    pub fn has_accepted_fence_request(&self, incarnation: NodeIncarnation) -> bool {
+        self.term_state.lock().fence_requests.is_accepted(incarnation)
+    }
+
+    /// Postpones all suspicions by `delay`, because this node itself was not running.
+    pub fn postpone_suspicions_by(&self, delay: Duration) {
+        let mut term_state = self.term_state.lock();
+        term_state.suspect_at.values_mut().for_each(|at| *at += delay);
+        term_state.apply_requirement.postpone_by(delay);
+    }
+
+    /// Postpones all suspicions to `at`, because this node itself could not be reached.
+    pub fn postpone_suspicions_until(&self, at: Duration) {
+        for suspect_at in self.term_state.lock().suspect_at.values_mut() {
+            *suspect_at = at.max(*suspect_at);
+        }
+    }
+
+    /// Requires `incarnation` to renew within `grace`.
+    pub fn require_renewal_within(&self, incarnation: NodeIncarnation, grace: Duration) {
+        let deadline = self.clock.boot() + grace;
+        let mut term_state = self.term_state.lock();
+        if let Some(at) = term_state.suspect_at.get_mut(&incarnation) {
+            *at = deadline.min(*at);
+        }
+    }
+
+    /// Asks that `incarnation` be suspected although it renews.
+    pub fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {
+        let now = self.clock.boot();
+        // The reporter may have counted an outage of the network as the other node's silence.
+        if requester == FenceRequester::Administrator || *self.grace_until.lock() <= now {
+            self.term_state.lock().fence_requests.add(incarnation, requester, now);
+        }
+    }
+
+    /// Decides which of these requests are followed.
+    pub fn decide_fence_requests(&self, voters: impl FnOnce() -> VoterSummary) {
+        let accepted = self.term_state.lock().fence_requests.decide(voters);
+        for incarnation in accepted {
+            sometimes!("renews_and_is_to_be_fenced_all_the_same");
+            tracing::warn!(
+                life = ?incarnation,
+                "fencing a node although it renews its lease: it holds up other nodes, or an \
+                 administrator asked for it"
+            );
+        }
+    }
+
+    /// Forgets incarnations that `keep` does not name, and reports that are too old at `now`.
+    pub fn retain(&self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
+        self.granted_leases.retain(now, &keep);
+        let mut term_state = self.term_state.lock();
+        term_state.suspect_at.retain(|incarnation, _| keep(*incarnation));
+        term_state.fit_to_lead.retain(|incarnation| keep(*incarnation));
+        term_state.lagging.retain(|incarnation| keep(*incarnation));
+        term_state.fence_requests.expire(now, keep);
+    }
+
+    fn record_renewal(&self, incarnation: NodeIncarnation) {
+        let at = self.clock.boot() + SUSPECT_AFTER;
+        self.term_state.lock().suspect_at.insert(incarnation, at);
+    }
+
+    fn clear_suspicion(self: &Arc<Self>, incarnation: NodeIncarnation) {
+        {
+            let mut term_state = self.term_state.lock();
+            if term_state.fence_requests.is_accepted(incarnation)
+                || !term_state.clearing_suspicion.insert(incarnation)
+            {
+                return;
+            }
+        }
+        let grantor = self.clone();
+        tokio::spawn(async move {
+            let command = Command::ClearSuspicion { incarnation };
+            let outcome = grantor.submitter.submit(command, SUBMIT_TIMEOUT).await;
+            tracing::info!(life = ?incarnation, ?outcome, "a suspected node renews its lease again");
+            grantor.term_state.lock().clearing_suspicion.remove(&incarnation);
+        });
+    }
+}
+
+impl GrantorState {
+    /// Whether no node is left that could report the result of cutting `incarnation` off: all of its fencers have ended, or
+    /// have been silent for long. `incarnation` may itself be the only node that could fence them.
+    fn all_fencers_gone(
+        &self,
+        state: &ClusterState,
+        incarnation: NodeIncarnation,
+        now: Duration,
+    ) -> bool {
+        let long_ago = |at: &Duration| *at + FENCER_GONE_AFTER <= now;
+        let is_silent =
+            |fencer: NodeIncarnation| self.suspect_at.get(&fencer).is_some_and(long_ago);
+        let is_gone = |fencer: &NodeId| {
+            let record = state.node(*fencer);
+            record.is_none_or(|record| {
+                record.has_ended() || is_silent(record.node_incarnation(*fencer))
+            })
+        };
+        state.node(incarnation.node).is_some_and(|record| record.fencers.iter().all(is_gone))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::types::Incarnation;
+
+    use super::*;
+    use crate::command::{FenceProof, NodeIdentity, SubmitId};
+    use crate::outcome::Outcome;
+    use crate::state::CommandEntry;
+
+    /// The life of a node that joined at the index that is its number.
+    fn incarnation(node: u64) -> NodeIncarnation {
+        NodeIncarnation { node: NodeId(node), number: Incarnation(node) }
+    }
+
+    fn apply(state: &mut ClusterState, index: u64, command: Command) {
+        let submit = SubmitId { node: NodeId(index), incarnation: Incarnation(0), sequence: index };
+        let outcome =
+            state.apply(index, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome;
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{index}: {outcome:?}");
+    }
+
+    #[test]
+    fn a_node_restarts_when_all_of_its_fencers_are_gone() {
+        let mut state = ClusterState::default();
+        for node in 1..=3 {
+            let identity = NodeIdentity::default();
+            let proof = FenceProof::Rejoined;
+            apply(&mut state, node, Command::JoinNode { node: NodeId(node), identity, proof });
+        }
+        for fencer in 1..=2 {
+            let fencer = NodeId(fencer);
+            let command =
+                Command::RecordFencing { incarnation: incarnation(3), fencer, in_progress: true };
+            apply(&mut state, 3 + fencer.0, command);
+        }
+        let secs = Duration::from_secs;
+        let mut term_state = GrantorState::default();
+        assert!(
+            !term_state.all_fencers_gone(&state, incarnation(3), secs(100)),
+            "they are new to this leader"
+        );
+        term_state.suspect_at =
+            BTreeMap::from([(incarnation(1), secs(10)), (incarnation(2), secs(20))]);
+        assert!(!term_state.all_fencers_gone(
+            &state,
+            incarnation(3),
+            secs(20) + FENCER_GONE_AFTER - secs(1)
+        ));
+        assert!(term_state.all_fencers_gone(&state, incarnation(3), secs(20) + FENCER_GONE_AFTER));
+
+        let proof = FenceProof::Rejoined;
+        let volumes = Vec::new();
+        apply(&mut state, 6, Command::FenceNode { incarnation: incarnation(2), proof, volumes });
+        assert!(term_state.all_fencers_gone(&state, incarnation(3), secs(10) + FENCER_GONE_AFTER));
+        assert!(
+            !term_state.all_fencers_gone(&state, incarnation(3), secs(10)),
+            "the other may be about to say it"
+        );
+    }
+}

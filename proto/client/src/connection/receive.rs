@@ -1,0 +1,145 @@
+//! Processes messages from the server. Responses are matched with their requests once their signatures are
+//! checked. Lease breaks are processed in the order in which they arrive.
+
+use bytes::Bytes;
+use holdfast_proto::crypto::Sender;
+use holdfast_proto::frame::{FrameKind, compound};
+use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
+use holdfast_proto::msg::Response;
+use holdfast_proto::msg::oplock_break::{
+    LeaseBreak, LeaseBreakFlags, LeaseBreakNotification, OplockBreakAcknowledgment,
+    OplockBreakResponse,
+};
+use holdfast_proto::{NtStatus, Opcode};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::protection::MessageProtection;
+use super::{
+    BreakHandler, CREDITS_REQUESTED, LeaseCache, PendingRequest, SharedConnection, encode_request,
+};
+use crate::RawResponse;
+
+impl SharedConnection {
+    /// Processes one frame.
+    pub(super) fn process_frame(&self, mut frame: Bytes) {
+        let is_encrypted = FrameKind::of(&frame) == FrameKind::Encrypted;
+        if is_encrypted {
+            let protection = self.state.lock().protection.clone();
+            let Some(decrypted) = protection.decrypt(&frame) else {
+                self.report_violation("a frame that is encrypted with another key".to_owned());
+                return self.close();
+            };
+            frame = decrypted;
+        }
+        let parts = match compound::split(&frame, 8) {
+            Ok(parts) => parts,
+            Err(error) => {
+                return self.report_violation(format!("a frame that is no messages: {error}"));
+            }
+        };
+        for part in parts {
+            if part.header.message_id == UNSOLICITED {
+                self.process_break(part.header, part.message);
+            } else {
+                self.process_response(part.header, part.message, is_encrypted);
+            }
+        }
+    }
+
+    fn process_response(&self, header: Header, message: Bytes, is_encrypted: bool) {
+        let is_interim = header.status == NtStatus::PENDING;
+        let mut state = self.state.lock();
+        state.credits += u32::from(header.credits);
+        let protection = state.protection.clone();
+        // A request that its sender gave up may still be answered. The server is not to blame.
+        let command = state.pending.get(&header.message_id).map(|pending| pending.command);
+        let responses = match is_interim {
+            true => state.pending.get(&header.message_id).map(|pending| pending.responses.clone()),
+            false => state.pending.remove(&header.message_id).map(|pending| pending.responses),
+        };
+        drop(state);
+        self.credits_granted.notify_waiters();
+        if !header.is_response() || command.is_some_and(|command| command != header.command) {
+            return self.report_violation(format!("{header:?} answers another request"));
+        }
+        let is_protected = match &protection {
+            MessageProtection::None => true,
+            MessageProtection::Signed(_) if is_interim || is_encrypted => true,
+            MessageProtection::Signed(key) => {
+                header.flags.contains(HeaderFlags::SIGNED)
+                    && key.verify_message(Sender::Server, &message)
+            }
+            MessageProtection::Encrypted(_) => is_encrypted,
+        };
+        if !is_protected {
+            // A server without the session has no key to sign this status with.
+            if header.status != NtStatus::USER_SESSION_DELETED {
+                self.report_violation(format!("{header:?} is not signed or encrypted, or wrongly"));
+            }
+            return self.close();
+        }
+        match &self.break_handler {
+            // The lease is recorded before later messages are processed: a lease break may follow at once.
+            BreakHandler::Cache(leases) => {
+                if header.command == Opcode::CREATE
+                    && header.status.is_success()
+                    && let Ok(Response::Create(create)) = Response::decode(&header, &message)
+                    && let Some(lease) = create.contexts.lease
+                {
+                    leases.lock().record_grant(&lease);
+                }
+            }
+            BreakHandler::Observer(observe) => {
+                observe(RawResponse { header, message: message.clone() })
+            }
+        }
+        if let Some(responses) = responses {
+            // The sender of the request may have stopped waiting.
+            let _ = responses.send(RawResponse { header, message });
+        }
+    }
+
+    fn process_break(&self, header: Header, message: Bytes) {
+        let leases = match &self.break_handler {
+            BreakHandler::Cache(leases) => leases,
+            BreakHandler::Observer(observe) => return observe(RawResponse { header, message }),
+        };
+        match Response::decode(&header, &message) {
+            Ok(Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification))) => {
+                self.process_lease_break(leases, &notification);
+            }
+            other => self.report_violation(format!("unasked for: {other:?}")),
+        }
+    }
+
+    /// Processes a lease break and acknowledges it ([MS-SMB2] 3.2.5.19.2).
+    fn process_lease_break(
+        &self,
+        leases: &Mutex<LeaseCache>,
+        notification: &LeaseBreakNotification,
+    ) {
+        let Some(lease_state) = leases.lock().record_break(notification) else { return };
+        if !notification.flags.contains(LeaseBreakFlags::ACK_REQUIRED) {
+            return;
+        }
+        let lease_key = notification.lease_key;
+        let acknowledgement =
+            OplockBreakAcknowledgment::Lease(LeaseBreak { flags: 0, lease_key, lease_state });
+        let mut state = self.state.lock();
+        let header = state.acknowledgment_envelope.header(
+            Opcode::OPLOCK_BREAK,
+            state.next_message_id,
+            CREDITS_REQUESTED,
+        );
+        // This may exceed the credits, but only by those that responses under way will grant.
+        state.credits = state.credits.saturating_sub(1);
+        state.next_message_id += 1;
+        let (responses, _) = mpsc::unbounded_channel();
+        state
+            .pending
+            .insert(header.message_id, PendingRequest { command: Opcode::OPLOCK_BREAK, responses });
+        let message = encode_request(&acknowledgement.into(), header, &state.protection);
+        self.send_frame(&state, &[message]);
+    }
+}

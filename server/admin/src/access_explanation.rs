@@ -1,0 +1,378 @@
+//! Explains what a user may do with a file or folder, and which rule decides that.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::ShareRecord;
+use holdfast_node::Node;
+use holdfast_node::access::{self, AccessRule, AccessToken, SHARE_READ, granted_by_share};
+use holdfast_node::auth::{DomainUser, UnixIds, groups_of_user, sid_of_user};
+use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};
+use holdfast_proto::types::{AccessMask, Sid};
+use holdfast_vfs::unix_rights::{UnixRights, share_root_descriptor};
+use holdfast_vfs::{OpenAccess, PathSecurity, VfsError, VolumePath};
+use tonic::Status;
+
+use super::pb;
+use super::refusals::refusal_status;
+use super::share_access::PrincipalResolver;
+
+/// What is explained, each by one right that stands for it.
+const RIGHTS: [(&str, AccessMask); 4] = [
+    ("read", AccessMask::READ_DATA),
+    ("write", AccessMask::WRITE_DATA),
+    ("delete", AccessMask::DELETE),
+    ("permissions", AccessMask::WRITE_DAC),
+];
+
+/// The user whom an administrator asks about.
+struct UserIdentity {
+    name: String,
+    sid: Sid,
+    groups: Vec<Sid>,
+    /// The primary group that winbind reports. None: as in [`AccessToken::new`].
+    primary_group: Option<Sid>,
+}
+
+/// The file or folder, with everything that limits access to it.
+struct FileSecurityInfo {
+    security: PathSecurity,
+    /// Owner, mode and POSIX ACL, if they apply.
+    unix: Option<UnixRights>,
+    is_read_only: bool,
+    /// The first folder on the way that the user may not pass.
+    blocking_directory: Option<String>,
+}
+
+/// The rule that decides about one right.
+struct AccessDecision {
+    allowed: bool,
+    rule: &'static str,
+    entry: usize,
+    reason: String,
+}
+
+pub(super) async fn explain(
+    node: &Arc<Node>,
+    request: &pb::WhyRequest,
+) -> Result<pb::WhyReply, Status> {
+    let state = node.cluster.state();
+    let resolver = PrincipalResolver::new(&state, node)?;
+    resolver.look_up(node, [&request.user].into_iter(), [].iter()).await;
+    let user = find_user(node, &resolver, &request.user).await?;
+    let primary_group = user.primary_group.as_ref();
+    let token = AccessToken { primary_group, ..AccessToken::new(&user.sid, &user.groups) };
+    let path = request.path.trim_matches('/');
+    let (share, relative_path) = path.split_once('/').unwrap_or((path, ""));
+    let record = state
+        .share_by_name(share)
+        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share «{share}»")))?;
+    let file = read_file_security(node, record, relative_path, token).await?;
+    let answer = |(right, mask): (&str, AccessMask)| {
+        let decision = share_denial(record, &resolver, token, mask)
+            .map_or_else(|| decide_by_file(&file, &resolver, token, mask), Ok)?;
+        Ok::<_, Status>(pb::WhyAnswer {
+            right: right.to_owned(),
+            allowed: decision.allowed,
+            rule: decision.rule.to_owned(),
+            entry: u32::try_from(decision.entry).unwrap_or(u32::MAX),
+            because: decision.reason,
+        })
+    };
+    let answers = RIGHTS.into_iter().map(answer).collect::<Result<_, _>>()?;
+    Ok(pb::WhyReply { user: user.name, path: path.to_owned(), answers })
+}
+
+async fn find_user(
+    node: &Node,
+    resolver: &PrincipalResolver<'_>,
+    name: &str,
+) -> Result<UserIdentity, Status> {
+    let state = node.cluster.state();
+    let Some(record) = state.user_by_name(name) else {
+        let sid = resolver.resolve_name(name)?;
+        let account = node.domain_names.account(&sid).await.zip(state.domain());
+        let user = account.map(|(account, domain)| DomainUser::from_account(account, domain));
+        let (name, mut groups, primary_group) = match user {
+            Some(user) => (user.name, user.groups, Some(user.primary_group)),
+            None => (name.to_owned(), Vec::new(), None),
+        };
+        groups.extend(unix_sids(node, &name).await?);
+        return Ok(UserIdentity { name, sid, groups, primary_group });
+    };
+    let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let name = record.settings.name.clone();
+    let mut groups = groups_of_user(&state, cluster_id, record);
+    groups.extend(unix_sids(node, &name).await?);
+    Ok(UserIdentity { name, sid: sid_of_user(cluster_id, record), groups, primary_group: None })
+}
+
+async fn unix_sids(node: &Node, user: &str) -> Result<Vec<Sid>, Status> {
+    let ids = node.unix_ids(user).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(ids.iter().flat_map(UnixIds::sids).collect())
+}
+
+async fn read_file_security(
+    node: &Node,
+    share: &ShareRecord,
+    relative_path: &str,
+    token: AccessToken<'_>,
+) -> Result<FileSecurityInfo, Status> {
+    let settings = &share.settings;
+    let volume = node.volume(settings.volume).ok_or_else(|| {
+        Status::failed_precondition("this node does not serve the volume of the share")
+    })?;
+    let to_status = |error: VfsError| match error {
+        VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory => Status::not_found(
+            format!("there is no «{relative_path}» in the share «{}»", settings.name),
+        ),
+        error => Status::failed_precondition(format!("«{relative_path}»: {error}")),
+    };
+    let permit = node.gate.enter_for_lookup().await;
+    let _permit =
+        permit.map_err(|_| Status::unavailable("this node may not use the storage now"))?;
+    let issuer = node.issuer();
+    let root =
+        volume.share_root(issuer, &VolumePath::parse(&settings.path).map_err(to_status)?).await;
+    let root = root.map_err(to_status)?;
+    let components: Vec<&str> = relative_path.split('/').filter(|name| !name.is_empty()).collect();
+    let mut location = root.file_ref();
+    let mut security = None;
+    let mut blocking_directory = None;
+    for depth in 1..=components.len() {
+        let resolved =
+            volume.resolve(issuer, &root, &components[..depth]).await.map_err(to_status)?;
+        location = resolved.file_ref().ok_or_else(|| to_status(VfsError::NotFound))?;
+        let blocks_traversal = |ancestor: &Bytes| !may_traverse(ancestor, token);
+        if blocking_directory.is_none() && resolved.security.traversed.iter().any(blocks_traversal)
+        {
+            blocking_directory = Some(components[..depth - 1].join("/"));
+        }
+        security = Some(resolved.security);
+    }
+    let opened = volume.open(issuer, &location, OpenAccess::METADATA).await.map_err(to_status)?;
+    let security = match security {
+        Some(security) => security,
+        None => {
+            let leaf =
+                share_root_descriptor(opened.security_descriptor().await.map_err(to_status)?);
+            PathSecurity { leaf, ..PathSecurity::default() }
+        }
+    };
+    let is_read_only = opened.stat().await.map_err(to_status)?.is_read_only_file();
+    let unix = opened.unix_rights().await.map_err(to_status)?;
+    Ok(FileSecurityInfo { security, unix, is_read_only, blocking_directory })
+}
+
+fn may_traverse(descriptor: &Bytes, token: AccessToken<'_>) -> bool {
+    let descriptor = access::stored_or_default_descriptor(Some(descriptor)).ok();
+    descriptor.is_some_and(|it| access::granted_access(&it, token).contains(AccessMask::EXECUTE))
+}
+
+/// The decision of the share; none if it allows the right.
+fn share_denial(
+    share: &ShareRecord,
+    resolver: &PrincipalResolver<'_>,
+    token: AccessToken<'_>,
+    right: AccessMask,
+) -> Option<AccessDecision> {
+    let denied = |entry, reason| AccessDecision { allowed: false, rule: "share", entry, reason };
+    if share.settings.read_only && !SHARE_READ.contains(right) {
+        return Some(denied(0, "the share is read-only".to_owned()));
+    }
+    if granted_by_share(&share.access, token).contains(right) {
+        return None;
+    }
+    let denies = |(entry, _): &(&holdfast_cluster::command::ShareEntry, usize)| {
+        entry.denied && token.contains_sid(&entry.sid) && entry.access.contains(right)
+    };
+    Some(match share.access.iter().zip(1..).find(denies) {
+        Some((entry, number)) => {
+            let principal = display_name(resolver, &entry.sid);
+            denied(number, format!("entry {number} of the share keeps {principal} out"))
+        }
+        None => denied(0, "no entry of the share allows it to the user".to_owned()),
+    })
+}
+
+fn display_name(resolver: &PrincipalResolver<'_>, sid: &Sid) -> String {
+    resolver.resolve_sid(sid).unwrap_or_else(|| sid.to_string())
+}
+
+/// The decision of the folders on the way, the attributes, and the file itself.
+fn decide_by_file(
+    file: &FileSecurityInfo,
+    resolver: &PrincipalResolver<'_>,
+    token: AccessToken<'_>,
+    right: AccessMask,
+) -> Result<AccessDecision, Status> {
+    let decision =
+        |allowed, rule, reason: String| AccessDecision { allowed, rule, entry: 0, reason };
+    if let Some(directory) = &file.blocking_directory {
+        let directory = if directory.is_empty() { "the share's own folder" } else { directory };
+        let reason = format!("the user may not pass through «{directory}»");
+        return Ok(decision(false, "folder", reason));
+    }
+    if file.is_read_only && right == AccessMask::WRITE_DATA {
+        return Ok(decision(false, "attribute", "the file has the attribute READONLY".to_owned()));
+    }
+    let read = |stored: Option<&Bytes>| {
+        access::stored_or_default_descriptor(stored)
+            .map_err(|_| Status::failed_precondition("its access control list cannot be read"))
+    };
+    let descriptor = read(file.security.leaf.as_ref())?;
+    let rule = access::deciding_rule(&descriptor, token, right);
+    if right == AccessMask::DELETE && !rule.allows() {
+        let parent = file.security.parent.as_ref().map(|parent| read(Some(parent))).transpose()?;
+        let deletes = AccessMask::DELETE_CHILD;
+        if parent.is_some_and(|parent| access::granted_access(&parent, token).contains(deletes)) {
+            let reason = "the user may delete everything in the folder".to_owned();
+            return Ok(decision(true, "folder", reason));
+        }
+    }
+    Ok(match &file.unix {
+        Some(unix) => decide_by_mode(unix, &descriptor, rule),
+        None => decide_by_acl(resolver, &descriptor, rule),
+    })
+}
+
+fn decide_by_acl(
+    resolver: &PrincipalResolver<'_>,
+    descriptor: &SecurityDescriptor,
+    rule: AccessRule,
+) -> AccessDecision {
+    let allowed = rule.allows();
+    let rule_name = if rule == AccessRule::Owner { "owner" } else { "access_list" };
+    let (entry, reason) = match rule {
+        AccessRule::NoList => {
+            (0, "the file has no access control list, and is open to everybody".into())
+        }
+        AccessRule::Owner => {
+            (0, "the user owns the file, and may always change its permissions".into())
+        }
+        AccessRule::NoEntry => {
+            (0, "no entry of its access control list allows it to the user".into())
+        }
+        AccessRule::Entry { number, .. } => {
+            let sid = ace_sid(descriptor, number);
+            let principal =
+                sid.map_or_else(|| "everybody".to_owned(), |sid| display_name(resolver, sid));
+            let verb = if allowed { "allows" } else { "denies" };
+            (number, format!("entry {number} of its access control list {verb} it to {principal}"))
+        }
+    };
+    AccessDecision { allowed, rule: rule_name, entry, reason }
+}
+
+fn ace_sid(descriptor: &SecurityDescriptor, number: usize) -> Option<&Sid> {
+    match &descriptor.dacl.list()?.aces.get(number - 1)?.body {
+        AceBody::Mask { sid, .. } => Some(sid),
+        AceBody::Opaque(_) => None,
+    }
+}
+
+/// Explains a descriptor that follows from owner, mode and POSIX ACL.
+fn decide_by_mode(
+    unix: &UnixRights,
+    descriptor: &SecurityDescriptor,
+    rule: AccessRule,
+) -> AccessDecision {
+    let allowed = rule.allows();
+    let mode = unix.mode & 0o7777;
+    let verb = if allowed { "allows" } else { "denies" };
+    let owner = unix.owner;
+    let decision = |rule, reason| AccessDecision { allowed, rule, entry: 0, reason };
+    let AccessRule::Entry { number, .. } = rule else {
+        return match rule {
+            AccessRule::Owner => {
+                decision("owner", format!("the user owns the file (user id {})", owner.user))
+            }
+            _ => decision("mode", format!("the mode {mode:04o} allows it to no group of the user")),
+        };
+    };
+    let sid = ace_sid(descriptor, number).cloned().unwrap_or_default();
+    let class = match &sid {
+        sid if *sid == Sid::unix_user(owner.user) => format!("its owner, user id {}", owner.user),
+        sid if *sid == Sid::unix_group(owner.group) => format!("its group, id {}", owner.group),
+        sid if *sid == Sid::administrators() => {
+            return decision("owner", "administrators may do everything with it".to_owned());
+        }
+        sid if *sid == Sid::everyone() && descriptor.owner == Some(Sid::administrators()) => {
+            let reason = format!(
+                "it belongs to the account of the server, and its mode {mode:04o} lets everybody read it: it is open \
+                 to every user of the share"
+            );
+            return decision("mode", reason);
+        }
+        sid if *sid == Sid::everyone() => "all other users".to_owned(),
+        sid => {
+            let reason = format!("the POSIX ACL {verb} it to {sid}");
+            return decision("posix_acl", reason);
+        }
+    };
+    decision("mode", format!("the mode {mode:04o} {verb} it to {class}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use holdfast_cluster::command::{Command, ShareEntry};
+    use holdfast_node::testing::{self, USER};
+    use holdfast_proto::types::VolumeId;
+    use holdfast_vfs::Vfs;
+    use holdfast_vfs::local::LocalVolume;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_rule_that_decides_is_named() {
+        let scratch = tempfile::TempDir::new().unwrap();
+        let make = |name: &str, mode| {
+            let path = scratch.path().join(name);
+            fs::write(&path, "").unwrap();
+            fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+        };
+        fs::create_dir(scratch.path().join("plans")).unwrap();
+        make("plans/open", 0o644);
+        make("plans/closed", 0o600);
+        let volume: Arc<dyn Vfs> =
+            Arc::new(LocalVolume::open(scratch.path(), VolumeId(1)).unwrap());
+        let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+        let query = async |path: &str| {
+            let request = pb::WhyRequest { user: "ALICE".to_owned(), path: path.to_owned() };
+            explain(&node, &request).await
+        };
+        let decisions = async |path: &str| -> Vec<(bool, String)> {
+            let reply = query(path).await.unwrap();
+            assert_eq!(reply.user, USER);
+            reply.answers.into_iter().map(|answer| (answer.allowed, answer.rule)).collect()
+        };
+        let mode = |allowed| (allowed, "mode".to_owned());
+        assert_eq!(
+            decisions("data/plans/open").await,
+            [mode(true), mode(true), mode(true), mode(true)]
+        );
+        // Users may not delete what belongs to a Unix user in a folder of mode 0755.
+        let closed = [mode(false), mode(false), mode(false), mode(false)];
+        assert_eq!(decisions("data/PLANS/closed").await, closed);
+        assert!(query("data").await.unwrap().answers[0].allowed);
+        let absent = query("data/absent").await.unwrap_err();
+        assert!(absent.message().contains("there is no «absent»"), "{absent}");
+
+        let sid = Sid::everyone();
+        let access = SHARE_READ;
+        cluster.apply(Command::ChangeShareAccess {
+            share: "data".to_owned(),
+            entries: vec![ShareEntry { sid, access, denied: false }],
+            removed: Vec::new(),
+            allow_everyone: false,
+        });
+        let share = (false, "share".to_owned());
+        let expected = [mode(true), share.clone(), share.clone(), share];
+        assert_eq!(decisions("data/plans/open").await, expected);
+    }
+}

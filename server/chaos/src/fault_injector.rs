@@ -1,0 +1,182 @@
+//! The cluster that faults act on.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_admin::{AdminClient, pb};
+use holdfast_proto::types::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::RwLock;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::fault::Fault;
+use super::timeline::TimelineEvent;
+use crate::local_cluster::readiness::{self, ShareLogin};
+use crate::node_control::{Error, NodeControl};
+use crate::scheduled_fault::{FaultTarget, ScheduledFault};
+
+/// Time limit for a node to be drained, and for files to be closed.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for all nodes to serve again.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit if another program starts the nodes again. A node may still be frozen for a minute.
+const REMOTE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A running cluster.
+pub struct FaultInjector {
+    pub nodes: Arc<dyn NodeControl>,
+    pub login: ShareLogin,
+    /// The share whose files faults may close. None: those of every share.
+    own_share: Option<String>,
+    /// Nodes that faults have taken out of service.
+    drained: Mutex<BTreeSet<NodeId>>,
+    /// Held by faults that are about to begin. The cluster cannot heal before.
+    injection_lock: RwLock<()>,
+}
+
+impl FaultInjector {
+    /// A cluster that serves nobody but the command: faults may close everything that is open.
+    pub fn dedicated(nodes: Arc<dyn NodeControl>, login: ShareLogin) -> FaultInjector {
+        let drained = Mutex::default();
+        let injection_lock = RwLock::new(());
+        FaultInjector { nodes, login, own_share: None, drained, injection_lock }
+    }
+
+    /// A cluster that serves others, too: faults close only files of the share in `login`.
+    pub fn shared(nodes: Arc<dyn NodeControl>, login: ShareLogin) -> FaultInjector {
+        let own_share = Some(login.share.clone());
+        FaultInjector { own_share, ..FaultInjector::dedicated(nodes, login) }
+    }
+
+    /// Nodes that faults have taken out of service.
+    pub fn drained(&self) -> Vec<NodeId> {
+        self.drained.lock().iter().copied().collect()
+    }
+
+    /// The addresses of all nodes, beginning with `first`.
+    pub fn addresses_from(&self, first: NodeId) -> impl Iterator<Item = (NodeId, SocketAddr)> {
+        let addresses: Vec<_> = self.nodes.addresses().into_iter().collect();
+        let start = addresses.iter().position(|(node, _)| *node == first).unwrap_or(0);
+        (0..addresses.len()).map(move |index| addresses[(start + index) % addresses.len()])
+    }
+
+    /// Connects to the first node that knows a leader.
+    pub async fn admin(&self) -> AdminClient {
+        readiness::connect_to_node_with_leader(&self.nodes.data_directories()).await
+    }
+
+    /// The node that a fault is meant for. `serving` is the one that serves the command.
+    pub async fn resolve_target(&self, target: FaultTarget, serving: NodeId) -> NodeId {
+        match target {
+            FaultTarget::Serving => serving,
+            FaultTarget::Node(node) => node,
+            FaultTarget::Leader => {
+                // An arbiter may lead, and cannot be struck.
+                let leader = self.leader().await;
+                leader
+                    .filter(|leader| self.nodes.addresses().contains_key(leader))
+                    .unwrap_or(serving)
+            }
+        }
+    }
+
+    /// Lets a fault of a node happen. `serving` is the node that serves the command. Returns once the fault has begun.
+    pub async fn inject(&self, scheduled: &ScheduledFault, serving: NodeId) {
+        let _injecting = self.injection_lock.read().await;
+        if scheduled.fault == Fault::RestartAll {
+            let nodes = self.nodes.addresses().into_keys();
+            join_all(nodes.map(|node| self.nodes.inject(node, Fault::Restart, scheduled.duration)))
+                .await;
+            return;
+        }
+        let node = self.resolve_target(scheduled.target, serving).await;
+        match scheduled.fault {
+            Fault::Drain => self.drain(node).await,
+            fault => self.nodes.inject(node, fault, scheduled.duration).await,
+        }
+    }
+
+    /// Takes a node out of service. Returns once it serves nobody.
+    async fn drain(&self, node: NodeId) {
+        self.drained.lock().insert(node);
+        let drained = async {
+            loop {
+                let request = pb::DrainNodeRequest { node: node.0, force: false };
+                if self.admin().await.drain_node(request).await.is_ok_and(|reply| reply.drained) {
+                    return;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        // The command goes on in any case: the node refuses new clients from the first request on.
+        let _ = timeout(OPERATION_TIMEOUT, drained).await;
+    }
+
+    async fn leader(&self) -> Option<NodeId> {
+        self.admin().await.status().await.ok().map(|status| NodeId(status.leader))
+    }
+
+    /// What nodes did since `since`, a time of the wall clock, to fence others. Returns each event with its time.
+    pub async fn fencings_since(&self, since: Duration) -> Vec<(Duration, TimelineEvent)> {
+        let mut events = self.nodes.fencings().await;
+        events.retain(|(at, _)| *at >= since);
+        events
+    }
+
+    /// Closes everything that clients have open, or may still reclaim. In a cluster that serves others, their files stay
+    /// open.
+    pub async fn close_files(&self) {
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        let below = self.own_share.as_deref().unwrap_or_default();
+        while Instant::now() < deadline {
+            let mut client = self.admin().await;
+            // Whatever cannot be closed yet is still there the next time.
+            match client.files(below, "").await {
+                Ok(files) if files.is_empty() => return,
+                Ok(files) => {
+                    for file in files {
+                        let _ = client.close_file(file.id).await;
+                    }
+                }
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Undoes what faults have left, and waits until every node serves.
+    pub async fn heal(&self) -> Result<(), Error> {
+        let healthy = async {
+            self.undo_faults().await;
+            self.nodes.wait_until_all_serve(&self.login).await
+        };
+        let (limit, message) = match self.own_share {
+            None => (
+                RECOVERY_TIMEOUT,
+                "the nodes do not serve again after a fault, which is a mistake of Holdfast",
+            ),
+            Some(_) => (
+                REMOTE_RECOVERY_TIMEOUT,
+                "a node does not serve again after a fault. Does its service manager always start it again? \
+                 `holdfast status` shows the nodes",
+            ),
+        };
+        timeout(limit, healthy).await.map_err(|_| message)?
+    }
+
+    /// Lets frozen processes go on, and takes drained nodes into service.
+    pub async fn undo_faults(&self) {
+        let _no_injections = self.injection_lock.write().await;
+        self.nodes.thaw();
+        loop {
+            let Some(node) = self.drained.lock().first().copied() else { return };
+            match self.admin().await.resume_node(node.0).await {
+                Ok(()) => drop(self.drained.lock().remove(&node)),
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! A node's data directory, and the paths in it.
+//!
+//! Invariants:
+//! - Only `cluster init` and `dev` create one. Nothing else ever starts in an empty or foreign directory.
+//! - One process at a time holds the directory ([`DataDirectoryLock`]).
+//! - Each incarnation of the node has a lock file of its own ([`IncarnationLock`]), which is locked until
+//!   its process is gone. A fencer takes the release of the lock for the end of the incarnation.
+
+mod incarnation_lock;
+mod init;
+mod lock;
+mod owner;
+mod volumes;
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+pub use incarnation_lock::{IncarnationLock, ProcessStamp, lock_is_free, read_process_stamp};
+pub use init::{DataDirectoryError, DataStores, InitMode};
+pub use lock::{DataDirectoryLock, DirectoryLockError};
+pub use owner::{
+    chown_to_directory_owner, create_private_directory, create_private_directory_owned_like,
+};
+pub use volumes::{VolumeRecognition, VolumeRecords, is_id_file_missing};
+
+/// The paths in a node's data directory.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DataDirectory {
+    path: PathBuf,
+}
+
+impl DataDirectory {
+    /// The data directory at `path`, whether it exists or not.
+    pub fn at(path: impl Into<PathBuf>) -> DataDirectory {
+        DataDirectory { path: path.into() }
+    }
+
+    /// Path of the directory.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Owner of the directory, as text for people. Only this user and root may read it.
+    pub fn owner(&self) -> String {
+        match fs::metadata(&self.path) {
+            Ok(metadata) => format!("user id {}", metadata.uid()),
+            // A directory above it cannot be read.
+            Err(_) => "another user".to_owned(),
+        }
+    }
+
+    /// Path of the lock file. The process that serves the directory holds the lock.
+    pub fn lock_file(&self) -> PathBuf {
+        self.path.join("lock")
+    }
+
+    /// Path of the lock files of the node's incarnations.
+    pub fn incarnation_locks(&self) -> PathBuf {
+        self.path.join("lives")
+    }
+
+    /// Path of the file with the id of the serving process.
+    pub fn pid_file(&self) -> PathBuf {
+        self.path.join("pid")
+    }
+
+    /// Path of the admin service's socket.
+    pub fn admin_socket(&self) -> PathBuf {
+        self.path.join("admin.sock")
+    }
+
+    /// Path of the parcels for new nodes, which fetch them with a token.
+    pub fn parcels(&self) -> PathBuf {
+        self.path.join("parcels")
+    }
+
+    /// Path of the keys of the cluster's account in its domain.
+    pub fn keytab(&self) -> PathBuf {
+        self.path.join("krb5.keytab")
+    }
+
+    /// Path of the write-ahead log.
+    pub fn wal(&self) -> PathBuf {
+        self.path.join("wal")
+    }
+
+    /// When the log was last written to, as time since 1970. Zero if there is none.
+    pub fn log_modified_at(&self) -> Duration {
+        let files = fs::read_dir(self.wal()).into_iter().flatten().flatten();
+        let written = files.filter_map(|file| file.metadata().ok()?.modified().ok());
+        let last = written.max().and_then(|last| last.duration_since(UNIX_EPOCH).ok());
+        last.unwrap_or_default()
+    }
+
+    /// Path of the store for snapshots and metadata.
+    pub fn store(&self) -> PathBuf {
+        self.path.join("store")
+    }
+
+    /// Writes the process id to its file, atomically.
+    pub fn write_pid(&self) -> io::Result<()> {
+        write_atomically(&self.pid_file(), format!("{}\n", std::process::id()).as_bytes(), 0o644)
+    }
+}
+
+/// Adds the path of a file to an error.
+pub fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    let kind = error.kind();
+    let text = error.to_string();
+    let shown = path.display().to_string();
+    io::Error::new(kind, if text.contains(&shown) { text } else { format!("{shown}: {text}") })
+}
+
+/// Writes a file atomically: a reader, and a restart after a power cut, find either all of it or
+/// the old content. If this process runs as root, the file gets the owner of the old file, or else
+/// of its folder: nodes may run as another user.
+pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    match fs::remove_file(&temporary) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    // This never writes through a link that another user has put there.
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+    file.write_all(content)?;
+    owner::copy_owner(&file, &fs::metadata(path).or_else(|_| fs::metadata(parent_of(path)))?)?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)?;
+    sync_parent(path)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(parent_of(path))?.sync_all()
+}
+
+/// The folder that contains `path`. A name alone is in the working directory.
+fn parent_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(directory) if directory.as_os_str().is_empty() => Path::new("."),
+        Some(directory) => directory,
+        None => path,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bare_file_name_is_in_the_working_directory() {
+        assert_eq!(parent_of(Path::new("ready")), Path::new("."));
+        assert_eq!(parent_of(Path::new("scratch/ready")), Path::new("scratch"));
+        assert_eq!(parent_of(Path::new("/ready")), Path::new("/"));
+    }
+}

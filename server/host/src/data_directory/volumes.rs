@@ -1,0 +1,266 @@
+//! Checks that a directory is the expected volume, by its mark and by notes in the node's data directory.
+//!
+//! If storage is not mounted, there is an empty directory of the host, which could pass as a
+//! volume. Every file would seem to be gone, and new ones would be written to the wrong place.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_vfs::local::VolumeIdFile;
+
+use super::write_atomically;
+
+/// How certain it is that a directory is the expected volume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VolumeRecognition {
+    /// This node has served the directory before, or the cluster has accepted its mark.
+    Known,
+    /// Nothing is wrong with the directory. Only the cluster can decide whether it is the volume.
+    New,
+}
+
+/// Notes about one volume in a node's data directory.
+#[derive(Clone, Debug)]
+pub struct VolumeRecords {
+    cluster_id: Guid,
+    volume: VolumeId,
+    path: PathBuf,
+    /// Path of the note about the root of a volume without a mark: its inode and its path.
+    root_record: PathBuf,
+    /// Path of the note about the last mark on which the cluster has decided: whether it is the volume's.
+    id_record: PathBuf,
+}
+
+impl VolumeRecords {
+    /// The notes in `directory` about the volume that is expected at `path`.
+    pub fn of(directory: &Path, cluster_id: Guid, volume: VolumeId, path: &Path) -> VolumeRecords {
+        VolumeRecords {
+            cluster_id,
+            volume,
+            path: path.to_owned(),
+            root_record: directory.join(format!("volume-{}", volume.0)),
+            id_record: directory.join(format!("volume-{}-mark", volume.0)),
+        }
+    }
+
+    /// Checks the directory, and changes nothing there.
+    ///
+    /// # Errors
+    /// The reason why this is not the expected volume, as text for people.
+    pub fn recognise(&self) -> Result<VolumeRecognition, String> {
+        let recorded = read_record(&self.id_record)?;
+        let root = self.describe_root();
+        let found = VolumeIdFile::read(&self.path);
+        let found = found.map_err(|error| format!("is not there: {error}. Is it mounted?"))?;
+        let adopt = format!("«holdfast cluster adopt-volume {}»", self.volume.0);
+        let Some(found) = found else {
+            if !recorded.is_empty() {
+                return Err(format!(
+                    "is not this cluster's volume: is it mounted? It has no mark. If it was restored without its \
+                     folder .holdfast, {adopt} marks it anew"
+                ));
+            }
+            return self.recognise_root(&root?);
+        };
+        if found.cluster != self.cluster_id {
+            return Err(format!(
+                "is not this cluster's volume: it belongs to cluster {}. If no node of that cluster will ever \
+                 start again, {adopt} takes it over",
+                found.cluster
+            ));
+        }
+        if found.volume != self.volume {
+            return Err(format!(
+                "is not this cluster's volume {}: it is volume {}. Are the mounts mixed up?",
+                self.volume.0, found.volume.0
+            ));
+        }
+        if recorded == refused_record(Some(found.random_id)) {
+            return Err(format!(
+                "is not this cluster's volume: is it mounted? The other nodes have seen another \
+                 mark on the volume. If this is the right one, run {adopt}. Never do that if «holdfast cluster \
+                 recover» has made a cluster without this node: replace its data directory"
+            ));
+        }
+        Ok(if recorded == accepted_record(found.random_id) {
+            VolumeRecognition::Known
+        } else {
+            VolumeRecognition::New
+        })
+    }
+
+    /// Compares the root of a volume without a mark with the one that was served before.
+    fn recognise_root(&self, root: &str) -> Result<VolumeRecognition, String> {
+        let recorded = read_record(&self.root_record)?;
+        let path = |record: &str| record.split_once(' ').map(|(_, path)| path.to_owned());
+        if recorded == root {
+            return Ok(VolumeRecognition::Known);
+        }
+        if path(&recorded).is_some_and(|before| Some(before) == path(root)) {
+            return Err(format!(
+                "is not the directory that was served from there before: is it mounted? If it was replaced on \
+                 purpose, remove {}",
+                self.root_record.display()
+            ));
+        }
+        Ok(VolumeRecognition::New)
+    }
+
+    fn describe_root(&self) -> Result<String, String> {
+        let root = std::fs::metadata(&self.path).map_err(|error| error.to_string())?;
+        Ok(format!("{} {}\n", root.ino(), self.path.display()))
+    }
+
+    /// Records which directory is served, as long as the volume has no mark.
+    ///
+    /// # Errors
+    /// The data directory cannot be used. The error is text for people.
+    pub fn record_root(&self) -> Result<(), String> {
+        if !read_record(&self.id_record)?.is_empty() {
+            return Ok(());
+        }
+        self.write(&self.root_record, &self.describe_root()?)
+    }
+
+    /// True if the cluster has accepted this mark for the volume.
+    ///
+    /// # Errors
+    /// The data directory cannot be used. The error is text for people.
+    pub fn has_accepted(&self, instance_id: Guid) -> Result<bool, String> {
+        Ok(read_record(&self.id_record)? == accepted_record(instance_id))
+    }
+
+    /// Records that the cluster has accepted this mark for the volume.
+    ///
+    /// # Errors
+    /// The data directory cannot be used. The error is text for people.
+    pub fn accept(&self, instance_id: Guid) -> Result<(), String> {
+        self.write(&self.id_record, &accepted_record(instance_id))?;
+        self.remove_root_record()
+    }
+
+    /// Records that the directory, with this mark or without one, is not the cluster's volume.
+    ///
+    /// # Errors
+    /// The data directory cannot be used. The error is text for people.
+    pub fn refuse(&self, instance_id: Option<Guid>) -> Result<(), String> {
+        self.write(&self.id_record, &refused_record(instance_id))?;
+        self.remove_root_record()
+    }
+
+    fn remove_root_record(&self) -> Result<(), String> {
+        match std::fs::remove_file(&self.root_record) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(format!("{}: {error}", self.root_record.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn write(&self, record: &Path, text: &str) -> Result<(), String> {
+        if read_record(record)? == text {
+            return Ok(());
+        }
+        write_atomically(record, text.as_bytes(), 0o600)
+            .map_err(|error| format!("{}: {error}", record.display()))
+    }
+}
+
+/// True if the notes in `directory` show that the volume has a mark, but the directory at `path` has none.
+pub fn is_id_file_missing(directory: &Path, volume: VolumeId, path: &Path) -> bool {
+    let notes = VolumeRecords::of(directory, Guid::ZERO, volume, path);
+    let has_record = read_record(&notes.id_record).is_ok_and(|record| !record.is_empty());
+    has_record && !matches!(VolumeIdFile::read(path), Ok(Some(_)))
+}
+
+fn accepted_record(instance_id: Guid) -> String {
+    format!("is {instance_id}\n")
+}
+
+fn refused_record(instance_id: Option<Guid>) -> String {
+    format!(
+        "is not {}\n",
+        instance_id.map_or("unmarked".to_owned(), |instance_id| instance_id.to_string())
+    )
+}
+
+/// Content of a note. Empty if there is none.
+fn read_record(record: &Path) -> Result<String, String> {
+    match std::fs::read_to_string(record) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        read_record => read_record.map_err(|error| format!("{}: {error}", record.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const OWN: Guid = Guid([1; 16]);
+    const ID: VolumeId = VolumeId(1);
+
+    fn notes(scratch: &TempDir, volume: &str) -> (VolumeRecords, PathBuf) {
+        let path = scratch.path().join(volume);
+        std::fs::create_dir_all(&path).unwrap();
+        (VolumeRecords::of(scratch.path(), OWN, ID, &path), path)
+    }
+
+    #[test]
+    fn another_directory_under_the_same_path_is_refused_before_there_are_marks() {
+        let scratch = TempDir::new().unwrap();
+        let (notes, path) = notes(&scratch, "a b");
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New));
+        notes.record_root().unwrap();
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        std::fs::rename(&path, scratch.path().join("moved")).unwrap();
+        assert!(notes.recognise().unwrap_err().contains("Is it mounted?"));
+        std::fs::create_dir(&path).unwrap();
+        assert!(notes.recognise().unwrap_err().contains("volume-1"));
+        let moved = VolumeRecords { path: scratch.path().join("moved"), ..notes };
+        assert_eq!(moved.recognise(), Ok(VolumeRecognition::New));
+    }
+
+    #[test]
+    fn an_empty_mount_point_is_not_taken_for_the_volume() {
+        let scratch = TempDir::new().unwrap();
+        let (notes, path) = notes(&scratch, "mounted");
+        let instance_id = Guid([2; 16]);
+        VolumeIdFile::create(&path, OWN, ID, instance_id).unwrap();
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New), "the cluster may know better");
+        notes.accept(instance_id).unwrap();
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        let away = scratch.path().join("away");
+        std::fs::rename(&path, &away).unwrap();
+        std::fs::create_dir(&path).unwrap();
+        assert!(
+            notes.recognise().unwrap_err().contains("not this cluster's volume: is it mounted?")
+        );
+        assert!(std::fs::read_dir(&path).unwrap().next().is_none(), "nothing is written there");
+        assert!(
+            is_id_file_missing(scratch.path(), ID, &path)
+                && !is_id_file_missing(scratch.path(), ID, &away)
+        );
+        std::fs::remove_dir(&path).unwrap();
+        std::fs::rename(&away, &path).unwrap();
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        // A mark that the cluster has refused stays refused until there is another one.
+        notes.refuse(Some(instance_id)).unwrap();
+        assert!(notes.recognise().unwrap_err().contains("another mark"));
+        VolumeIdFile::adopt(&path, OWN, ID, Guid([3; 16])).unwrap();
+        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New));
+    }
+
+    #[test]
+    fn volumes_of_other_clusters_or_ids_are_refused() {
+        let scratch = TempDir::new().unwrap();
+        let (notes, path) = notes(&scratch, "volume");
+        VolumeIdFile::adopt(&path, Guid([9; 16]), ID, OWN).unwrap();
+        assert!(notes.recognise().unwrap_err().contains("adopt-volume 1"));
+        VolumeIdFile::adopt(&path, OWN, VolumeId(2), OWN).unwrap();
+        assert!(notes.recognise().unwrap_err().contains("it is volume 2"));
+    }
+}

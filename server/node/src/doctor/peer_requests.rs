@@ -1,0 +1,391 @@
+//! The requests that nodes send each other during an examination of the cluster, and their answers.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_cluster::command::SessionEndReason;
+use holdfast_proto::pb::doctor as pb;
+use holdfast_proto::pb::doctor::{reply, request, step};
+use holdfast_proto::types::{Incarnation, NodeId, SessionId, VolumeId};
+use prost::Message;
+
+use super::coherence::ExaminationSides;
+use crate::Node;
+use crate::faults::{FREEZE_MAX, NodeFault};
+use crate::ports::PeerReply;
+use crate::session::{Session, end_session};
+use crate::witness::WitnessReport;
+
+/// Identifies one side of an examination, for the node that carries out its steps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExaminationSide {
+    pub volume: VolumeId,
+    /// Number of the examination.
+    pub run: u64,
+    /// Number of the side: 0 or 1.
+    pub side: u32,
+}
+
+/// The request for a node's clocks.
+pub fn read_clocks_request() -> Bytes {
+    asked(request::Kind::ReadClocks(pb::ReadClocks {}))
+}
+
+/// Another node's clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PeerClocks {
+    pub wall: Duration,
+    pub boot: Duration,
+}
+
+/// The clocks in an answer to [`read_clocks_request`]; none if it is another answer.
+pub fn clocks(answer: &[u8]) -> Option<PeerClocks> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::Clocks(clocks) => Some(PeerClocks {
+            wall: Duration::from_nanos(clocks.wall_nanos),
+            boot: Duration::from_nanos(clocks.boot_nanos),
+        }),
+        _ => None,
+    }
+}
+
+/// The request whether a node could hold a floating address.
+pub fn check_address_request(address: IpAddr) -> Bytes {
+    asked(request::Kind::JudgeAddress(pb::JudgeAddress { address: address.to_string() }))
+}
+
+/// The objection to the address in an answer to [`check_address_request`], if there is any, or why the node
+/// cannot tell. None if it is another answer.
+pub fn decode_address_objection(answer: &[u8]) -> Option<Result<Option<String>, String>> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::AddressJudged(pb::AddressJudged { objection }) => {
+            Some(Ok(Some(objection).filter(|why| !why.is_empty())))
+        }
+        reply::Kind::Failed(why) => Some(Err(why)),
+        _ => None,
+    }
+}
+
+/// The request whether a node serves clients.
+pub fn serving_request() -> Bytes {
+    asked(request::Kind::AskServing(pb::AskServing {}))
+}
+
+/// The content of an answer to [`serving_request`]; none if it is another answer.
+pub fn serving(answer: &[u8]) -> Option<pb::Serving> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::Serving(serving) => Some(serving),
+        _ => None,
+    }
+}
+
+/// The request for the addresses of a node's clients.
+pub fn list_clients_request() -> Bytes {
+    asked(request::Kind::ListClients(pb::ListClients {}))
+}
+
+/// The clients in an answer to [`list_clients_request`]; none if it is another answer.
+pub fn clients(answer: &[u8]) -> Option<pb::Clients> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::Clients(clients) => Some(clients),
+        _ => None,
+    }
+}
+
+/// The request to end a session.
+pub fn close_session_request(session: SessionId) -> Bytes {
+    asked(request::Kind::CloseSession(pb::CloseSession { session: session.0 }))
+}
+
+/// True if an answer to [`close_session_request`] reports success.
+pub fn is_session_closed(answer: &[u8]) -> bool {
+    let reply = pb::Reply::decode(answer).ok().and_then(|reply| reply.kind);
+    matches!(reply, Some(reply::Kind::SessionClosed(_)))
+}
+
+/// The request for a node's report about itself, with that of the asking node.
+pub fn exchange_reports(node: NodeId, own: &WitnessReport) -> Bytes {
+    asked(request::Kind::ExchangeReports(encoded(node, own)))
+}
+
+/// The report in an answer to [`exchange_reports`]; none if it is another answer.
+pub fn node_report(answer: &[u8]) -> Option<(NodeId, WitnessReport)> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::NodeReport(report) => Some(decoded(&report)),
+        _ => None,
+    }
+}
+
+fn encoded(node: NodeId, report: &WitnessReport) -> pb::NodeReport {
+    pb::NodeReport {
+        node: node.0,
+        incarnation: report.incarnation.0,
+        witnesses: report.accepts_registrations,
+        leaves: report.is_leaving,
+        addresses: report.addresses.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn decoded(report: &pb::NodeReport) -> (NodeId, WitnessReport) {
+    let own = WitnessReport {
+        incarnation: Incarnation(report.incarnation),
+        accepts_registrations: report.witnesses,
+        is_leaving: report.leaves,
+        addresses: report.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
+    };
+    (NodeId(report.node), own)
+}
+
+/// The request to send a client from one node to another, if it has registered with the asked node.
+pub fn move_client_request(client: IpAddr, from: NodeId, to: NodeId) -> Bytes {
+    let address = client.to_string();
+    asked(request::Kind::MoveClient(pb::MoveClient { address, from: from.0, to: to.0 }))
+}
+
+/// The number of registrations in an answer to [`move_client`]; none if it is another answer.
+pub fn decode_moved_registrations(answer: &[u8]) -> Option<u64> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::ClientMoved(moved) => Some(moved.registrations),
+        _ => None,
+    }
+}
+
+/// The request to let a fault happen to a node. [`pb::NodeFault::None`] only asks whether the node allows faults.
+pub fn fault_request(fault: pb::NodeFault, duration: Duration) -> Bytes {
+    let lasts_millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    asked(request::Kind::BeginFault(pb::BeginFault { fault: fault.into(), lasts_millis }))
+}
+
+/// The content of an answer to [`fault_request`]; none if it is another answer.
+pub fn decode_fault_reply(answer: &[u8]) -> Option<pb::FaultAnswer> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::FaultAnswer(answer) => Some(answer),
+        _ => None,
+    }
+}
+
+/// The request to carry out a step.
+pub fn step_request(examination_side: ExaminationSide, action: step::Action) -> Bytes {
+    let ExaminationSide { volume, run, side } = examination_side;
+    asked(request::Kind::Step(pb::Step { volume: volume.0, run, side, action: Some(action) }))
+}
+
+/// The result of a step, or why it failed; none if it is another answer.
+pub fn decode_step_reply(answer: &[u8]) -> Option<Result<pb::Seen, String>> {
+    match pb::Reply::decode(answer).ok()?.kind? {
+        reply::Kind::Seen(seen) => Some(Ok(seen)),
+        reply::Kind::Failed(why) => Some(Err(why)),
+        _ => None,
+    }
+}
+
+fn asked(kind: request::Kind) -> Bytes {
+    pb::Request { kind: Some(kind) }.encode_to_vec().into()
+}
+
+/// Answers a request. If this version does not know the request, the answer is "not now".
+pub async fn answer(
+    node: &Arc<Node>,
+    sides: &ExaminationSides,
+    encoded_request: &[u8],
+) -> PeerReply {
+    let kind = pb::Request::decode(encoded_request).ok().and_then(|request| request.kind);
+    let kind = match kind {
+        Some(request::Kind::ReadClocks(_)) => reply::Kind::Clocks(pb::Clocks {
+            wall_nanos: nanos(node.clock.wall()),
+            boot_nanos: nanos(node.clock.boot()),
+        }),
+        Some(request::Kind::Step(step)) => match run_step(node, sides, step).await {
+            Ok(seen) => reply::Kind::Seen(seen),
+            Err(why) => reply::Kind::Failed(why),
+        },
+        Some(request::Kind::AskServing(_)) => {
+            let withdrawn = node.service.is_withdrawn();
+            let serves = node.service.is_listening() && !withdrawn;
+            let troubles = node.problems();
+            let program = env!("CARGO_PKG_VERSION").to_owned();
+            reply::Kind::Serving(pb::Serving { serves, withdrawn, troubles, program })
+        }
+        Some(request::Kind::ListClients(_)) => {
+            let registered = witness_registrations(node);
+            reply::Kind::Clients(pb::Clients { clients: clients_of(node), registered })
+        }
+        Some(request::Kind::CloseSession(arguments)) => {
+            if let Some(session) = node.sessions.get(SessionId(arguments.session)) {
+                end_session(node, &session, SessionEndReason::Closed).await;
+            }
+            reply::Kind::SessionClosed(pb::SessionClosed {})
+        }
+        Some(request::Kind::JudgeAddress(arguments)) => {
+            match address_objection(node, &arguments.address).await {
+                Ok(objection) => {
+                    let objection = objection.unwrap_or_default();
+                    reply::Kind::AddressJudged(pb::AddressJudged { objection })
+                }
+                Err(why) => reply::Kind::Failed(why),
+            }
+        }
+        Some(request::Kind::ExchangeReports(report)) => {
+            let (peer, report) = decoded(&report);
+            node.witness.record_report(peer, report);
+            let own = node.witness.own_report(node);
+            reply::Kind::NodeReport(encoded(node.cluster.incarnation().node, &own))
+        }
+        Some(request::Kind::MoveClient(arguments)) => {
+            let state = node.cluster.state();
+            let to = NodeId(arguments.to);
+            let client = arguments.address.parse::<IpAddr>().ok();
+            let moved = client.map_or(0, |client| {
+                node.witness.move_client(&state, client, NodeId(arguments.from), to)
+            });
+            reply::Kind::ClientMoved(pb::ClientMoved { registrations: moved as u64 })
+        }
+        Some(request::Kind::BeginFault(arguments)) => {
+            reply::Kind::FaultAnswer(inject_fault(node, arguments))
+        }
+        None => return PeerReply::NotNow,
+    };
+    PeerReply::Examined(pb::Reply { kind: Some(kind) }.encode_to_vec().into())
+}
+
+/// Lets a fault begin, if this node allows faults.
+fn inject_fault(node: &Node, request: pb::BeginFault) -> pb::FaultAnswer {
+    let applied = node.cluster.applied_index();
+    let Some(injector) = node.faults() else {
+        return pb::FaultAnswer { applied, ..pb::FaultAnswer::default() };
+    };
+    let duration = Duration::from_millis(request.lasts_millis);
+    let started = match pb::NodeFault::try_from(request.fault) {
+        Ok(pb::NodeFault::None) => Ok(()),
+        Ok(pb::NodeFault::Crash) => injector.inject(NodeFault::Crash),
+        Ok(pb::NodeFault::Restart) => injector.inject(NodeFault::Restart),
+        Ok(pb::NodeFault::Freeze) if duration > FREEZE_MAX => {
+            Err(format!("a node can stand still for {} s at most", FREEZE_MAX.as_secs()))
+        }
+        Ok(pb::NodeFault::Freeze) => injector.inject(NodeFault::Freeze(duration)),
+        Err(_) => Err("its program is too old for this fault".to_owned()),
+    };
+    let fenced = injector.fenced_nodes().into_iter().map(|fenced| pb::FencedNode {
+        node: fenced.node.0,
+        asked_micros: micros(fenced.requested_at),
+        proven_micros: micros(fenced.proven_at),
+    });
+    let trouble = started.err().unwrap_or_default();
+    pb::FaultAnswer { allowed: true, applied, trouble, fenced: fenced.collect() }
+}
+
+fn clients_of(node: &Node) -> Vec<pb::Client> {
+    let client = |session: Arc<Session>| {
+        let address = session.connection()?.peer.clone();
+        Some(pb::Client { session: session.id.0, address })
+    };
+    node.sessions.all().into_iter().filter_map(client).collect()
+}
+
+fn witness_registrations(node: &Node) -> Vec<pb::Registered> {
+    let registered =
+        node.witness.registrants().into_iter().filter_map(|(registrant, used_node)| {
+            let address = registrant.client.to_string();
+            let node = used_node?.0;
+            Some(pb::Registered { address, node, name: registrant.client_name })
+        });
+    registered.collect()
+}
+
+async fn address_objection(node: &Node, address: &str) -> Result<Option<String>, String> {
+    let address = address.parse().map_err(|_| format!("«{address}» is no address"))?;
+    node.addresses.find_conflict(address).await
+}
+
+/// Carries out a step. Like every access to the storage, it has to pass the gate.
+async fn run_step(
+    node: &Node,
+    sides: &ExaminationSides,
+    step: pb::Step,
+) -> Result<pb::Seen, String> {
+    let _permit = node.gate.enter_for_node(|_| true).await.map_err(|error| error.to_string())?;
+    sides.run_step(node, step).await
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::super::network;
+    use super::*;
+    use crate::ports::Clock;
+    use crate::service;
+    use crate::testing;
+    use crate::testing::ManualClock;
+
+    #[test]
+    fn replies_of_another_kind_are_not_accepted() {
+        let seen = pb::Seen { kind: Some(pb::seen::Kind::Done(pb::Done {})) };
+        let reply = |kind| pb::Reply { kind: Some(kind) }.encode_to_vec();
+        assert_eq!(decode_step_reply(&reply(reply::Kind::Seen(seen.clone()))), Some(Ok(seen)));
+        let failed = reply(reply::Kind::Failed("no".to_owned()));
+        assert_eq!(decode_step_reply(&failed), Some(Err("no".to_owned())));
+        assert_eq!(clocks(&failed), None);
+        assert_eq!(serving(&failed), None);
+        assert_eq!(decode_step_reply(b"\xff"), None);
+    }
+
+    #[tokio::test]
+    async fn a_node_reports_whether_it_serves_clients() {
+        let (node, _) = testing::node(BTreeMap::new());
+        let status =
+            async || match answer(&node, &ExaminationSides::default(), &serving_request()).await {
+                PeerReply::Examined(answer) => serving(&answer).map(|it| (it.serves, it.withdrawn)),
+                _ => None,
+            };
+        let expected = |serves, withdrawn| Some((serves, withdrawn));
+        assert_eq!(status().await, expected(false, false), "it does not listen yet");
+        let _listening = node.service.register_listener("127.0.0.1:445".parse().unwrap());
+        assert_eq!(status().await, expected(true, false));
+        service::withdraw(&node, Duration::ZERO).await;
+        assert_eq!(status().await, expected(false, true), "its listener is about to close");
+    }
+
+    /// A clock whose wall time is two minutes ahead.
+    struct AheadClock;
+
+    impl Clock for AheadClock {
+        fn boot(&self) -> Duration {
+            ManualClock.boot()
+        }
+
+        fn wall(&self) -> Duration {
+            ManualClock.wall() + Duration::from_secs(120)
+        }
+    }
+
+    #[tokio::test]
+    async fn differing_clocks_and_silent_nodes_are_found() {
+        let (node, cluster) = testing::node(BTreeMap::new());
+        let limits = network::PathLimits {
+            heartbeat: Duration::from_secs(5),
+            election: Duration::from_secs(10),
+            lease: Duration::from_secs(30),
+        };
+        let levels = async |clock: &dyn Clock, id| {
+            let figures = network::probe(&*node.cluster, clock, NodeId(id)).await;
+            let found = network::evaluate(&figures, &limits);
+            found.into_iter().map(|finding| finding.level).collect::<Vec<_>>()
+        };
+        use super::super::Severity::{Fail, Ok};
+        assert_eq!(levels(&ManualClock, 1).await, [Ok, Ok]);
+        assert_eq!(levels(&AheadClock, 1).await, [Ok, Fail]);
+        cluster.join(NodeId(2));
+        assert_eq!(levels(&ManualClock, 2).await, [Fail], "it answers nobody");
+    }
+}

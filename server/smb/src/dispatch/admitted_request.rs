@@ -1,0 +1,361 @@
+//! An admitted request on its way to its handler: decodes it, and resolves its FileId to the open.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_cluster::command::OpenRef;
+use holdfast_node::Node;
+use holdfast_node::connection::Connection;
+use holdfast_node::framing::ClientMisuse;
+use holdfast_node::limits;
+use holdfast_node::request::{
+    ConnectionContext, HandlerResponse, HandlerResult, PendingRequest, PipeContext, RequestContext,
+    RequestFailure, RequestInfo, SessionContext,
+};
+use holdfast_node::rpc::PipeOpen;
+use holdfast_node::session::{LocalOpen, OutstandingRequest, Session, SessionOpen, TreeConnect};
+use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::CtlCode;
+use holdfast_proto::header::Header;
+use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
+use holdfast_proto::msg::{FileId, IoctlRequest, Message};
+use holdfast_proto::types::OpenId;
+
+use super::RequestWithFileId;
+#[cfg(feature = "smbtorture")]
+use crate::handlers::force_unacked_timeout;
+use crate::handlers::{flush, network_interfaces, validate_negotiate};
+
+/// An admitted request, with everything that its opcode needs.
+#[derive(Debug)]
+pub struct AdmittedRequest {
+    pub node: Arc<Node>,
+    pub connection: Arc<Connection>,
+    pub info: RequestInfo,
+    pub pending: Arc<PendingRequest>,
+    pub session: Option<Arc<Session>>,
+    pub tree: Option<TreeConnect>,
+    pub header: Header,
+    pub message: Bytes,
+    /// The open of the request before, for related requests.
+    pub inherited_file_id: Option<FileId>,
+}
+
+/// The running handler.
+pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
+
+/// A handler that was started.
+pub struct StartedHandler {
+    /// The open that the request named. Later related requests use it.
+    pub file_id: Option<FileId>,
+    pub future: HandlerFuture,
+}
+
+/// What a handler gets: its context, and an open of a file or a pipe.
+enum OpenTarget {
+    File(RequestContext, Arc<LocalOpen>),
+    Pipe(PipeContext, Arc<PipeOpen>),
+}
+
+impl StartedHandler {
+    fn new(future: impl Future<Output = HandlerResult> + Send + 'static) -> StartedHandler {
+        StartedHandler { file_id: None, future: Box::pin(future) }
+    }
+}
+
+impl AdmittedRequest {
+    /// Starts the handler of an opcode that needs only the connection.
+    pub fn start_with_connection<R, F, Fut>(
+        self,
+        handler: F,
+    ) -> Result<StartedHandler, RequestFailure>
+    where
+        R: Message,
+        F: FnOnce(ConnectionContext, R) -> Fut,
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let request = self.decode()?;
+        Ok(StartedHandler::new(handler(self.connection_context(), request)))
+    }
+
+    fn connection_context(self) -> ConnectionContext {
+        ConnectionContext {
+            node: self.node,
+            connection: self.connection,
+            info: self.info,
+            session_id: self.header.session_id,
+            session: self.session,
+            message: self.message,
+        }
+    }
+
+    /// Starts the handler of an opcode that needs a session.
+    pub fn start_with_session<R, F, Fut>(self, handler: F) -> Result<StartedHandler, RequestFailure>
+    where
+        R: Message,
+        F: FnOnce(SessionContext, R) -> Fut,
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let request = self.decode()?;
+        let session = self.session.ok_or(NtStatus::USER_SESSION_DELETED)?;
+        let context = SessionContext {
+            node: self.node,
+            connection: self.connection,
+            info: self.info,
+            pending: self.pending,
+            session,
+        };
+        Ok(StartedHandler::new(handler(context, request)))
+    }
+
+    /// Starts the handler of an opcode that needs a tree connect, of either kind.
+    pub fn start_with_tree<R, F, Fut, P, PFut>(
+        self,
+        handler: F,
+        pipe_handler: P,
+    ) -> Result<StartedHandler, RequestFailure>
+    where
+        R: Message,
+        F: FnOnce(RequestContext, R) -> Fut,
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+        P: FnOnce(PipeContext, R) -> PFut,
+        PFut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let request = self.decode()?;
+        Ok(match self.tree_context()? {
+            TreeContext::Disk(context) => StartedHandler::new(handler(context, request)),
+            TreeContext::Ipc(context) => StartedHandler::new(pipe_handler(context, request)),
+        })
+    }
+
+    /// Starts the handler of an opcode with a FileId.
+    pub fn start_with_open<R, F, Fut, P, PFut>(
+        self,
+        handler: F,
+        pipe_handler: P,
+    ) -> Result<StartedHandler, RequestFailure>
+    where
+        R: RequestWithFileId,
+        F: FnOnce(RequestContext, Arc<LocalOpen>, R) -> Fut,
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+        P: FnOnce(PipeContext, Arc<PipeOpen>, R) -> PFut,
+        PFut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let request: R = self.decode()?;
+        self.check_credit_charge(request.payload_size())?;
+        let file_id = self.effective_file_id(request.file_id())?;
+        let info = self.info;
+        let future: HandlerFuture = match self.resolve_open(file_id)? {
+            OpenTarget::File(context, open) => {
+                let outstanding = register_outstanding(&open, info, R::MODIFIES_FILE)?;
+                let future = Box::pin(handler(context, open.clone(), request));
+                Box::pin(run_outstanding(open, outstanding, future))
+            }
+            OpenTarget::Pipe(context, open) => Box::pin(pipe_handler(context, open, request)),
+        };
+        Ok(StartedHandler { file_id: Some(file_id), future })
+    }
+
+    /// Starts a FLUSH. A Linux client that lost its node repeats the FLUSH with its old FileId,
+    /// before the CREATE that reclaims the open. If that is refused, as the specification says,
+    /// programs get EBADF from `fsync`, and databases stop. Nothing is left to flush then: data
+    /// written through persistent opens is stable before a WRITE is answered.
+    pub fn start_flush(self) -> Result<StartedHandler, RequestFailure> {
+        let request: FlushRequest = self.decode()?;
+        if self.awaits_reconnect(request.file_id) {
+            return Ok(StartedHandler::new(std::future::ready(Ok(HandlerResponse::success(
+                FlushResponse,
+            )))));
+        }
+        self.start_with_open(flush::handle, crate::pipes::flush)
+    }
+
+    /// True for the FileId of a persistent open that the session's user had through another
+    /// session.
+    fn awaits_reconnect(&self, file_id: FileId) -> bool {
+        let Some(session) = &self.session else { return false };
+        let state = self.node.cluster.state();
+        let open = state.open(OpenId(file_id.persistent));
+        session.open(file_id.volatile).is_none()
+            && open.is_some_and(|open| open.is_persistent() && open.owner == session.sid)
+    }
+
+    /// Starts an IOCTL. Some controls name no open, and some need only the connection.
+    pub fn start_ioctl<F, Fut, P, PFut>(
+        self,
+        handler: F,
+        pipe_handler: P,
+    ) -> Result<StartedHandler, RequestFailure>
+    where
+        F: FnOnce(RequestContext, Option<Arc<LocalOpen>>, IoctlRequest) -> Fut,
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+        P: FnOnce(PipeContext, Option<Arc<PipeOpen>>, IoctlRequest) -> PFut,
+        PFut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let request: IoctlRequest = self.decode()?;
+        self.check_credit_charge(request.payload_size())?;
+        if needs_no_open(request.ctl_code) && request.file_id != FileId::ANY {
+            return Err(NtStatus::INVALID_PARAMETER.into());
+        }
+        match request.ctl_code {
+            CtlCode::VALIDATE_NEGOTIATE_INFO => {
+                let context = self.connection_context();
+                return Ok(StartedHandler::new(validate_negotiate::handle(context, request)));
+            }
+            CtlCode::QUERY_NETWORK_INTERFACE_INFO => {
+                let context = self.connection_context();
+                return Ok(StartedHandler::new(network_interfaces::handle(context, request)));
+            }
+            #[cfg(feature = "smbtorture")]
+            CtlCode::SMBTORTURE_FORCE_UNACKED_TIMEOUT => {
+                let context = self.connection_context();
+                return Ok(StartedHandler::new(force_unacked_timeout::handle(context, request)));
+            }
+            _ => {}
+        }
+        if request.file_id == FileId::ANY && self.inherited_file_id.is_none() {
+            return Ok(match self.tree_context()? {
+                TreeContext::Disk(context) => StartedHandler::new(handler(context, None, request)),
+                TreeContext::Ipc(context) => {
+                    StartedHandler::new(pipe_handler(context, None, request))
+                }
+            });
+        }
+        let file_id = self.effective_file_id(request.file_id)?;
+        let info = self.info;
+        let future: HandlerFuture = match self.resolve_open(file_id)? {
+            OpenTarget::File(context, open) => {
+                let outstanding = register_outstanding(&open, info, IoctlRequest::MODIFIES_FILE)?;
+                let future = Box::pin(handler(context, Some(open.clone()), request));
+                Box::pin(run_outstanding(open, outstanding, future))
+            }
+            OpenTarget::Pipe(context, open) => Box::pin(pipe_handler(context, Some(open), request)),
+        };
+        Ok(StartedHandler { file_id: Some(file_id), future })
+    }
+
+    fn decode<R: Message>(&self) -> Result<R, RequestFailure> {
+        R::decode(&self.message).map_err(|error| {
+            self.connection.log_misuse(self.header.command, ClientMisuse::Malformed(error));
+            NtStatus::INVALID_PARAMETER.into()
+        })
+    }
+
+    /// 3.3.5.2.5: the CreditCharge has to pay for the larger of both directions.
+    fn check_credit_charge(&self, payload: u64) -> Result<(), RequestFailure> {
+        let charge = u64::from(self.header.credit_charge.max(1));
+        let paid = charge * u64::from(limits::CREDIT_UNIT);
+        if payload > paid || payload > u64::from(limits::MAX_IO_SIZE) {
+            self.connection.log_misuse(self.header.command, ClientMisuse::InsufficientCreditCharge);
+            return Err(NtStatus::INVALID_PARAMETER.into());
+        }
+        Ok(())
+    }
+
+    /// 3.3.5.2.7.2: a related request may use the FileId of the request before it.
+    fn effective_file_id(&self, requested: FileId) -> Result<FileId, RequestFailure> {
+        if self.info.related && requested == FileId::ANY {
+            return self.inherited_file_id.ok_or_else(|| NtStatus::INVALID_HANDLE.into());
+        }
+        Ok(requested)
+    }
+
+    fn resolve_open(self, file_id: FileId) -> Result<OpenTarget, RequestFailure> {
+        let session = self.session.as_ref().ok_or(NtStatus::USER_SESSION_DELETED)?;
+        let open = session.open(file_id.volatile).ok_or(NtStatus::FILE_CLOSED)?;
+        match (open, self.tree_context()?) {
+            (SessionOpen::File(open), TreeContext::Disk(context))
+                if open.open_ref.open.0 == file_id.persistent && open.tree == context.tree.id =>
+            {
+                open.follow_directory_renames(&context.node.cluster.state());
+                Ok(OpenTarget::File(context, open))
+            }
+            (SessionOpen::Pipe(open), TreeContext::Ipc(context))
+                if open.persistent.0 == file_id.persistent && open.tree == context.tree =>
+            {
+                Ok(OpenTarget::Pipe(context, open))
+            }
+            (
+                SessionOpen::File(_) | SessionOpen::Pipe(_),
+                TreeContext::Disk(_) | TreeContext::Ipc(_),
+            ) => Err(NtStatus::FILE_CLOSED.into()),
+        }
+    }
+
+    fn tree_context(self) -> Result<TreeContext, RequestFailure> {
+        let session = self.session.ok_or(NtStatus::USER_SESSION_DELETED)?;
+        let node = self.node;
+        let connection = self.connection;
+        let info = self.info;
+        let pending = self.pending;
+        Ok(match self.tree.ok_or(NtStatus::NETWORK_NAME_DELETED)? {
+            TreeConnect::Disk(tree) => {
+                TreeContext::Disk(RequestContext { node, connection, info, pending, session, tree })
+            }
+            TreeConnect::Ipc(tree) => {
+                TreeContext::Ipc(PipeContext { node, connection, info, pending, session, tree })
+            }
+        })
+    }
+}
+
+/// True for the controls without an open that [MS-SMB2] 3.3.5.15 lists.
+fn needs_no_open(control: CtlCode) -> bool {
+    matches!(
+        control,
+        CtlCode::DFS_GET_REFERRALS
+            | CtlCode::DFS_GET_REFERRALS_EX
+            | CtlCode::QUERY_NETWORK_INTERFACE_INFO
+            | CtlCode::VALIDATE_NEGOTIATE_INFO
+            | CtlCode::PIPE_WAIT
+    )
+}
+
+/// The context of either kind of tree connect.
+enum TreeContext {
+    Disk(RequestContext),
+    Ipc(PipeContext),
+}
+
+fn register_outstanding(
+    open: &LocalOpen,
+    info: RequestInfo,
+    modifies_file: bool,
+) -> Result<Option<OutstandingRequest>, RequestFailure> {
+    open.mark_used();
+    let entered =
+        open.channel_sequence.lock().enter(info.channel_sequence, info.replay, modifies_file);
+    entered.map_err(|_| NtStatus::FILE_NOT_AVAILABLE.into())
+}
+
+/// Runs the handler, and then subtracts its request from the open's count of outstanding ones.
+async fn run_outstanding(
+    open: Arc<LocalOpen>,
+    outstanding: Option<OutstandingRequest>,
+    future: HandlerFuture,
+) -> HandlerResult {
+    let result = future.await;
+    if let Some(outstanding) = outstanding {
+        open.channel_sequence.lock().leave(outstanding);
+    }
+    result
+}
+
+/// Finds the open that a response is about, after the call was handed to its handler.
+pub(super) struct OpenResolver(Option<Arc<Session>>);
+
+impl OpenResolver {
+    pub(super) fn new(request: &AdmittedRequest) -> OpenResolver {
+        OpenResolver(request.session.clone())
+    }
+
+    /// The open with this FileId, unless it is a pipe.
+    pub(super) fn resolve(&self, file_id: Option<FileId>) -> Option<OpenRef> {
+        match self.0.as_ref()?.open(file_id?.volatile)? {
+            SessionOpen::File(open) => Some(open.open_ref),
+            SessionOpen::Pipe(_) => None,
+        }
+    }
+}

@@ -1,0 +1,516 @@
+//! Processes the requests of one frame in order: what a compound passes on, interim responses, and
+//! the final responses ([MS-SMB2] 3.3.5.2.7, 3.3.4.1, 3.3.4.2).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_cluster::command::OpenRef;
+use holdfast_node::Node;
+use holdfast_node::connection::{Connection, OutboundFrame};
+use holdfast_node::framing::{InboundRequest, OutgoingResponse, encode_frames};
+use holdfast_node::limits;
+use holdfast_node::metrics::RequestEnd;
+use holdfast_node::request::{
+    AssignedId, CompoundOpenUse, HandlerResponse, HandlerResult, PendingRequest, RequestFailure,
+};
+use holdfast_node::session::{LocalOpen, SessionOpen};
+use holdfast_proto::NtStatus;
+use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
+use holdfast_proto::msg::{CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{Dialect, SessionId};
+use tracing::debug;
+
+use super::admit::{self, RequestIds, RequestSender};
+use super::admitted_request::{self, HandlerFuture};
+use super::request_with_file_id::explicit_file_id;
+use super::response_protection::ResponseProtection;
+use super::undelivered_opens::UndeliveredOpens;
+use super::{RequestWithFileId, StartedHandler};
+use crate::handlers::query_info::needs_only_entry;
+
+/// A response that is ready to be sent.
+struct ReadyResponse {
+    header: Header,
+    response: Response,
+    protection: ResponseProtection,
+    required_open: Option<OpenRef>,
+    /// The open that the response gives to the client.
+    granted_open: Option<Arc<LocalOpen>>,
+}
+
+/// What a compound passes from one request to the next.
+struct CompoundContext {
+    ids: Option<RequestIds>,
+    file_id: Option<FileId>,
+    /// Status of the CREATE, or of the lookup of an open, that failed before. Requests that would
+    /// use the open fail with it, too. A CLOSE does so only if there is no open that it could end.
+    open_failure: Option<NtStatus>,
+    /// There is no session or tree connect to pass on: every related request fails.
+    is_orphaned: bool,
+}
+
+impl CompoundContext {
+    /// State at the beginning of a chain of related requests.
+    fn new() -> CompoundContext {
+        CompoundContext { ids: None, file_id: None, open_failure: None, is_orphaned: false }
+    }
+}
+
+struct CompoundRunner {
+    node: Arc<Node>,
+    connection: Arc<Connection>,
+    context: CompoundContext,
+    ready: Vec<ReadyResponse>,
+    /// Each response is sent in a frame of its own, because one had to be sent before others were
+    /// ready. Apple's clients do not understand a mixture.
+    uses_separate_frames: bool,
+    /// What the requests after the running one do with the open that it makes.
+    open_use: CompoundOpenUse,
+    undelivered: UndeliveredOpens,
+}
+
+/// Processes the requests of one frame, and sends their responses.
+pub(crate) async fn run_compound(
+    node: Arc<Node>,
+    connection: Arc<Connection>,
+    requests: Vec<(InboundRequest, Arc<PendingRequest>)>,
+) {
+    let _guard = CloseOnPanic(connection.clone());
+    let context = CompoundContext::new();
+    let undelivered = UndeliveredOpens::default();
+    let ready = Vec::with_capacity(requests.len());
+    let uses_separate_frames = false;
+    let open_use = CompoundOpenUse::Other;
+    let mut runner = CompoundRunner {
+        node,
+        connection,
+        context,
+        ready,
+        uses_separate_frames,
+        open_use,
+        undelivered,
+    };
+    let mut requests = requests.into_iter();
+    while let Some((request, pending)) = requests.next() {
+        if runner.connection.is_closed() && !runner.closes_inherited_open(&request) {
+            // Responses cannot be sent any more, so requests that have not begun are dropped.
+            if !request.is_related() {
+                runner.context = CompoundContext::new();
+            }
+            runner.connection.finish_request(&request.header, &pending, false);
+            continue;
+        }
+        runner.open_use = match request.header.command {
+            Opcode::CREATE => classify_open_use(requests.as_slice()),
+            _ => CompoundOpenUse::Other,
+        };
+        runner.process_request(request, pending).await;
+    }
+    runner.flush();
+    runner.undelivered.close_undelivered(runner.node);
+}
+
+/// What the requests that follow a CREATE do with the open that they inherit.
+fn classify_open_use(following: &[(InboundRequest, Arc<PendingRequest>)]) -> CompoundOpenUse {
+    let mut open_use = CompoundOpenUse::EntryQueried;
+    for request in following.iter().map(|(request, _)| request).take_while(|it| it.is_related()) {
+        match request.header.command {
+            Opcode::CLOSE if decode_if_inherits_open::<CloseRequest>(request).is_some() => {
+                return open_use;
+            }
+            Opcode::QUERY_INFO => match decode_if_inherits_open::<QueryInfoRequest>(request) {
+                Some(query) if needs_only_entry(&query) => {}
+                Some(_) => open_use = CompoundOpenUse::Queried,
+                None => break,
+            },
+            _ => break,
+        }
+    }
+    CompoundOpenUse::Other
+}
+
+/// Decodes a related request. None unless it uses the open of the request before it.
+fn decode_if_inherits_open<R: RequestWithFileId>(request: &InboundRequest) -> Option<R> {
+    R::decode(&request.message).ok().filter(|request| request.file_id() == FileId::ANY)
+}
+
+/// Result of a request.
+struct RequestResult {
+    result: HandlerResult,
+    is_async: bool,
+    /// The open that the request named. Even a failure is only sent if this node owns the open.
+    required_open: Option<OpenRef>,
+}
+
+impl RequestResult {
+    /// Result of a request that was refused before its handler ran.
+    fn refused(failure: impl Into<RequestFailure>) -> RequestResult {
+        RequestResult { result: Err(failure.into()), is_async: false, required_open: None }
+    }
+}
+
+/// Closes the connection if a handler panics. Requests then stay without a response, and the client
+/// must not wait for them.
+struct CloseOnPanic(Arc<Connection>);
+
+impl Drop for CloseOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.close("a request failed because of a bug in the server");
+        }
+    }
+}
+
+impl CompoundRunner {
+    /// True for the CLOSE of an open that the chain has made. The session may go on over another
+    /// connection, whose client would never learn of that open.
+    fn closes_inherited_open(&self, request: &InboundRequest) -> bool {
+        request.is_related()
+            && request.header.command == Opcode::CLOSE
+            && self.context.file_id.is_some()
+    }
+
+    /// True for a CLOSE that inherits an open or names one itself. Clients do not repeat a failed
+    /// CLOSE, so the open would stay until the session ends.
+    fn has_open_to_close(&self, request: &InboundRequest) -> bool {
+        request.header.command == Opcode::CLOSE
+            && (self.context.file_id.is_some() || explicit_file_id(request).is_some())
+    }
+
+    async fn process_request(&mut self, mut request: InboundRequest, pending: Arc<PendingRequest>) {
+        let started_at = self.node.metrics.begin_request();
+        let related = request.is_related();
+        let ids = match (related, self.context.ids) {
+            (true, Some(ids)) => ids,
+            (true, None) | (false, _) => RequestIds::from_header(&request),
+        };
+        if !related {
+            self.context = CompoundContext::new();
+        } else if self.context.ids.is_none() {
+            self.context.is_orphaned = true;
+        }
+        self.context.ids = Some(ids);
+        let sender = RequestSender::identify(&self.node, &self.connection, &request, ids);
+        let protection = ResponseProtection::for_request(&self.connection, &request, &sender);
+        let mut header = request.header;
+        header.session_id = ids.session;
+        header.form = match header.form {
+            HeaderForm::Sync { process_id, .. } => {
+                HeaderForm::Sync { process_id, tree_id: ids.tree }
+            }
+            form @ HeaderForm::Async { .. } => form,
+        };
+        let RequestResult { result, is_async, required_open } = if self.context.is_orphaned {
+            RequestResult::refused(NtStatus::INVALID_PARAMETER)
+        } else {
+            self.execute(&mut request, ids, &sender, &pending, header, &protection).await
+        };
+        self.node.metrics.end_request(started_at, &request_metrics(header.command, &result));
+        self.connection.finish_request(&request.header, &pending, is_async);
+        self.queue_final_response(header, result, required_open, is_async, protection);
+        if is_async {
+            pending.mark_response_queued();
+        }
+    }
+
+    /// Admits the request and runs its handler. Sends an interim response if that takes long.
+    async fn execute(
+        &mut self,
+        request: &mut InboundRequest,
+        ids: RequestIds,
+        sender: &RequestSender,
+        pending: &Arc<PendingRequest>,
+        header: Header,
+        protection: &ResponseProtection,
+    ) -> RequestResult {
+        let admitted = admit::admit(&self.node, &self.connection, request, ids, sender, pending);
+        let (entry, mut call) = match admitted {
+            Ok(admitted) => admitted,
+            Err(failure) => {
+                // 3.3.5.2.7.2: what does not exist cannot be passed on.
+                let deleted_statuses =
+                    [NtStatus::USER_SESSION_DELETED, NtStatus::NETWORK_NAME_DELETED];
+                self.context.is_orphaned =
+                    deleted_statuses.into_iter().any(|status| failure == status.into());
+                return RequestResult::refused(failure);
+            }
+        };
+        call.info.open_use = self.open_use;
+        if call.info.related {
+            call.inherited_file_id = self.context.file_id;
+            // 3.3.5.2.7.2: without an open to pass on, requests that would use it fail with the
+            // same status.
+            if let Some(status) = self.context.open_failure
+                && entry.uses_open
+                && !self.has_open_to_close(request)
+            {
+                return RequestResult::refused(status);
+            }
+        }
+        let resolver = admitted_request::OpenResolver::new(&call);
+        let StartedHandler { file_id, future } = match (entry.start)(call) {
+            Ok(started) => started,
+            Err(failure) => {
+                // 3.3.5.2.7.2: the FileId is passed on although the request has failed, so that a
+                // CLOSE can follow. An open that the chain already has takes precedence: its client
+                // may have no other way to name it.
+                self.context.file_id = self.context.file_id.or_else(|| explicit_file_id(request));
+                return RequestResult::refused(failure);
+            }
+        };
+        // The handler has taken what it needs. A request that waits must not keep its message in
+        // memory.
+        request.message = Bytes::new();
+        let required_open =
+            if entry.response_requires_open { resolver.resolve(file_id) } else { None };
+        if file_id.is_some() {
+            self.context.file_id = file_id;
+        }
+        let (result, is_async) = if entry.allows_interim {
+            self.await_with_interim(future, pending, header, protection).await
+        } else {
+            (future.await, false)
+        };
+        RequestResult { result, is_async, required_open }
+    }
+
+    /// Runs a handler to its end. True if an interim response was sent before.
+    async fn await_with_interim(
+        &mut self,
+        mut future: HandlerFuture,
+        pending: &PendingRequest,
+        header: Header,
+        protection: &ResponseProtection,
+    ) -> (HandlerResult, bool) {
+        let early_result = tokio::select! {
+            biased;
+            result = &mut future => Some(result),
+            () = pending.waiting() => None,
+            () = tokio::time::sleep(limits::INTERIM_AFTER) => None,
+        };
+        if let Some(result) = early_result {
+            return (result, false);
+        }
+        // The handler may wait for something that itself waits for an earlier response.
+        self.uses_separate_frames |= !self.ready.is_empty();
+        self.flush();
+        let is_async = self.connection.try_mark_async(&header, pending);
+        match is_async {
+            true => self.send_interim_response(header, protection),
+            false => pending.deny_interim_response(),
+        }
+        (future.await, is_async)
+    }
+
+    /// Sends the interim response, which is never signed ([MS-SMB2] 3.3.4.1.1).
+    fn send_interim_response(&mut self, header: Header, protection: &ResponseProtection) {
+        let mut response = header.response(NtStatus::PENDING);
+        response.form = HeaderForm::Async { async_id: header.message_id };
+        response.credits = self.connection.grant_credits(header.credits);
+        let protection = match protection {
+            ResponseProtection::Signed(_) | ResponseProtection::Clear => ResponseProtection::Clear,
+            ResponseProtection::Encrypted(security) => {
+                ResponseProtection::Encrypted(security.clone())
+            }
+        };
+        let response = ReadyResponse {
+            header: response,
+            response: self.error_response(None),
+            protection,
+            required_open: None,
+            granted_open: None,
+        };
+        self.ready.push(response);
+        self.flush();
+    }
+
+    /// Turns the handler's result into a response, and keeps what the next request may use.
+    fn queue_final_response(
+        &mut self,
+        request: Header,
+        result: HandlerResult,
+        named_open: Option<OpenRef>,
+        is_async: bool,
+        mut protection: ResponseProtection,
+    ) {
+        let mut granted_open = None;
+        let (status, response, required_open) = match result {
+            Ok(reply) => {
+                granted_open = self.granted_open(reply.assigned_id);
+                self.update_context(request.command, &reply);
+                if let (AssignedId::Session(id), NtStatus::SUCCESS) =
+                    (reply.assigned_id, reply.status)
+                {
+                    protection = protection.for_new_session(self.connection.security(id));
+                }
+                (reply.status, reply.response, reply.about_open.or(named_open))
+            }
+            Err(failure) => match self.status_or_disconnect(failure) {
+                Some((status, data)) => {
+                    self.record_failure(request.command, status);
+                    debug!(peer = %self.connection.peer, opcode = %request.command, %status,
+                        "request failed");
+                    (status, self.error_response(data), named_open)
+                }
+                None => return,
+            },
+        };
+        let mut header = request.response(status);
+        let ids = self.context.ids.unwrap_or(RequestIds { session: SessionId(0), tree: 0 });
+        header.session_id = ids.session;
+        header.form = match header.form {
+            _ if is_async => HeaderForm::Async { async_id: request.message_id },
+            HeaderForm::Sync { process_id, .. } => {
+                HeaderForm::Sync { process_id, tree_id: ids.tree }
+            }
+            form @ HeaderForm::Async { .. } => form,
+        };
+        if !is_async {
+            header.credits = self.connection.grant_credits(request.credits);
+        }
+        if status.is_error() && matches!(protection, ResponseProtection::Clear) {
+            // There is no key to sign with. A client that signed its request accepts such a
+            // response only if it looks signed, and then does not check it.
+            header.flags |= request.flags & HeaderFlags::SIGNED;
+            header.signature = request.signature;
+        }
+        self.ready.push(ReadyResponse {
+            header,
+            response,
+            protection,
+            required_open,
+            granted_open,
+        });
+        if is_async && request.next_command == 0 {
+            self.flush();
+        }
+    }
+
+    fn update_context(&mut self, opcode: Opcode, reply: &HandlerResponse) {
+        if let Some(ids) = &mut self.context.ids {
+            match reply.assigned_id {
+                AssignedId::Session(session) => ids.session = session,
+                AssignedId::Tree(tree) => ids.tree = tree,
+                AssignedId::Open(file_id) => self.context.file_id = Some(file_id),
+                AssignedId::None => {}
+            }
+        }
+        self.context.open_failure = None;
+        if reply.status.is_error() {
+            self.record_failure(opcode, reply.status);
+        }
+    }
+
+    fn record_failure(&mut self, opcode: Opcode, status: NtStatus) {
+        match opcode {
+            Opcode::TREE_CONNECT => self.context.is_orphaned = true,
+            Opcode::CREATE => {
+                self.context.file_id = None;
+                self.context.open_failure = Some(status).filter(|status| status.is_error());
+            }
+            // After any other status, the following requests can still use the open.
+            _ if status == NtStatus::FILE_CLOSED => self.context.open_failure = Some(status),
+            _ => {}
+        }
+    }
+
+    /// The open of a file that a CREATE returns.
+    fn granted_open(&self, given: AssignedId) -> Option<Arc<LocalOpen>> {
+        let AssignedId::Open(file_id) = given else { return None };
+        let ids = self.context.ids?;
+        match self.connection.session(ids.session)?.open(file_id.volatile)? {
+            SessionOpen::File(open) => Some(open),
+            SessionOpen::Pipe(_) => None,
+        }
+    }
+
+    /// Status and data of a failure. None if the connection was closed instead.
+    fn status_or_disconnect(&self, failure: RequestFailure) -> Option<(NtStatus, Option<Bytes>)> {
+        match failure {
+            RequestFailure::Status { status, data } => Some((status, data)),
+            RequestFailure::Disconnect(reason) => {
+                self.connection.close(reason);
+                None
+            }
+            RequestFailure::Fenced => {
+                self.node.mark_fenced_by_storage();
+                self.connection.close("the storage refuses this incarnation of the node");
+                None
+            }
+            // No status makes every client try again: many take it for an error of the file.
+            RequestFailure::NotReady => {
+                self.connection.close("the cluster has no leader, or does not reply");
+                None
+            }
+        }
+    }
+
+    /// Builds an error response. Only 3.1.1 has its data in an error context (3.3.4.4).
+    fn error_response(&self, data: Option<Bytes>) -> Response {
+        let negotiated = self.connection.negotiated();
+        let in_context = negotiated.is_some_and(|n| n.dialect == Dialect::SMB_3_1_1);
+        let with_data = |data| ErrorResponse::with_data(data, in_context);
+        Response::Error(data.map_or_else(ErrorResponse::default, with_data))
+    }
+
+    /// Sends all responses that are ready.
+    fn flush(&mut self) {
+        let responses = std::mem::take(&mut self.ready);
+        match self.uses_separate_frames {
+            true => responses.into_iter().for_each(|response| self.send_together(vec![response])),
+            false if responses.is_empty() => {}
+            false => self.send_together(responses),
+        }
+    }
+
+    /// Sends responses in one frame, as far as their protection is the same.
+    fn send_together(&mut self, responses: Vec<ReadyResponse>) {
+        let first = responses.first().map(|ready| ready.header);
+        let mut required_opens = Vec::new();
+        let mut granted_opens = Vec::new();
+        let mut protections = Vec::with_capacity(responses.len());
+        let mut messages = Vec::with_capacity(responses.len());
+        for ready in responses {
+            required_opens.extend(ready.required_open);
+            granted_opens.extend(ready.granted_open);
+            protections.push(ready.protection);
+            messages.push((ready.header, ready.response));
+        }
+        let outgoing =
+            messages.into_iter().zip(&protections).map(|((header, response), protection)| {
+                OutgoingResponse { header, response, protection: protection.outgoing() }
+            });
+        let frames = encode_frames(outgoing.collect());
+        let mut written = self.undelivered.track(&self.node, &granted_opens);
+        for pieces in frames {
+            if let Some(header) = first {
+                self.connection.hash_response(&header, &pieces);
+            }
+            let frame =
+                OutboundFrame { pieces, opens: required_opens.clone(), written: written.take() };
+            if self.connection.enqueue(frame).is_err() {
+                return;
+            }
+        }
+        // Breaks of their leases may be sent from here on.
+        for open in granted_opens {
+            open.response_queued.raise();
+        }
+    }
+}
+
+/// What monitoring counts of a request.
+fn request_metrics(opcode: Opcode, result: &HandlerResult) -> RequestEnd {
+    let (is_error, read, written) = match result {
+        Ok(HandlerResponse { status, response: Response::Read(read), .. }) => {
+            (status.is_error(), read.data.len(), 0)
+        }
+        Ok(HandlerResponse { status, response: Response::Write(write), .. }) => {
+            (status.is_error(), 0, write.count as usize)
+        }
+        Ok(HandlerResponse { status, .. }) => (status.is_error(), 0, 0),
+        Err(_) => (true, 0, 0),
+    };
+    RequestEnd { opcode, is_error, read, written }
+}

@@ -1,0 +1,71 @@
+//! Requests that name an open: their FileId, and how much data they carry or ask for.
+
+use holdfast_node::framing::InboundRequest;
+use holdfast_proto::msg::{
+    ChangeNotifyRequest, CloseRequest, FileId, FlushRequest, IoctlRequest, LockRequest, Message,
+    QueryDirectoryRequest, QueryInfoRequest, ReadRequest, SetInfoRequest, WriteRequest,
+};
+use holdfast_proto::opcode::Opcode;
+
+/// A request on an open.
+pub trait RequestWithFileId: Message + Send + 'static {
+    /// True for WRITE, SET_INFO and IOCTL. Only they are refused if their ChannelSequence is
+    /// outdated ([MS-SMB2] 3.3.5.2.10).
+    const MODIFIES_FILE: bool = false;
+
+    /// FileId of the open that the request names.
+    fn file_id(&self) -> FileId;
+
+    /// Bytes that the request carries or asks for, whichever is larger. Its CreditCharge has to pay
+    /// for them ([MS-SMB2] 3.3.5.2.5). 0 if the size is not checked.
+    fn payload_size(&self) -> u64 {
+        0
+    }
+}
+
+macro_rules! on_open {
+    ($($opcode:ident: $request:ident $(changes $changes:literal)? $(pays $payload:expr)?;)*) => {
+        $(
+            impl RequestWithFileId for $request {
+                $(const MODIFIES_FILE: bool = $changes;)?
+
+                fn file_id(&self) -> FileId {
+                    self.file_id
+                }
+
+                $(
+                    fn payload_size(&self) -> u64 {
+                        let measure: fn(&$request) -> u64 = $payload;
+                        measure(self)
+                    }
+                )?
+            }
+        )*
+
+        /// The FileId in a request. None if the request has none, inherits it in a compound, or is
+        /// malformed.
+        pub(super) fn explicit_file_id(request: &InboundRequest) -> Option<FileId> {
+            let file_id = match request.header.command {
+                $(Opcode::$opcode => $request::decode(&request.message).ok()?.file_id,)*
+                _ => return None,
+            };
+            (file_id != FileId::ANY).then_some(file_id)
+        }
+    };
+}
+
+on_open! {
+    CLOSE: CloseRequest;
+    FLUSH: FlushRequest;
+    LOCK: LockRequest;
+    READ: ReadRequest pays |r| u64::from(r.length);
+    WRITE: WriteRequest changes true pays |r| r.data.len() as u64;
+    IOCTL: IoctlRequest changes true pays |r| {
+        let sent = r.input.len() as u64;
+        sent.max(u64::from(r.max_output_response).saturating_add(u64::from(r.max_input_response)))
+    };
+    QUERY_DIRECTORY: QueryDirectoryRequest pays |r| u64::from(r.output_buffer_length);
+    CHANGE_NOTIFY: ChangeNotifyRequest pays |r| u64::from(r.output_buffer_length);
+    QUERY_INFO: QueryInfoRequest pays |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
+    SET_INFO: SetInfoRequest changes true pays |r| r.buffer.len() as u64;
+}

@@ -1,0 +1,76 @@
+//! An application that moves from one client to another ([MS-SMB2] 3.3.5.9.13).
+
+use std::sync::Arc;
+
+use holdfast_node::Node;
+use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
+use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, OplockLevel, SessionId};
+
+use crate::tests::{node, open_request};
+use crate::wire_client::WireClient;
+
+/// Connects a client with a ClientGuid of its own.
+async fn client(node: &Arc<Node>, guid: u8) -> WireClient {
+    let mut client = WireClient::connect(node);
+    client.client_guid = Guid([guid; 16]);
+    client.negotiate().await;
+    assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+    client
+}
+
+/// Opens the file exclusively for this application.
+async fn open_exclusively(
+    client: &mut WireClient,
+    version: Option<u64>,
+) -> Result<FileId, NtStatus> {
+    let contexts = CreateContexts {
+        app_instance_id: Some(AppInstanceId { app_instance_id: Guid([9; 16]) }),
+        app_instance_version: version.map(|low| AppInstanceVersion { high: 1, low }),
+        ..CreateContexts::default()
+    };
+    let request = CreateRequest {
+        desired_access: AccessMask::FILE_ALL,
+        create_disposition: CreateDisposition::OPEN_IF,
+        requested_oplock_level: OplockLevel::BATCH,
+        contexts,
+        ..open_request("disk")
+    };
+    match client.call(request).await {
+        (_, Response::Create(created)) => Ok(created.file_id),
+        (header, _) => Err(header.status),
+    }
+}
+
+#[tokio::test]
+async fn a_restarted_application_closes_its_earlier_open() {
+    let (node, _) = node();
+    let mut old = client(&node, 1).await;
+    let mut new = client(&node, 2).await;
+    let file_id = open_exclusively(&mut old, None).await.expect("an open");
+    let write = WriteRequest { file_id, data: "written".into(), ..Default::default() };
+    assert_eq!(old.call(write.clone()).await.0.status, NtStatus::SUCCESS);
+    assert!(open_exclusively(&mut new, None).await.is_ok());
+    // No break was sent before: the next message is the response to this request.
+    assert_eq!(old.call(write).await.0.status, NtStatus::FILE_CLOSED);
+    let (header, _) = old.call(CloseRequest { file_id, ..Default::default() }).await;
+    assert_eq!(header.status, NtStatus::FILE_CLOSED);
+    assert_eq!(node.cluster.state().open_count(), 1);
+}
+
+#[tokio::test]
+async fn only_a_greater_application_version_closes_an_earlier_open() {
+    let (node, _) = node();
+    let mut old = client(&node, 1).await;
+    let mut new = client(&node, 2).await;
+    let file_id = open_exclusively(&mut old, Some(5)).await.expect("an open");
+    for version in [None, Some(4), Some(5)] {
+        assert_eq!(open_exclusively(&mut new, version).await, Err(NtStatus::FILE_FORCED_CLOSED));
+    }
+    assert!(open_exclusively(&mut new, Some(6)).await.is_ok());
+    let (header, _) = old.call(CloseRequest { file_id, ..Default::default() }).await;
+    assert_eq!(header.status, NtStatus::FILE_CLOSED);
+}

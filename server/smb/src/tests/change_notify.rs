@@ -1,0 +1,290 @@
+//! CHANGE_NOTIFY ([MS-SMB2] 3.3.5.19): which changes are reported, to which clients, and how a wait
+//! ends.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_node::limits;
+use holdfast_node::ports::Cluster;
+use holdfast_proto::NtStatus;
+use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::FileBasicInformation;
+use holdfast_proto::info::notify::{FileAction, decode_changes};
+use holdfast_proto::msg::change_notify::{ChangeNotifyFlags, ChangeNotifyRequest};
+use holdfast_proto::msg::{
+    CancelRequest, CloseRequest, CreateRequest, EchoRequest, FileId, LogoffRequest, Request,
+    Response, TreeDisconnectRequest, WriteRequest,
+};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, FileTime,
+    ShareAccess,
+};
+
+use crate::tests::{file_info, node, open_file, open_request};
+use crate::wire_client::WireClient;
+
+const ANYTHING: CompletionFilter = CompletionFilter::ALL;
+
+async fn open_directory(client: &mut WireClient, name: &str, options: CreateOptions) -> FileId {
+    let request = CreateRequest {
+        desired_access: AccessMask::FILE_ALL,
+        share_access: ShareAccess(7),
+        create_disposition: CreateDisposition::OPEN_IF,
+        create_options: CreateOptions::DIRECTORY_FILE | options,
+        ..open_request(name)
+    };
+    let (header, response) = client.call(request).await;
+    let Response::Create(created) = response else { panic!("{:?}", header.status) };
+    created.file_id
+}
+
+fn watch_request(file_id: FileId, completion_filter: CompletionFilter) -> ChangeNotifyRequest {
+    let flags = ChangeNotifyFlags::WATCH_TREE;
+    ChangeNotifyRequest { flags, output_buffer_length: 4096, file_id, completion_filter }
+}
+
+/// Sends a request that has to wait, and returns its interim response.
+async fn send_until_interim(client: &mut WireClient, request: ChangeNotifyRequest) -> Header {
+    let header = client.header(Opcode::CHANGE_NOTIFY);
+    client.send(vec![(header, request.into())]).await;
+    let (interim, _) = client.receive().await.expect("an interim response");
+    assert_eq!(interim.status, NtStatus::PENDING);
+    interim
+}
+
+fn changes((header, response): (Header, Response)) -> Vec<(FileAction, String)> {
+    let Response::ChangeNotify(response) = response else { panic!("{:?}", header.status) };
+    assert_eq!(header.status, NtStatus::SUCCESS);
+    let changes = decode_changes(&response.output).expect("changes");
+    changes.into_iter().map(|change| (change.action, change.name)).collect()
+}
+
+async fn close(client: &mut WireClient, file_id: FileId) {
+    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+async fn write_some_data(client: &mut WireClient, file_id: FileId) {
+    let data = Bytes::from_static(b"news");
+    let (header, _) = client.call(WriteRequest { file_id, data, ..Default::default() }).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+async fn rename_to(client: &mut WireClient, file_id: FileId, name: &str) {
+    let (header, _) = client.call(file_info::rename_request(file_id, name, false)).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn changes_of_other_clients_are_reported_in_order() {
+    let (node, _cluster) = node();
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let dir = open_directory(&mut watcher, "d", CreateOptions::NONE).await;
+    send_until_interim(&mut watcher, watch_request(dir, ANYTHING)).await;
+
+    let mut other = WireClient::on_share(&node, "data").await;
+    let inner = open_directory(&mut other, r"d\in", CreateOptions::NONE).await;
+    let told = changes(watcher.receive().await.expect("an answer"));
+    assert_eq!(told, [(FileAction::ADDED, "in".to_owned())], "the first is told at once");
+
+    close(&mut other, inner).await;
+    let file = open_file(&mut other, r"d\in\a").await;
+    write_some_data(&mut other, file).await;
+    rename_to(&mut other, file, r"d\in\b").await;
+    close(&mut other, file).await;
+    let gone = open_directory(&mut other, r"d\gone", CreateOptions::DELETE_ON_CLOSE).await;
+    close(&mut other, gone).await;
+    let told = changes(watcher.call(watch_request(dir, ANYTHING)).await);
+    let expected = [
+        (FileAction::ADDED, r"in\a"),
+        (FileAction::RENAMED_OLD_NAME, r"in\a"),
+        (FileAction::RENAMED_NEW_NAME, r"in\b"),
+        (FileAction::MODIFIED, r"in\b"),
+        (FileAction::ADDED, "gone"),
+        (FileAction::REMOVED, "gone"),
+    ];
+    assert_eq!(told, expected.map(|(action, name)| (action, name.to_owned())));
+
+    // The end of a session reports what was changed through it.
+    let file = open_file(&mut other, r"d\in\b").await;
+    write_some_data(&mut other, file).await;
+    send_until_interim(&mut watcher, watch_request(dir, ANYTHING)).await;
+    other.disconnect().await;
+    let told = changes(watcher.receive().await.expect("an answer"));
+    assert_eq!(told, [(FileAction::MODIFIED, r"in\b".to_owned())]);
+}
+
+#[tokio::test]
+async fn changes_of_a_stream_are_reported_in_the_directory_of_its_file() {
+    let (node, _cluster) = node();
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let dir = open_directory(&mut watcher, "d", CreateOptions::NONE).await;
+    let near = || ChangeNotifyRequest { flags: Default::default(), ..watch_request(dir, ANYTHING) };
+    send_until_interim(&mut watcher, near()).await;
+
+    let mut other = WireClient::on_share(&node, "data").await;
+    let stream = open_file(&mut other, r"d\f:s").await;
+    let told = changes(watcher.receive().await.expect("an answer"));
+    assert_eq!(told, [(FileAction::ADDED, "f".to_owned())], "its file comes first");
+    write_some_data(&mut other, stream).await;
+    rename_to(&mut other, stream, ":t").await;
+    close(&mut other, stream).await;
+    let told = changes(watcher.call(near()).await);
+    let expected = [
+        (FileAction::ADDED_STREAM, "f:s"),
+        (FileAction::REMOVED_STREAM, "f:s"),
+        (FileAction::ADDED_STREAM, "f:t"),
+        (FileAction::MODIFIED, "f"),
+        (FileAction::MODIFIED_STREAM, "f:t"),
+    ];
+    assert_eq!(told, expected.map(|(action, name)| (action, name.to_owned())));
+}
+
+#[tokio::test]
+async fn the_end_of_an_open_ends_its_watch_first() {
+    let (node, _cluster) = node();
+    for way in ["close", "disconnect", "logoff"] {
+        let mut client = WireClient::on_share(&node, "data").await;
+        let file_id = open_directory(&mut client, "", CreateOptions::NONE).await;
+        send_until_interim(&mut client, watch_request(file_id, ANYTHING)).await;
+        let end: Request = match way {
+            "close" => CloseRequest { file_id, ..Default::default() }.into(),
+            "disconnect" => TreeDisconnectRequest.into(),
+            _ => LogoffRequest.into(),
+        };
+        let header = client.header(end.opcode());
+        client.send(vec![(header, end)]).await;
+        for (opcode, status) in
+            [(Opcode::CHANGE_NOTIFY, NtStatus::NOTIFY_CLEANUP), (header.command, NtStatus::SUCCESS)]
+        {
+            let (answer, _) = client.receive().await.expect("an answer");
+            assert_eq!((answer.command, answer.status), (opcode, status), "{way}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_pending_deletion_ends_the_watch_of_a_directory() {
+    let (node, _cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let dir = open_directory(&mut client, "d", CreateOptions::NONE).await;
+    send_until_interim(&mut client, watch_request(dir, ANYTHING)).await;
+    let mut other = WireClient::on_share(&node, "data").await;
+    let last = open_directory(&mut other, "d", CreateOptions::DELETE_ON_CLOSE).await;
+    close(&mut other, last).await;
+    let (header, _) = client.receive().await.expect("an answer");
+    assert_eq!(header.status, NtStatus::DELETE_PENDING);
+    let (header, _) = client.call(watch_request(dir, ANYTHING)).await;
+    assert_eq!(header.status, NtStatus::DELETE_PENDING);
+}
+
+#[tokio::test]
+async fn waiting_notifications_do_not_block_other_requests() {
+    let (node, _cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let dir = open_directory(&mut client, "", CreateOptions::NONE).await;
+
+    // The next request of the compound would never run.
+    let first = client.header(Opcode::CHANGE_NOTIFY);
+    let second = client.header(Opcode::ECHO);
+    client
+        .send(vec![(first, watch_request(dir, ANYTHING).into()), (second, EchoRequest.into())])
+        .await;
+    for status in [NtStatus::INTERNAL_ERROR, NtStatus::SUCCESS] {
+        assert_eq!(client.receive().await.expect("an answer").0.status, status);
+    }
+
+    // Sends as many waiting requests as allowed, and then one more.
+    let mut waiting = Vec::new();
+    while waiting.len() < limits::ASYNC_CHARGES_MAX as usize {
+        waiting.push(send_until_interim(&mut client, watch_request(dir, ANYTHING)).await);
+    }
+    let (header, _) = client.call(watch_request(dir, ANYTHING)).await;
+    assert_eq!(header.status, NtStatus::INSUFFICIENT_RESOURCES);
+    let mut cancel = waiting[7];
+    cancel.command = Opcode::CANCEL;
+    cancel.flags = HeaderFlags::ASYNC_COMMAND;
+    client.send(vec![(cancel, CancelRequest.into())]).await;
+    let (header, _) = client.receive().await.expect("an answer");
+    assert_eq!((header.status, header.form), (NtStatus::CANCELLED, cancel.form));
+}
+
+/// Waits for the answer to a CHANGE_NOTIFY, and fails instead of hanging if none comes.
+async fn next_changes(watcher: &mut WireClient) -> Vec<(FileAction, String)> {
+    let answer = tokio::time::timeout(Duration::from_secs(20), watcher.receive()).await;
+    changes(answer.expect("a notification in time").expect("an answer"))
+}
+
+#[tokio::test]
+async fn changes_are_reported_while_their_file_stays_open() {
+    let (node, _cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let basic = |information| (Class::BASIC, file_info::encoded(&information));
+    let hidden = FileBasicInformation { attributes: FileAttributes::HIDDEN, ..Default::default() };
+    let dated = FileBasicInformation { creation_time: FileTime(1 << 56), ..Default::default() };
+    let cases = [
+        (CompletionFilter::SIZE, (Class::END_OF_FILE, 100_u64.to_le_bytes().to_vec())),
+        (CompletionFilter::ATTRIBUTES, basic(hidden)),
+        (CompletionFilter::CREATION, basic(dated)),
+    ];
+    let mut watchers = Vec::new();
+    for (number, (filter, (class, buffer))) in cases.into_iter().enumerate() {
+        let mut watcher = WireClient::on_share(&node, "data").await;
+        let dir = open_directory(&mut watcher, "", CreateOptions::NONE).await;
+        let file = open_file(&mut client, &number.to_string()).await;
+        send_until_interim(&mut watcher, watch_request(dir, filter)).await;
+        assert_eq!(
+            client.call(file_info::set_info_request(file, class, buffer)).await.0.status,
+            NtStatus::SUCCESS
+        );
+        watchers.push(watcher);
+    }
+    for (number, watcher) in watchers.iter_mut().enumerate() {
+        assert_eq!(next_changes(watcher).await, [(FileAction::MODIFIED, number.to_string())]);
+    }
+}
+
+#[tokio::test]
+async fn writes_to_an_open_file_share_log_entries_and_are_reported_again_and_again() {
+    const WRITES: u64 = 200;
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let dir = open_directory(&mut watcher, "d", CreateOptions::NONE).await;
+    let file = open_file(&mut client, r"d\log").await;
+    let expected = [(FileAction::MODIFIED, "log".to_owned())];
+    for writes in [1, WRITES] {
+        send_until_interim(&mut watcher, watch_request(dir, CompletionFilter::LAST_WRITE)).await;
+        let before = cluster.applied_index();
+        for _ in 0..writes {
+            write_some_data(&mut client, file).await;
+        }
+        assert_eq!(next_changes(&mut watcher).await, expected);
+        assert!(cluster.applied_index() - before < WRITES / 2);
+    }
+}
+
+#[tokio::test]
+async fn a_cancel_without_a_message_id_ends_only_a_sole_request() {
+    let (node, _cluster) = node();
+    for (requests, first_answer) in [(1, Opcode::CHANGE_NOTIFY), (2, Opcode::ECHO)] {
+        let mut client = WireClient::on_share(&node, "data").await;
+        let dir = open_directory(&mut client, "", CreateOptions::NONE).await;
+        let mut cancel = client.header(Opcode::ECHO);
+        client.send(vec![(cancel, EchoRequest.into())]).await;
+        client.receive().await.expect("an answer");
+        for _ in 0..requests {
+            send_until_interim(&mut client, watch_request(dir, ANYTHING)).await;
+        }
+        cancel.command = Opcode::CANCEL;
+        cancel.message_id = 0;
+        client.send(vec![(cancel, CancelRequest.into())]).await;
+        // The response of a cancelled request comes before that of the next request.
+        let echo = client.header(Opcode::ECHO);
+        client.send(vec![(echo, EchoRequest.into())]).await;
+        let (header, _) = client.receive().await.expect("an answer");
+        assert_eq!(header.command, first_answer, "{requests} requests");
+    }
+}

@@ -1,0 +1,250 @@
+//! Files whose names are replaced while they are open, and files with several names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_node::Node;
+use holdfast_node::testing;
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::file::{
+    FileBasicInformation, FileDispositionInformation, FileLinkInformation, FileNameInformation,
+    FileStandardInformation,
+};
+use holdfast_proto::info::{FileInformationClass as Class, Information};
+use holdfast_proto::msg::create::{
+    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
+};
+use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
+use holdfast_proto::msg::{
+    CloseRequest, CreateContexts, CreateRequest, FileId, ReadRequest, Response, WriteRequest,
+};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId,
+};
+use holdfast_proto::wire::Reader;
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{MemoryVolume, StorageControl};
+
+use crate::tests::file_info::{encoded, rename_request, set_info_request};
+use crate::tests::{open_file, open_request};
+use crate::wire_client::WireClient;
+
+fn node() -> (Arc<Node>, StorageControl) {
+    let volume = MemoryVolume::new(VolumeId(1));
+    let control = volume.control();
+    let volume: Arc<dyn Vfs> = Arc::new(volume);
+    (testing::node(BTreeMap::from([(VolumeId(1), volume)])).0, control)
+}
+
+/// The paths of all files on the storage.
+fn files(storage: &StorageControl) -> Vec<String> {
+    let paths = storage.tree().into_iter().map(|(path, _)| path.as_str().to_owned());
+    paths.filter(|path| path != ".holdfast").collect()
+}
+
+async fn close(client: &mut WireClient, file_id: FileId) {
+    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+async fn write_file(client: &mut WireClient, name: &str, data: &'static str) {
+    let file_id = open_file(client, name).await;
+    let data = Bytes::from_static(data.as_bytes());
+    let written = client.call(WriteRequest { file_id, data, ..Default::default() }).await;
+    assert_eq!(written.0.status, NtStatus::SUCCESS);
+    close(client, file_id).await;
+}
+
+async fn read(client: &mut WireClient, file_id: FileId) -> Bytes {
+    let (header, read) =
+        client.call(ReadRequest { file_id, length: 99, ..Default::default() }).await;
+    let Response::Read(read) = read else { panic!("{:?}", header.status) };
+    read.data
+}
+
+async fn rename_over(client: &mut WireClient, from: &str, to: &str) -> NtStatus {
+    let file_id = open_file(client, from).await;
+    let status = client.call(rename_request(file_id, to, true)).await.0.status;
+    close(client, file_id).await;
+    status
+}
+
+async fn query_file_info<T: Information>(
+    client: &mut WireClient,
+    file_id: FileId,
+    class: Class,
+) -> T {
+    let request = QueryInfoRequest {
+        info_type: InfoType::FILE,
+        file_info_class: class.0,
+        output_buffer_length: 1000,
+        file_id,
+        ..Default::default()
+    };
+    let (header, response) = client.call(request).await;
+    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
+    T::decode(&mut Reader::of(&told.output)).unwrap()
+}
+
+#[tokio::test]
+async fn a_replaced_open_file_stays_readable_without_a_name() {
+    let (node, storage) = node();
+    let mut reader = WireClient::on_share(&node, "data").await;
+    write_file(&mut reader, "v", "old").await;
+    let old = open_file(&mut reader, "v").await;
+    let mut other = WireClient::on_share(&node, "data").await;
+    // The client that saves the file may have it open, too.
+    let own = open_file(&mut other, "v").await;
+    write_file(&mut other, "v.tmp", "new").await;
+    assert_eq!(rename_over(&mut other, "v.tmp", "v").await, NtStatus::SUCCESS);
+    let new = open_file(&mut reader, "v").await;
+    assert_eq!(read(&mut reader, new).await, "new");
+    close(&mut reader, new).await;
+    assert_eq!(read(&mut reader, old).await, "old");
+    assert_eq!(read(&mut other, own).await, "old");
+    let standard: FileStandardInformation =
+        query_file_info(&mut reader, old, Class::STANDARD).await;
+    assert_eq!((standard.number_of_links, standard.delete_pending), (0, true));
+    let told: FileNameInformation = query_file_info(&mut reader, old, Class::NORMALIZED_NAME).await;
+    assert_eq!(told.name, "v");
+    let stays = FileDispositionInformation { delete_pending: false };
+    let kept =
+        status_of(&mut reader, set_info_request(old, Class::DISPOSITION, encoded(&stays))).await;
+    assert_eq!(kept, NtStatus::DELETE_PENDING);
+    close(&mut reader, old).await;
+    assert_eq!(files(&storage).len(), 2, "until the last has closed it");
+    close(&mut other, own).await;
+    assert_eq!(files(&storage), ["v"]);
+}
+
+async fn status_of(
+    client: &mut WireClient,
+    request: impl Into<holdfast_proto::msg::Request>,
+) -> NtStatus {
+    client.call(request).await.0.status
+}
+
+#[tokio::test]
+async fn a_persistent_open_finds_its_replaced_file_again() {
+    let (node, storage) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    write_file(&mut client, "v", "old").await;
+    let create_guid = Guid([7; 16]);
+    let flags = DurableHandleFlags::PERSISTENT;
+    let persistent = DurableHandleRequestV2 { timeout: 60_000, flags, create_guid };
+    let contexts =
+        CreateContexts { durable_request_v2: Some(persistent), ..CreateContexts::default() };
+    let request = CreateRequest { share_access: ShareAccess(7), contexts, ..open_request("v") };
+    let Response::Create(created) = client.call(request).await.1 else { panic!("not opened") };
+    client.disconnect().await;
+    while !node.sessions.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let mut other = WireClient::on_share(&node, "data").await;
+    write_file(&mut other, "v.tmp", "new").await;
+    assert_eq!(rename_over(&mut other, "v.tmp", "v").await, NtStatus::SUCCESS);
+    let mut client = WireClient::on_share(&node, "data").await;
+    let again = DurableHandleReconnectV2 { file_id: created.file_id, create_guid, flags };
+    let contexts =
+        CreateContexts { durable_reconnect_v2: Some(again), ..CreateContexts::default() };
+    let request = CreateRequest { share_access: ShareAccess(7), contexts, ..open_request("v") };
+    let (header, response) = client.call(request).await;
+    let Response::Create(found) = response else { panic!("{:?}", header.status) };
+    assert_eq!(read(&mut client, found.file_id).await, "old");
+    close(&mut client, found.file_id).await;
+    assert_eq!(files(&storage), ["v"]);
+}
+
+#[tokio::test]
+async fn a_file_opened_without_delete_sharing_is_not_replaced() {
+    let (node, storage) = node();
+    let mut reader = WireClient::on_share(&node, "data").await;
+    write_file(&mut reader, "v", "old").await;
+    let request = CreateRequest { share_access: ShareAccess::READ, ..open_request("v") };
+    let Response::Create(created) = reader.call(request).await.1 else { panic!("not opened") };
+    let mut other = WireClient::on_share(&node, "data").await;
+    write_file(&mut other, "v.tmp", "new").await;
+    // After ACCESS_DENIED a Linux client would delete the file.
+    assert_eq!(rename_over(&mut other, "v.tmp", "v").await, NtStatus::SHARING_VIOLATION);
+    assert_eq!(files(&storage), ["v", "v.tmp"]);
+    assert_eq!(read(&mut reader, created.file_id).await, "old");
+}
+
+#[tokio::test]
+async fn a_directory_does_not_replace_another_one() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let mut made = Vec::new();
+    for name in ["a", "b"] {
+        let request = CreateRequest {
+            desired_access: AccessMask::FILE_ALL,
+            create_disposition: CreateDisposition::CREATE,
+            create_options: CreateOptions::DIRECTORY_FILE,
+            ..open_request(name)
+        };
+        let Response::Create(created) = client.call(request).await.1 else { panic!("{name}") };
+        made.push(created.file_id);
+    }
+    write_file(&mut client, r"b\f", "").await;
+    let status = client.call(rename_request(made[0], "b", true)).await.0.status;
+    assert_eq!(status, NtStatus::OBJECT_NAME_COLLISION);
+}
+
+#[tokio::test]
+async fn deleting_one_name_of_a_file_leaves_the_other() {
+    let (node, storage) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    write_file(&mut client, "downloaded", "film").await;
+    let file_id = open_file(&mut client, "downloaded").await;
+    let link = |name: &str, replace_if_exists| {
+        let name = name.to_owned();
+        let link = FileLinkInformation { replace_if_exists, root_directory: 0, name };
+        set_info_request(file_id, Class::LINK, encoded(&link))
+    };
+    assert_eq!(status_of(&mut client, link("library", false)).await, NtStatus::SUCCESS);
+    let taken = status_of(&mut client, link("library", false)).await;
+    assert_eq!(taken, NtStatus::OBJECT_NAME_COLLISION);
+    write_file(&mut client, "other", "other").await;
+    let taken = status_of(&mut client, link("other", false)).await;
+    assert_eq!(taken, NtStatus::OBJECT_NAME_COLLISION);
+    assert_eq!(status_of(&mut client, link("other", true)).await, NtStatus::SUCCESS);
+    let standard: FileStandardInformation =
+        query_file_info(&mut client, file_id, Class::STANDARD).await;
+    assert_eq!(standard.number_of_links, 3);
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let watched = open_file(&mut watcher, "library").await;
+    let gone = FileDispositionInformation { delete_pending: true };
+    let deleted =
+        status_of(&mut client, set_info_request(file_id, Class::DISPOSITION, encoded(&gone))).await;
+    assert_eq!(deleted, NtStatus::SUCCESS);
+    let standard: FileStandardInformation =
+        query_file_info(&mut watcher, watched, Class::STANDARD).await;
+    assert_eq!((standard.number_of_links, standard.delete_pending), (2, false));
+    close(&mut client, file_id).await;
+    assert_eq!(files(&storage), ["library", "other"]);
+    assert_eq!(read(&mut watcher, watched).await, "film");
+    close(&mut watcher, watched).await;
+    // One name of the file replaces the other.
+    assert_eq!(rename_over(&mut client, "library", "other").await, NtStatus::SUCCESS);
+    assert_eq!(files(&storage), ["other"]);
+}
+
+#[tokio::test]
+async fn a_file_that_is_saved_by_renaming_keeps_its_creation_time() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    write_file(&mut client, "report", "first").await;
+    let report = open_file(&mut client, "report").await;
+    let before: FileBasicInformation = query_file_info(&mut client, report, Class::BASIC).await;
+    write_file(&mut client, "new", "second").await;
+    let new = open_file(&mut client, "new").await;
+    let own: FileBasicInformation = query_file_info(&mut client, new, Class::BASIC).await;
+    assert_ne!(own.creation_time, before.creation_time);
+    for (file_id, name) in [(report, "backup"), (new, "report")] {
+        let renamed = status_of(&mut client, rename_request(file_id, name, false)).await;
+        assert_eq!(renamed, NtStatus::SUCCESS);
+    }
+    let after: FileBasicInformation = query_file_info(&mut client, new, Class::BASIC).await;
+    assert_eq!(after.creation_time, before.creation_time);
+}

@@ -1,0 +1,49 @@
+//! Waits for operations that take long, and prints their progress.
+
+use std::time::Duration;
+
+use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
+use tokio::time::sleep;
+
+/// How often the state of the operation is requested.
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often progress is printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A wait with a time limit, which prints progress.
+pub struct ProgressPoller {
+    started_at: Duration,
+    timeout: Duration,
+    last_printed: Duration,
+}
+
+impl ProgressPoller {
+    /// Starts a wait of at most `seconds`.
+    pub fn start(seconds: u64) -> ProgressPoller {
+        ProgressPoller {
+            started_at: HostClock.boot(),
+            timeout: Duration::from_secs(seconds),
+            last_printed: Duration::ZERO,
+        }
+    }
+
+    /// Time since the wait began.
+    pub fn elapsed(&self) -> Duration {
+        HostClock.boot().saturating_sub(self.started_at)
+    }
+
+    /// True once the time limit has passed.
+    pub fn has_timed_out(&self) -> bool {
+        self.elapsed() >= self.timeout
+    }
+
+    /// Pauses until the next request. Prints `state_text` now and then.
+    pub async fn pause(&mut self, state_text: &str) {
+        if self.elapsed() >= self.last_printed + PROGRESS_INTERVAL {
+            self.last_printed = self.elapsed();
+            println!("{:.0} s: {state_text}", self.elapsed().as_secs_f64());
+        }
+        sleep(STATUS_POLL_INTERVAL).await;
+    }
+}

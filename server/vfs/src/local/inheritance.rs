@@ -1,0 +1,252 @@
+//! Group, mode, POSIX ACLs and `chattr` flags of new objects.
+//!
+//! An object is created for its owner alone, and mostly in the staging folder. Moving it to its directory passes nothing
+//! on, so the server does what the kernel would have done there, and removes what the staging folder has passed on.
+//!
+//! Invariant: after every step, and so after every failure, the object is no more open than it is meant to be.
+
+use std::collections::BTreeSet;
+use std::os::fd::BorrowedFd;
+
+use parking_lot::Mutex;
+use rustix::fs::{Gid, IFlags, Mode, Statx, XattrFlags};
+use rustix::io::Errno;
+
+use super::fs_object::FsObject;
+use super::node_staging::NodeStaging;
+use super::open_fd::reopen;
+use super::posix_acl::{self, ACCESS_ACL_ATTRIBUTE, DEFAULT_ACL_ATTRIBUTE};
+use super::volume::{DIRECTORY_MODE, FILE_MODE};
+use crate::FileKind;
+use crate::unix_rights::{AclEntry, AclTag, UnixRights};
+
+/// Attributes of `chattr` that btrfs, ext4 and others pass on. By `+C`, btrfs keeps the data of databases and virtual
+/// machines in place.
+const INHERITED_FLAGS: IFlags = IFlags::NOCOW
+    .union(IFlags::COMPRESSED)
+    .union(IFlags::SYNC)
+    .union(IFlags::NODUMP)
+    .union(IFlags::NOATIME);
+
+/// How file systems report that they have no flags of `chattr`, as most network file systems do.
+const NO_CHATTR_FLAGS: [Errno; 4] = [Errno::NOTTY, Errno::OPNOTSUPP, Errno::INVAL, Errno::NOSYS];
+
+const SET_GROUP_ID: u32 = 0o2000;
+
+/// Groups for which the log has said that new objects cannot get them.
+static REFUSED_GROUPS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+
+/// Where an object was created.
+#[derive(Clone, Copy)]
+pub(super) enum CreationSite<'a> {
+    /// In its own directory, so that the kernel has passed on group and flags.
+    Parent,
+    /// In this staging directory.
+    Staging(&'a NodeStaging),
+}
+
+/// The directory in which a new object gets its name.
+#[derive(Clone, Copy)]
+pub(super) struct ParentDirectory<'a> {
+    pub fd: BorrowedFd<'a>,
+    pub statx: &'a Statx,
+}
+
+/// An empty object that only its owner may use so far.
+pub(super) struct NewObject<'a> {
+    pub fd: BorrowedFd<'a>,
+    pub statx: &'a Statx,
+    pub kind: FileKind,
+    /// See [`CreateParams::mode`](crate::NewNode::mode).
+    pub mode: Option<u32>,
+    pub site: CreationSite<'a>,
+}
+
+/// The group of a new object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GroupInheritance {
+    /// The group of the server's account.
+    ServerGroup,
+    /// The group of a set-group-id directory.
+    Inherited,
+    /// The object should have the group of a set-group-id directory, and cannot get it.
+    Refused,
+}
+
+impl NewObject<'_> {
+    /// Gives the object its mode and what the directory `parent` passes on. A failure is only logged, because SMB clients
+    /// can use the object all the same. Returns false if the object is certainly unchanged.
+    pub(super) fn inherit_from(&self, parent: ParentDirectory<'_>) -> bool {
+        let report = |property: &str, result: Result<bool, Errno>| {
+            result.unwrap_or_else(|errno| {
+                tracing::warn!(%errno, "cannot set the {property} of a new file or directory");
+                true
+            })
+        };
+        let flags_changed = report("chattr flags", self.inherit_flags(parent.fd));
+        let permissions_changed =
+            report("group, mode or POSIX ACL", self.inherit_permissions(parent));
+        flags_changed || permissions_changed
+    }
+
+    fn inherit_flags(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
+        if !matches!(self.site, CreationSite::Staging(staging) if staging.has_chattr_flags) {
+            return Ok(false);
+        }
+        let flags = match rustix::fs::ioctl_getflags(reopen(parent, FileKind::Directory, false)?) {
+            Err(errno) if NO_CHATTR_FLAGS.contains(&errno) => IFlags::empty(),
+            flags => flags?.intersection(INHERITED_FLAGS),
+        };
+        if !flags.is_empty() {
+            rustix::fs::ioctl_setflags(self.fd, rustix::fs::ioctl_getflags(self.fd)? | flags)?;
+        }
+        Ok(!flags.is_empty())
+    }
+
+    fn inherit_permissions(&self, parent: ParentDirectory<'_>) -> Result<bool, Errno> {
+        let mut default_acl = match FsObject::Handle(parent.fd).attribute(DEFAULT_ACL_ATTRIBUTE)? {
+            Some(attribute) => Some(posix_acl::decode(&attribute).ok_or(Errno::INVAL)?),
+            None => None,
+        };
+        if matches!(self.site, CreationSite::Parent) && default_acl.is_none() && self.mode.is_none()
+        {
+            return Ok(false);
+        }
+        let group = self.inherit_group(parent.statx, self.statx)?;
+        let mut acl = access_acl(default_acl.as_deref(), self.kind, self.mode);
+        if group == GroupInheritance::Refused {
+            withhold_group_permissions(&mut acl);
+            default_acl.iter_mut().for_each(|acl| withhold_group_permissions(acl));
+        }
+        let mut mode = mode_of(&acl);
+        let mut changed = group == GroupInheritance::Inherited;
+        if self.kind == FileKind::Directory {
+            changed |= self.store_acl(DEFAULT_ACL_ATTRIBUTE, default_acl.as_deref())?;
+            if group == GroupInheritance::Inherited {
+                mode |= SET_GROUP_ID;
+            }
+        }
+        // The mode comes last: it is also the mask of entries that the staging folder has passed on.
+        let is_extended = acl.iter().any(|entry| entry.tag == AclTag::Mask);
+        changed |= self.store_acl(ACCESS_ACL_ATTRIBUTE, is_extended.then_some(acl.as_slice()))?;
+        if u32::from(self.statx.stx_mode) & 0o7777 != mode {
+            rustix::fs::fchmod(self.fd, Mode::from_raw_mode(mode))?;
+            changed = true;
+        }
+        Ok(changed)
+    }
+
+    fn inherit_group(&self, parent: &Statx, object: &Statx) -> Result<GroupInheritance, Errno> {
+        let set_group = |gid| rustix::fs::fchown(self.fd, None, Some(gid));
+        if !passes_on_group(parent) {
+            let server_group = rustix::process::getegid();
+            if let CreationSite::Staging(staging) = self.site
+                && object.stx_gid != server_group.as_raw()
+                && passes_on_group(&FsObject::Open(staging.fd()).statx()?)
+            {
+                set_group(server_group)?;
+            }
+            return Ok(GroupInheritance::ServerGroup);
+        }
+        let group = parent.stx_gid;
+        if object.stx_gid == group {
+            return Ok(GroupInheritance::Inherited);
+        }
+        match set_group(Gid::from_raw(group)) {
+            Ok(()) => Ok(GroupInheritance::Inherited),
+            // EINVAL: the group has no id in this user namespace, or at the NFS server.
+            Err(errno @ (Errno::PERM | Errno::INVAL)) => {
+                if REFUSED_GROUPS.lock().insert(group) {
+                    tracing::warn!(
+                        group, %errno,
+                        "new files cannot inherit the group of their set-group-id directory: add the \
+                         account of this node to the group, and restart the node"
+                    );
+                }
+                Ok(GroupInheritance::Refused)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Sets or removes an ACL. Returns false if there was none, and is none.
+    fn store_acl(&self, attribute: &str, acl: Option<&[AclEntry]>) -> Result<bool, Errno> {
+        let target = FsObject::Open(self.fd);
+        match acl {
+            Some(acl) => {
+                target.set_attribute(attribute, &posix_acl::encode(acl), XattrFlags::empty())?;
+            }
+            None if target.has_attribute(attribute) => target.remove_attribute(attribute)?,
+            None => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+/// False if the file system of an open object certainly has no flags of `chattr`.
+pub(super) fn has_chattr_flags(object: BorrowedFd<'_>) -> bool {
+    !rustix::fs::ioctl_getflags(object).is_err_and(|errno| NO_CHATTR_FLAGS.contains(&errno))
+}
+
+fn passes_on_group(directory: &Statx) -> bool {
+    u32::from(directory.stx_mode) & SET_GROUP_ID != 0
+}
+
+/// The access ACL of a new object, as in acl(5), "Object creation and default ACLs". The owner, which is the server,
+/// always keeps the permissions that it needs.
+fn access_acl(
+    default_acl: Option<&[AclEntry]>,
+    kind: FileKind,
+    mode: Option<u32>,
+) -> Vec<AclEntry> {
+    let (owner_only, unrestricted) = match kind {
+        FileKind::Directory => (DIRECTORY_MODE.bits(), 0o777),
+        _ => (FILE_MODE.bits(), 0o666),
+    };
+    let Some(default_acl) = default_acl else {
+        return UnixRights::acl_from_mode(mode.unwrap_or(owner_only));
+    };
+    let mode = mode.unwrap_or(unrestricted);
+    let group_class = group_class(default_acl);
+    let limited = |&AclEntry { tag, permissions }: &AclEntry| {
+        let permissions = match tag {
+            AclTag::Owner => permissions & (mode >> 6) as u8 | (owner_only >> 6) as u8,
+            AclTag::Other => permissions & mode as u8,
+            _ if tag == group_class => permissions & (mode >> 3) as u8,
+            _ => permissions,
+        };
+        AclEntry { tag, permissions }
+    };
+    default_acl.iter().map(limited).collect()
+}
+
+/// The entry for which the group bits of the mode stand.
+fn group_class(acl: &[AclEntry]) -> AclTag {
+    let has_mask = acl.iter().any(|entry| entry.tag == AclTag::Mask);
+    if has_mask { AclTag::Mask } else { AclTag::OwningGroup }
+}
+
+fn permissions_of(acl: &[AclEntry], tag: AclTag) -> u8 {
+    acl.iter().find(|entry| entry.tag == tag).map_or(0, |entry| entry.permissions)
+}
+
+fn mode_of(acl: &[AclEntry]) -> u32 {
+    let bits = |tag| u32::from(permissions_of(acl, tag));
+    bits(AclTag::Owner) << 6 | bits(group_class(acl)) << 3 | bits(AclTag::Other)
+}
+
+/// Adapts an ACL to an object that has another group than intended. Members of the intended group then count as others,
+/// and members of the actual group should. Both entries therefore keep only what both had.
+fn withhold_group_permissions(acl: &mut [AclEntry]) {
+    let common = permissions_of(acl, AclTag::OwningGroup)
+        & permissions_of(acl, group_class(acl))
+        & permissions_of(acl, AclTag::Other);
+    for entry in acl {
+        if matches!(entry.tag, AclTag::OwningGroup | AclTag::Other) {
+            entry.permissions = common;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,66 @@
+//! Reasons why a directory cannot be a volume.
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+/// Why a directory cannot serve as a volume.
+#[derive(Debug, Error)]
+pub enum VolumeOpenError {
+    /// The root cannot be opened as a directory.
+    #[error("{path}: cannot be opened as a directory: {reason}")]
+    Root {
+        /// The root.
+        path: PathBuf,
+        /// Error of the operating system.
+        reason: String,
+    },
+    /// The staging folder cannot be made or used.
+    #[error("{path}/.holdfast: the staging folder cannot be used: {reason}")]
+    Staging {
+        /// The root.
+        path: PathBuf,
+        /// Error of the operating system.
+        reason: String,
+    },
+    /// The file system has no extended attributes of users.
+    #[error(
+        "{path}: the file system keeps no extended attributes (user.*), which attributes of files \
+         and marks of creates need: {reason}"
+    )]
+    NoExtendedAttributes {
+        /// The root.
+        path: PathBuf,
+        /// Error of the operating system.
+        reason: String,
+    },
+    /// The mark of the volume cannot be read.
+    #[error("{path}: the mark of the volume cannot be read: {reason}")]
+    IdFile {
+        /// The root.
+        path: PathBuf,
+        /// Error of the operating system, or what is wrong with the file.
+        reason: String,
+    },
+    /// The files of the volume are identified by birth times, which the storage does not report to this host.
+    #[error(
+        "the files of this volume are identified by their creation times, as its first node saw \
+         them, but the storage does not report these to this host. Other nodes would not see its \
+         locks. Give this host the kernel, file system and mount options that the other nodes have"
+    )]
+    NoBirthTime,
+    /// The kernel is older than 5.6, or something forbids the call.
+    #[error("{path}: openat2 is not available (Linux 5.6 or later is needed): {reason}")]
+    NoOpenat2 {
+        /// The root.
+        path: PathBuf,
+        /// Error of the operating system.
+        reason: String,
+    },
+    /// The process cannot see its own descriptors in `/proc`.
+    #[error("/proc is not mounted or cannot be read: {reason}")]
+    NoProc {
+        /// Error of the operating system.
+        reason: String,
+    },
+}

@@ -1,0 +1,89 @@
+//! The exhaustive search for an order of the server's steps that explains a whole sequence of events.
+//!
+//! The search is depth first, and visits each pair of an event and a state only once. Knowing the later events prunes it: the
+//! server cannot have sent a message that no client receives.
+
+use std::collections::BTreeSet;
+
+use super::{JudgeRejection, can_follow, is_quiescent, state_after};
+use crate::deviation::ModelTolerances;
+use crate::event::{HistoryEvent, ServerMessage};
+use crate::model::ServerModel;
+use crate::operation::HistoryClientId;
+
+/// A state in which the server is after `events`, and owes nothing more.
+pub(super) fn final_state(
+    tolerances: &ModelTolerances,
+    events: &[HistoryEvent],
+    states_max: usize,
+) -> Result<ServerModel, JudgeRejection> {
+    let mut visited = BTreeSet::new();
+    let mut stack = vec![(0, ServerModel::default())];
+    while let Some((index, model)) = stack.pop() {
+        let event = events.get(index);
+        match event.map(|event| state_after(&model, event)) {
+            Some(Some(next)) => {
+                stack.push((index + 1, next));
+                continue;
+            }
+            None if is_quiescent(&model, tolerances) => return Ok(model),
+            Some(None) | None => {}
+        }
+        let node = (index, model);
+        if visited.contains(&node) || event.is_some_and(|event| !can_follow(&node.1, event)) {
+            continue;
+        }
+        if visited.len() == states_max {
+            return Err(JudgeRejection::TooManyStates);
+        }
+        let model = &node.1;
+        let is_possible = |next: &ServerModel| {
+            next.outbox().iter().all(|(to, sent)| {
+                is_delivered(*to, sent, &events[index..]).unwrap_or_else(|| next.may_withhold(sent))
+            })
+        };
+        let mut successors = model.successors(tolerances);
+        successors.retain(is_possible);
+        // A step that only reads loses nothing by being taken now, so the alternatives need not be tried.
+        if let Some(position) = successors.iter().position(|next| model.has_only_observed(next)) {
+            successors = vec![successors.swap_remove(position)];
+        }
+        // The step that brings the next event nearest is tried first.
+        successors.sort_by_cached_key(|next| match event {
+            Some(HistoryEvent::Received(_, ServerMessage::Response(request, _))) => {
+                next.progress(*request)
+            }
+            Some(event) => usize::from(state_after(next, event).is_some()),
+            None => 0,
+        });
+        stack.extend(successors.into_iter().map(|next| (index, next)));
+        visited.insert(node);
+    }
+    Err(JudgeRejection::Impossible)
+}
+
+/// True if the client receives this message in one of the events, or leaves its connection before it could. False
+/// if it gets another response instead. None if the events do not tell.
+fn is_delivered(
+    client: HistoryClientId,
+    sent: &ServerMessage,
+    events: &[HistoryEvent],
+) -> Option<bool> {
+    let decide = |event: &HistoryEvent| match (event, sent) {
+        (HistoryEvent::Received(to, received), _) if *to == client && sent.admits(received) => {
+            Some(true)
+        }
+        (
+            HistoryEvent::Received(_, ServerMessage::Response(answered, _)),
+            ServerMessage::Response(request, _),
+        ) if answered == request => Some(false),
+        (HistoryEvent::Disconnected(leaving), _) if *leaving == client => Some(true),
+        (HistoryEvent::Sent(leaving, _, operation), _)
+            if *leaving == client && operation.concerns_session() =>
+        {
+            Some(true)
+        }
+        _ => None,
+    };
+    events.iter().find_map(decide)
+}

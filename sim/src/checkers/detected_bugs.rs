@@ -1,0 +1,166 @@
+//! Which planted bugs show that a checker finds its violations in runs, not only in its own test.
+//!
+//! If a bug breaks several promises, the checker that judges first reports it.
+
+use holdfast_cluster::planted::PlantedBug as Bug;
+
+/// Names of the checkers, and the bugs that each of them reports.
+pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
+    // Committed entries and votes.
+    (
+        "replicas agree",
+        &[
+            Bug::EnableLeaderRestore,
+            Bug::MapOrderInApply,
+            Bug::SnapshotWithoutCreateGuids,
+            Bug::SnapshotWithoutBreaks,
+            Bug::OpenIdsUsedAgain,
+            Bug::BegunStepsDie,
+            Bug::AbsentOpensShareAll,
+            Bug::DelegatedWhileUsed,
+            Bug::DelegationOutlivesFence,
+            Bug::LeaseEndsWithAnyClose,
+            Bug::WaitForNameForgotten,
+            Bug::RecordedDuringStep,
+        ],
+    ),
+    (
+        "kept logs",
+        &[
+            Bug::AckBeforeSync,
+            Bug::VoteNotSynced,
+            Bug::FailedSyncRetried,
+            Bug::TornTailAnywhere,
+            Bug::WipedNodeRejoins,
+            Bug::SegmentNamedBeforeSync,
+            Bug::SegmentRemovedBeforePurge,
+        ],
+    ),
+    ("readable log", &[Bug::NewCommandsAtOnce]),
+    // Which node may use the storage, and which one answers.
+    ("takeover", &[Bug::ReclaimBeforeFence]),
+    ("single issuer", &[Bug::ReclaimBeforeFence]),
+    ("ended silence", &[Bug::NoDrainAtRelease, Bug::ApplicationClosedUnasked]),
+    (
+        "fenced silence",
+        &[
+            Bug::ProofBeforeLeaseEnd,
+            Bug::ProofForAnotherVolume,
+            Bug::RejoinBeforeFence,
+            Bug::HeardWhileCutOff,
+            Bug::OldAnswersForNew,
+            Bug::PausesUnseen,
+            Bug::LeaseFromReply,
+            Bug::TimedTakeoverAtOnce,
+            Bug::LeaderLeaseWhole,
+            Bug::FailedFenceForgetsOthers,
+            Bug::LeavesUndrained,
+        ],
+    ),
+    ("lease discipline", &[Bug::LeaseCheckedAtEnqueue, Bug::GateNotAskedAfterOpening]),
+    ("reply discipline", &[Bug::ReplyAfterLeaseEnd]),
+    // What clients were promised.
+    (
+        "registers",
+        &[
+            Bug::NoGrantBarrier,
+            Bug::GrantSkipsSuspected,
+            Bug::BreakSkipsSuspected,
+            Bug::LaterBreaksOverlooked,
+            Bug::ForeignWritesBreakNothing,
+            Bug::EpochBeforeAcknowledgement,
+        ],
+    ),
+    ("kept back", &[Bug::WriteLeaseNotAwaited]),
+    (
+        "caches",
+        &[
+            Bug::BarrierBeforeApplied,
+            Bug::BreakRecordedBeforeSent,
+            Bug::BreakToldBeforeApplied,
+            Bug::OldBreakSentCounts,
+            Bug::ListingBrokenAtBegin,
+            Bug::EpochBeforeAcknowledgement,
+            Bug::DecidedWhileRecorded,
+        ],
+    ),
+    ("handles", &[Bug::ScavengerWithoutGeneration]),
+    ("create once", &[Bug::NoCreateGuidDedupe, Bug::MarkRemovedBeforeGrant]),
+    ("conflicts", &[Bug::ReadIndexNotAwaited, Bug::CancelAnsweredAtOnce, Bug::SilentDuringStall]),
+    (
+        "locks",
+        &[
+            Bug::LocksLostAtReclaim,
+            Bug::RecordedWithoutLocks,
+            Bug::LockBreaksNoLease,
+            Bug::ReadsIgnoreLocks,
+        ],
+    ),
+    ("breaks", &[Bug::BreakTimerRunsOn, Bug::AbsentBreakEnds]),
+    ("epochs", &[Bug::EpochPerNode]),
+    ("right owner", &[Bug::AnybodyReclaims]),
+    ("logons", &[Bug::PreviousSessionOverlooked]),
+    ("submits", &[Bug::RefusalForgotten]),
+    ("sole holders", &[Bug::AbsentOpensShareAll]),
+    (
+        "listings",
+        &[
+            Bug::DeletionNotMoved,
+            Bug::DeletionByPath,
+            Bug::DeletionByFile,
+            Bug::ListingChangesBreakNothing,
+            Bug::RemovalNotSynced,
+            Bug::ListingToldBeforeDeletion,
+            Bug::DeletionEndsLaterEverywhere,
+        ],
+    ),
+    ("recorded steps", &[Bug::UnansweredStepFails]),
+    ("recorded first", &[Bug::PersistentDecidedAlone]),
+    ("stable moves", &[Bug::ReleasedUnsynced]),
+    ("watches", &[Bug::WatchMovesSilently, Bug::SnapshotHidesChanges]),
+    (
+        "honest answers",
+        &[
+            Bug::LockSequencesLost,
+            Bug::OldNameForgotten,
+            Bug::LeaseBreaksBeforeGrant,
+            Bug::WatchOutlivesOpen,
+            Bug::WaitingRequestUnpinned,
+            Bug::ListingChangedAlone,
+            Bug::ListingPositionAhead,
+            Bug::OneRepeatChecked,
+            Bug::TransientOpenOnOldState,
+            Bug::ReadIndexReused,
+            Bug::TransientOpenIgnoresHolder,
+            Bug::SecondNameUnnoticed,
+            Bug::ReturnedDuringStep,
+            Bug::OpenedAloneBeneathRename,
+        ],
+    ),
+    ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
+];
+
+/// Checkers that report violations only in their own tests. A bug that would break their promise breaks another
+/// one first. The model judges only runs with histories, for which no planted bug has a recorded seed.
+pub const UNIT_TESTED_ONLY: &[&str] = &["log time", "fresh ids", "stalls", "slow storage", "model"];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::CheckerSet;
+    use super::*;
+
+    #[test]
+    fn every_checker_detects_a_planted_bug() {
+        let listed: BTreeSet<&str> = DETECTED_BUGS
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(UNIT_TESTED_ONLY.iter().copied())
+            .collect();
+        assert_eq!(CheckerSet::all().names().collect::<BTreeSet<_>>(), listed);
+        let detected: BTreeSet<Bug> =
+            DETECTED_BUGS.iter().flat_map(|(_, bugs)| bugs.iter().copied()).collect();
+        assert_eq!(detected, BTreeSet::from(Bug::ALL));
+    }
+}

@@ -1,0 +1,37 @@
+//! A client that chooses the timeout of its handles and stays disconnected.
+
+use std::time::Duration;
+
+use holdfast_proto::types::FileTime;
+
+use super::super::history::RoundTime;
+use super::worker::WorkloadClient;
+
+impl WorkloadClient {
+    /// Opens files with handles that outlive the connection by `durable_timeout_ms`, then disconnects.
+    pub async fn open_and_disconnect(
+        &mut self,
+        files: u64,
+        timeout: Duration,
+    ) -> Result<(), String> {
+        self.durable_timeout_ms = timeout.as_millis() as u32;
+        self.open_many(files).await?;
+        self.disconnect();
+        self.set_step("asleep");
+        Ok(())
+    }
+
+    /// Reconnects and reclaims every handle. All must still exist or, if `expects_expiry`, all must be gone. Returns when
+    /// the client began to connect, and the wall clock of its node.
+    pub async fn reconnect_and_finish(
+        &mut self,
+        expects_expiry: bool,
+    ) -> (RoundTime, Option<FileTime>) {
+        self.expects_expiry = expects_expiry;
+        let reconnected_at = self.now();
+        self.ensure_connected().await;
+        let clock = self.link.as_ref().map(|link| link.clock);
+        self.finish().await;
+        (reconnected_at, clock)
+    }
+}
