@@ -65,7 +65,7 @@ pub const EXAMPLES: &str = "New cluster, with the configuration files of all nod
 pub enum CertificatesCommand {
     /// Create the authority of a cluster
     Init {
-        /// Folder for the new authority. It must not contain one yet
+        /// Directory for the new authority. It must not contain one yet
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Id of the cluster, if it exists already
@@ -76,13 +76,13 @@ pub enum CertificatesCommand {
     },
     /// Issue a new key and certificate for a node
     Issue {
-        /// Folder of the cluster's authority
+        /// Directory of the cluster's authority
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Number of the node
         #[arg(long, value_name = "NODE", value_parser = parse_new_node_id)]
         node: u64,
-        /// Folder for the node's certificates
+        /// Directory for the node's certificates
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
         /// Days until the certificate expires
@@ -91,18 +91,18 @@ pub enum CertificatesCommand {
     },
     /// Create a token with which a new node can fetch its certificate once
     Token(token::TokenArguments),
-    /// Write the trusted authorities into the folder of a node's certificates
+    /// Write the trusted authorities into the directory of a node's certificates
     Trust {
-        /// Folder of the cluster's authority
+        /// Directory of the cluster's authority
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
-        /// Folder of the node's certificates
+        /// Directory of the node's certificates
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
     /// Replace the authority, in two steps
     Rotate {
-        /// Folder of the cluster's authority
+        /// Directory of the cluster's authority
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Second step: trust only the new authority
@@ -115,7 +115,7 @@ pub enum CertificatesCommand {
     Status {
         #[command(flatten)]
         config: ConfigFileArgument,
-        /// Folder of the node's certificates
+        /// Directory of the node's certificates
         #[arg(long, value_name = "DIR", conflicts_with = "config")]
         dir: Option<PathBuf>,
         /// Print JSON, for programs

@@ -54,7 +54,7 @@ pub enum ClusterCommand {
         /// Name of the cluster for clients, such as FILES or files.example.org. Use the same name for every node
         #[arg(long, default_value = DEFAULT_NAME, value_parser = parse_cluster_name)]
         name: String,
-        /// Folder of the cluster's authority, which issues the node's certificate. It is created if it does not exist
+        /// Directory of the cluster's authority, which issues the node's certificate. It is created if it does not exist
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
         /// Join an existing cluster. The node waits until `holdfast node add` makes it a member
@@ -175,7 +175,7 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
     ))
 }
 
-/// How a node's folder is created.
+/// How a node's directory is created.
 struct InitOptions {
     /// The cluster exists already.
     join: bool,
@@ -241,7 +241,7 @@ async fn init(
     Ok(())
 }
 
-/// Creates the folder for certificates with the owner of the node's folder. A node that runs as
+/// Creates the directory for certificates with the owner of the node's directory. A node that runs as
 /// this user must be able to read them.
 fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
     let Some(directory) = &config.certificates else { return Ok(()) };
@@ -285,7 +285,7 @@ fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> Resu
     }
 }
 
-/// The command that creates the folders of the other nodes of a new cluster.
+/// The command that creates the directories of the other nodes of a new cluster.
 fn init_command_for_peers(id: Guid, name: &str, authority: Option<&Path>) -> String {
     let cluster_argument = match authority {
         None => format!("--cluster-id {id}"),
@@ -328,7 +328,7 @@ mod tests {
 
     const CLUSTER: Guid = Guid([7; 16]);
 
-    /// Settings of node 4 that list no other node, in a folder of their own.
+    /// Settings of node 4 that list no other node, in a directory of their own.
     fn write_config(scratch: &TempDir, directory: &str, certificates: &str) -> PathBuf {
         let file = scratch.path().join(directory).join("node.toml");
         fs::create_dir(scratch.path().join(directory)).unwrap();

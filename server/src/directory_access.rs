@@ -1,4 +1,4 @@
-//! Explains after `share add` which users may add files to the share's folder.
+//! Explains after `share add` which users may add files to the share's directory.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -8,7 +8,7 @@ use std::path::Path;
 const UNIX_PERMISSIONS_RULE: &str = "Files and folders that keep no access control list are judged by owner, mode and POSIX ACL. For \
     that, a user of the cluster counts as the user of the same name on the node's host";
 
-/// Returns the rule. If the folder lies on this host and is restricted, this also names who may add
+/// Returns the rule. If the directory lies on this host and is restricted, this also names who may add
 /// files to it.
 pub fn explain(directory: Option<&Path>) -> String {
     let found =
@@ -23,7 +23,7 @@ pub fn explain(directory: Option<&Path>) -> String {
     }
 }
 
-/// Explains who may add files to a folder, if not all users of its share may. None for a folder of
+/// Explains who may add files to a directory, if not all users of its share may. None for a directory of
 /// root, which is open to all of them.
 fn describe_restriction(directory: &Metadata) -> Option<String> {
     describe_mode_restriction(directory.uid(), directory.gid(), directory.mode())

@@ -326,7 +326,7 @@ fn run_with_password(adcli: &mut Command, password: &str) -> Result<Output, Stri
     child.wait_with_output().map_err(|error| format!("adcli: {error}"))
 }
 
-/// A folder for secrets that only this user can read. It is removed in the end.
+/// A directory for secrets that only this user can read. It is removed in the end.
 struct PrivateTempDirectory(PathBuf);
 
 impl PrivateTempDirectory {

@@ -16,7 +16,7 @@ use super::listing::{ListFormat, TableColumns};
 /// Commands for open files.
 #[derive(Subcommand)]
 pub enum FileCommand {
-    /// List files and folders that clients have open
+    /// List files and directories that clients have open
     #[command(long_about = "List files and folders that clients have open, on all nodes.\n\n\
         Each line shows, in this order:\n  \
         - the number of the open file, for `holdfast file close`\n  \

@@ -47,7 +47,7 @@ pub fn share_component(path: &str) -> &str {
     path.split('/').next().unwrap_or_default()
 }
 
-/// The path by which a share leads to a folder or file of its volume. None if it does not.
+/// The path by which a share leads to a directory or file of its volume. None if it does not.
 fn path_through_share(share: &pb::Share, relative_path: &Path) -> Option<String> {
     let root = Path::new(&share.path);
     match relative_path.strip_prefix(root) {

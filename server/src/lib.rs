@@ -145,7 +145,7 @@ enum TopLevelCommand {
     /// Stop a process, and let it go on after some time
     #[command(hide = true)]
     FreezeProcess(serve::FreezeArguments),
-    /// Write the manual pages of all commands to a folder
+    /// Write the manual pages of all commands to a directory
     #[command(hide = true)]
     ManPages(packaging::ManPagesArguments),
 }

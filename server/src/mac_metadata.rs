@@ -20,10 +20,10 @@ pub const LONG_ABOUT: &str = "Take over tags and resource forks that Samba store
 /// Arguments of `holdfast import-mac-metadata`.
 #[derive(Args)]
 pub struct MacMetadataArguments {
-    /// Folder of the volume, as in the configuration file of the node
+    /// Directory of the volume, as in the configuration file of the node
     #[arg(value_name = "FOLDER")]
     volume: PathBuf,
-    /// Convert only this folder of the volume
+    /// Convert only this directory of the volume
     #[arg(long, value_name = "PATH", default_value = "", hide_default_value = true)]
     path: String,
     /// Change nothing. Print how many files have such data

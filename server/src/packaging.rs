@@ -25,7 +25,7 @@ pub struct CompletionsArguments {
 /// Where to write the manual pages.
 #[derive(Args)]
 pub struct ManPagesArguments {
-    /// Folder for the pages. It is created if it does not exist
+    /// Directory for the pages. It is created if it does not exist
     folder: PathBuf,
 }
 

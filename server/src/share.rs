@@ -92,7 +92,7 @@ pub struct AddShareArguments {
     /// Number of the volume in the configuration files of the nodes
     #[arg(long, default_value_t = 1, value_name = "ID", value_parser = parse_volume_id)]
     volume: u64,
-    /// Folder within the volume [default: the whole volume]
+    /// Directory within the volume [default: the whole volume]
     #[arg(long, default_value = "", hide_default_value = true)]
     path: String,
     /// Description that clients show
@@ -121,7 +121,7 @@ pub struct AddShareArguments {
     /// delegation does that within a tenth of a second, so that a client can lose a handle if the node fails in that time
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     record_durable_first: bool,
-    /// Leave out files and folders that the user may not read when a client lists a folder
+    /// Leave out files and directories that the user may not read when a client lists a directory
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     hide_unreadable: bool,
     #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
@@ -174,7 +174,7 @@ struct ShareChanges {
     /// Record each durable handle before its client gets the answer. With no, record it soon after
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     record_durable_first: Option<bool>,
-    /// Leave out files and folders that the user may not read when a client lists a folder. With no, list them
+    /// Leave out files and directories that the user may not read when a client lists a directory. With no, list them
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     hide_unreadable: Option<bool>,
     #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
@@ -309,7 +309,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     }
 }
 
-/// Reports whether Samba has kept metadata of Macs in the folder of a new share.
+/// Reports whether Samba has kept metadata of Macs in the directory of a new share.
 async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     // Only nodes need the volume's number.
     let Ok(opened) = LocalVolume::open(volume, VolumeId(0)) else { return Ok(()) };
@@ -329,7 +329,7 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     let requested = FoldedName::new(&name);
     let mut shares = client.shares().await?.into_iter();
     let share = shares.find(|share| FoldedName::new(&share.name) == requested);
-    let share = share.ok_or_else(|| format!("there is no share «{name}»"))?;
+    let share = share.ok_or_else(|| format!("there is no share \"{name}\""))?;
     let share = changes.apply_to(share);
     client.put_share(pb::Put::Change, share.clone()).await?;
     verify_host_options(&mut client, &share).await?;

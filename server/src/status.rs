@@ -57,7 +57,7 @@ fn format_status(status: &pb::StatusReply) -> String {
     }
     if status.waits_to_be_added {
         return format!(
-            "node {0} is no member yet: it waits for «holdfast node add {0}», asked of a node of the \
+            "node {0} is no member yet: it waits for `holdfast node add {0}`, asked of a node of the \
              cluster\n",
             status.node
         );
@@ -107,7 +107,7 @@ fn format_status(status: &pb::StatusReply) -> String {
 fn format_volume_warnings(status: &pb::StatusReply) -> String {
     let unfit = status.unfit_volumes.iter().map(|unfit| {
         format!(
-            "VOLUME    {} failed «holdfast doctor», so no new open on it is persistent: {}\n",
+            "VOLUME    {} failed `holdfast doctor`, so no new open on it is persistent: {}\n",
             unfit.volume, unfit.why
         )
     });

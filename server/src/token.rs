@@ -28,7 +28,7 @@ use super::certificates::parse_peer_name;
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
 pub struct TokenArguments {
-    /// Folder of the cluster's authority
+    /// Directory of the cluster's authority
     #[arg(long, value_name = "DIR")]
     authority: PathBuf,
     /// Number of the new node

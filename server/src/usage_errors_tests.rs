@@ -147,7 +147,7 @@ fn every_wrong_usage_names_cause_and_remedy() {
         let message =
             parse_line(line).err().map(|error| error.render().to_string()).unwrap_or_default();
         if !message.contains(cause) || !message.contains(remedy) {
-            failures.push(format!("holdfast {line}: no «{cause}» or «{remedy}» in\n{message}"));
+            failures.push(format!("holdfast {line}: no \"{cause}\" or \"{remedy}\" in\n{message}"));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -270,7 +270,7 @@ fn find_user(users: Vec<pb::User>, name: &str) -> Result<pb::User, String> {
     let mut users = users.into_iter();
     users
         .find(|user| FoldedName::new(&user.name) == requested)
-        .ok_or_else(|| format!("there is no user «{name}»; `holdfast user list` lists them"))
+        .ok_or_else(|| format!("there is no user \"{name}\"; `holdfast user list` lists them"))
 }
 
 const COLUMNS: TableColumns<'static, pb::User> = &[

@@ -33,7 +33,7 @@ pub fn run(arguments: &AccessWhyArguments) -> CommandResult {
         let mut client = node.connect().await?;
         let paths = file_paths::to_share_paths(path, &client.shares().await?, &volumes);
         if paths.is_empty() {
-            return Err(format!("no share leads to «{path}»").into());
+            return Err(format!("no share leads to \"{path}\"").into());
         }
         let mut replies = Vec::new();
         for path in paths {

@@ -46,7 +46,7 @@ fn holdfast(arguments: &[&str]) -> Output {
 fn assert_failure(output: &Output, cause: &str) {
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "it was not refused");
-    assert!(printed.contains(cause), "«{cause}» is not in: {printed}");
+    assert!(printed.contains(cause), "\"{cause}\" is not in: {printed}");
 }
 
 fn path_str(path: &Path) -> &str {
@@ -62,7 +62,7 @@ fn wrong_settings_are_reported_with_file_line_and_remedy() {
     fs::write(&file, wrong).unwrap();
     let output = holdfast(&["config", "check", path_str(&file)]);
     assert_failure(&output, &format!("{}:3: node.flder: ", file.display()));
-    assert_failure(&output, "did you mean «folder»?");
+    assert_failure(&output, "did you mean \"folder\"?");
 
     let file = scratch.write_config(2);
     let text_before = fs::read_to_string(&file).unwrap();
@@ -95,7 +95,7 @@ fn a_data_directory_is_created_only_by_init_and_only_once() {
     let joined = holdfast(&["cluster", "init", "--config", path_str(&second), "--cluster-id", id]);
     assert!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
 
-    // The folder of node 2 with the settings of node 1.
+    // The directory of node 2 with the settings of node 1.
     let mixed = fs::read_to_string(&first).unwrap().replace("\"n1\"", "\"n2\"");
     fs::write(&first, mixed).unwrap();
     assert_failure(&holdfast(&["serve", "--config", path_str(&first)]), "node");
@@ -168,7 +168,7 @@ fn a_dev_cluster_is_administered_and_its_node_comes_back() {
     let list = String::from_utf8_lossy(&users.stdout);
     assert!(list.starts_with("jane  S-1-5-21-") && list.lines().count() == 1, "{list}");
     assert!(String::from_utf8_lossy(&dev.run(&["share", "list"]).stdout).starts_with("demo  "));
-    assert_failure(&dev.run(&["user", "remove", "nobody"]), "there is no user «nobody»");
+    assert_failure(&dev.run(&["user", "remove", "nobody"]), "there is no user \"nobody\"");
 
     let mut add = Command::new(PROGRAM)
         .args(["user", "add", "joe", "--node-dir", path_str(&dev.node_dir())])
@@ -178,7 +178,7 @@ fn a_dev_cluster_is_administered_and_its_node_comes_back() {
         .unwrap();
     add.stdin.take().unwrap().write_all(b"wrong horse\n").unwrap();
     assert!(add.wait().unwrap().success());
-    assert_failure(&dev.run(&["share", "add", "demo"]), "share «demo» is there already");
+    assert_failure(&dev.run(&["share", "add", "demo"]), "share \"demo\" is there already");
 
     let first = dev.pid().unwrap();
     Command::new("kill").args(["-9", &first.to_string()]).status().unwrap();

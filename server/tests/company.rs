@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 
-/// A folder with the settings of two nodes, which use ports of their own.
+/// A directory with the settings of two nodes, which use ports of their own.
 struct TestDirectory {
     directory: TempDir,
     ports: [u16; 2],
@@ -48,7 +48,7 @@ fn holdfast(arguments: &[&str]) -> Output {
     Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
-/// Creates the folder of a node, and returns the cluster's id.
+/// Creates the directory of a node, and returns the cluster's id.
 fn init(settings: &Path, cluster: Option<&str>) -> String {
     let id: Vec<&str> = cluster.into_iter().flat_map(|id| ["--cluster-id", id]).collect();
     let settings = ["cluster", "init", "--config", settings.to_str().unwrap()];
@@ -97,7 +97,7 @@ fn wait_for_text(expected: &str, output: impl Fn() -> String) {
     while !output().contains(expected) {
         assert!(
             started_at.elapsed() < Duration::from_secs(30),
-            "«{expected}» is not in: {}",
+            "\"{expected}\" is not in: {}",
             output()
         );
         std::thread::sleep(Duration::from_millis(50));
@@ -123,7 +123,7 @@ fn nodes_report_a_missing_quorum_and_conflicting_data_directories() {
     let two = NodeProcess::start(&other);
     wait_for_text(", serving,", status);
 
-    // Two nodes with one id: first with the same folder, then with folders of their own.
+    // Two nodes with one id: first with the same directory, then with directories of their own.
     let again = holdfast(&["serve", "--config", settings.to_str().unwrap()]);
     let output = String::from_utf8_lossy(&again.stderr).into_owned();
     assert!(!again.status.success() && output.contains("uses this data directory"), "{output}");

@@ -12,7 +12,7 @@ use crate::report::RunCounters;
 
 /// Beginning of a mark in a source file.
 const MACRO_CALL: &str = concat!("sometimes", "!(");
-/// Folders of the workspace that may contain marks.
+/// Directories of the workspace that may contain marks.
 const SOURCE_DIRECTORIES: [&str; 4] = ["cluster/machine/src", "cluster/src", "server", "sim/src"];
 /// How many of the rarest marks are printed.
 const RAREST_SHOWN: usize = 12;

@@ -135,7 +135,7 @@ class Members:
     def waits(self, node):
         """Until a new node waits to be added."""
         until(f"node {node} waits", lambda: self.hears(node))
-        if f"waits for «holdfast node add {node}»" not in self.cluster.status(node):
+        if f"waits for `holdfast node add {node}`" not in self.cluster.status(node):
             raise AssertionError(self.cluster.status(node))
 
     def hears(self, node):
@@ -360,7 +360,7 @@ def remove(members, load):
     victim = 2 if leader in (1, 4) else leader
     asked = ("--node-dir", cluster.node_dir(1))
     load.may_use([node for node in (1, 2, 3, 4) if node != victim])
-    refused("first run «holdfast node drain", "node", "remove", victim, *asked)
+    refused("first run `holdfast node drain", "node", "remove", victim, *asked)
     load.begin()
     holdfast("node", "drain", victim, *asked)
     said = holdfast("node", "remove", victim, *asked)

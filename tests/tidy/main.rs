@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders, words that their code must not contain, and the reason.
+/// Directories, words that their code must not contain, and the reason.
 const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     (
         "cluster/machine/src",
@@ -62,7 +62,7 @@ const SERVER_LAYERS: &[&str] = &[
     "cli",
 ];
 
-/// Prefixes of paths in documents, and the folders that they stand for.
+/// Prefixes of paths in documents, and the directories that they stand for.
 const DOCUMENT_ROOTS: &[(&str, &str)] = &[
     ("", ""),
     ("machine/", "cluster/machine/src/"),

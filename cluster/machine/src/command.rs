@@ -620,7 +620,7 @@ pub enum Command {
         to: FileLocation,
         replace: Option<FileKey>,
         replace_if_exists: bool,
-        /// Name in a hidden folder for a replaced file that is still open. The duty's number completes the name.
+        /// Name in a hidden directory for a replaced file that is still open. The duty's number completes the name.
         /// Without `hidden_location`, an open file is not replaced.
         hidden_location: Option<FileLocation>,
         /// The file keeps its name and gets the new one in addition (FileLinkInformation).

@@ -101,7 +101,7 @@ pub struct SymbolicLink {
     pub substitute_name: String,
     /// The target in a form for people.
     pub print_name: String,
-    /// True if the target is relative to the folder that contains the link.
+    /// True if the target is relative to the directory that contains the link.
     pub relative: bool,
 }
 

@@ -19,7 +19,7 @@ pub struct Target {
     pub name: &'static str,
     /// Decodes any bytes.
     pub run: fn(&[u8]),
-    /// The folders of `testdata`, by prefix or suffix, whose goldens are good seeds.
+    /// The directories of `testdata`, by prefix or suffix, whose goldens are good seeds.
     pub seeds: &'static [&'static str],
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::TARGETS;
 
-/// The bytes of all goldens in folders that match `seeds`.
+/// The bytes of all goldens in directories that match `seeds`.
 fn goldens(seeds: &[&str]) -> Vec<Vec<u8>> {
     let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let mut found = Vec::new();

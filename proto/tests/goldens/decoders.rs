@@ -1,4 +1,4 @@
-//! A decoder for every folder of `testdata`, made from the codec's own lists.
+//! A decoder for every directory of `testdata`, made from the codec's own lists.
 
 use std::sync::LazyLock;
 
@@ -161,11 +161,11 @@ static DECODERS: LazyLock<Vec<(String, Decoder)>> = LazyLock::new(|| {
     decoders
 });
 
-/// The folders that have to be there.
+/// The directories that have to be there.
 pub static NAMES: LazyLock<Vec<&'static str>> =
     LazyLock::new(|| DECODERS.iter().map(|(name, _)| name.as_str()).collect());
 
-/// The decoder of a folder.
+/// The decoder of a directory.
 pub fn of(message: &str) -> Decoder {
     match DECODERS.iter().find(|(name, _)| name == message) {
         Some((_, decoder)) => *decoder,

@@ -1,4 +1,4 @@
-//! Explains what a user may do with a file or folder, and which rule decides that.
+//! Explains what a user may do with a file or directory, and which rule decides that.
 
 use std::sync::Arc;
 
@@ -35,13 +35,13 @@ struct UserIdentity {
     primary_group: Option<Sid>,
 }
 
-/// The file or folder, with everything that limits access to it.
+/// The file or directory, with everything that limits access to it.
 struct FileSecurityInfo {
     security: PathSecurity,
     /// Owner, mode and POSIX ACL, if they apply.
     unix: Option<UnixRights>,
     is_read_only: bool,
-    /// The first folder on the way that the user may not pass.
+    /// The first directory on the way that the user may not pass.
     blocking_directory: Option<String>,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn explain(
     let (share, relative_path) = path.split_once('/').unwrap_or((path, ""));
     let record = state
         .share_by_name(share)
-        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share «{share}»")))?;
+        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share \"{share}\"")))?;
     let file = read_file_security(node, record, relative_path, token).await?;
     let answer = |(right, mask): (&str, AccessMask)| {
         let decision = share_denial(record, &resolver, token, mask)
@@ -125,9 +125,9 @@ async fn read_file_security(
     })?;
     let to_status = |error: VfsError| match error {
         VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory => Status::not_found(
-            format!("there is no «{relative_path}» in the share «{}»", settings.name),
+            format!("there is no \"{relative_path}\" in the share \"{}\"", settings.name),
         ),
-        error => Status::failed_precondition(format!("«{relative_path}»: {error}")),
+        error => Status::failed_precondition(format!("\"{relative_path}\": {error}")),
     };
     let permit = node.gate.enter_for_lookup().await;
     let _permit =
@@ -200,7 +200,7 @@ fn display_name(resolver: &PrincipalResolver<'_>, sid: &Sid) -> String {
     resolver.resolve_sid(sid).unwrap_or_else(|| sid.to_string())
 }
 
-/// The decision of the folders on the way, the attributes, and the file itself.
+/// The decision of the directories on the way, the attributes, and the file itself.
 fn decide_by_file(
     file: &FileSecurityInfo,
     resolver: &PrincipalResolver<'_>,
@@ -211,7 +211,7 @@ fn decide_by_file(
         |allowed, rule, reason: String| AccessDecision { allowed, rule, entry: 0, reason };
     if let Some(directory) = &file.blocking_directory {
         let directory = if directory.is_empty() { "the share's own folder" } else { directory };
-        let reason = format!("the user may not pass through «{directory}»");
+        let reason = format!("the user may not pass through \"{directory}\"");
         return Ok(decision(false, "folder", reason));
     }
     if file.is_read_only && right == AccessMask::WRITE_DATA {
@@ -356,12 +356,12 @@ mod tests {
             decisions("data/plans/open").await,
             [mode(true), mode(true), mode(true), mode(true)]
         );
-        // Users may not delete what belongs to a Unix user in a folder of mode 0755.
+        // Users may not delete what belongs to a Unix user in a directory of mode 0755.
         let closed = [mode(false), mode(false), mode(false), mode(false)];
         assert_eq!(decisions("data/PLANS/closed").await, closed);
         assert!(query("data").await.unwrap().answers[0].allowed);
         let absent = query("data/absent").await.unwrap_err();
-        assert!(absent.message().contains("there is no «absent»"), "{absent}");
+        assert!(absent.message().contains("there is no \"absent\""), "{absent}");
 
         let sid = Sid::everyone();
         let access = SHARE_READ;

@@ -26,7 +26,7 @@ pub(super) fn mask_from_names(names: &[String]) -> Result<u32, String> {
         let kind = AuditKind::ALL.into_iter().find(|kind| kind.name() == name);
         kind.map(AuditKind::bit).ok_or_else(|| {
             let known = AuditKind::ALL.map(AuditKind::name).join(", ");
-            format!("there are no events «{name}»; there are {known}")
+            format!("there are no events \"{name}\"; there are {known}")
         })
     };
     names.iter().try_fold(0, |all, name| Ok(all | bit(name)?))

@@ -37,7 +37,7 @@ pub(super) fn share_removal_status(refusal: CommandRefusal, name: &str) -> Statu
             "share \"{name}\" is in use: `holdfast file list {name}` tells who has what open there, and \
              `holdfast file close NUMBER` closes it"
         )),
-        other => refusal_status(other, &format!("share «{name}»")),
+        other => refusal_status(other, &format!("share \"{name}\"")),
     }
 }
 
@@ -64,7 +64,7 @@ mod tests {
         );
         assert_eq!(
             share_removal_status(CommandRefusal::NotFound, "data").message(),
-            "there is no share «data»"
+            "there is no share \"data\""
         );
     }
 }

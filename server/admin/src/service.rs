@@ -272,7 +272,7 @@ impl Admin for AdminService {
         request: Request<pb::PutUserRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let request = request.into_inner();
-        let subject = format!("user «{}»", request.name);
+        let subject = format!("user \"{}\"", request.name);
         let replace = request.put == i32::from(pb::Put::Change);
         let mut before = None;
         let mut own = None;
@@ -301,7 +301,7 @@ impl Admin for AdminService {
         request: Request<pb::RemoveUserRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        let subject = format!("user «{name}»");
+        let subject = format!("user \"{name}\"");
         self.submit(Command::RemoveUser { name }, &subject).await
     }
 
@@ -330,7 +330,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         check_group_name(&name).map_err(Status::invalid_argument)?;
-        let subject = format!("user or group «{name}»");
+        let subject = format!("user or group \"{name}\"");
         self.submit(Command::PutGroup { name }, &subject).await
     }
 
@@ -339,7 +339,7 @@ impl Admin for AdminService {
         request: Request<pb::GroupRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        let subject = format!("group «{name}»");
+        let subject = format!("group \"{name}\"");
         self.submit(Command::RemoveGroup { name }, &subject).await
     }
 
@@ -360,13 +360,13 @@ impl Admin for AdminService {
         self.catch_up().await?;
         let pb::ChangeGroupRequest { group, added, removed } = request.into_inner();
         let state = self.cluster()?.state();
-        self.ensure_exists(state.group_by_name(&group).is_some(), &format!("group «{group}»"))
+        self.ensure_exists(state.group_by_name(&group).is_some(), &format!("group \"{group}\""))
             .await?;
         for user in added.iter().chain(&removed) {
             let exists = state.user_by_name(user).is_some();
-            self.ensure_exists(exists, &format!("user «{user}»")).await?;
+            self.ensure_exists(exists, &format!("user \"{user}\"")).await?;
         }
-        let subject = format!("group «{group}»");
+        let subject = format!("group \"{group}\"");
         self.submit(Command::ChangeMembers { group, added, removed }, &subject).await
     }
 
@@ -377,7 +377,7 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
         let settings = self.validate_share(share)?;
-        let subject = format!("share «{}»", settings.name);
+        let subject = format!("share \"{}\"", settings.name);
         if settings.timed {
             doctor::ensure_clock_rates_match(&self.joined()?.node).await?;
         }
@@ -447,7 +447,7 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let subject = match &*request.share {
             "" => "the cluster".to_owned(),
-            share => format!("share «{share}»"),
+            share => format!("share \"{share}\""),
         };
         self.submit(audit::set_command(request)?, &subject).await
     }

@@ -72,7 +72,7 @@ impl<'a> PrincipalResolver<'a> {
                 true => "names of a domain need winbind on this node; without it, give the SID",
                 false => "`holdfast user list` and `holdfast group list` list them",
             };
-            Status::not_found(format!("there is no user or group «{name}»; {hint}"))
+            Status::not_found(format!("there is no user or group \"{name}\"; {hint}"))
         })?;
         let cluster_id = self.identity.cluster_id;
         let user = self.state.users().find(|user| sid_of_user(cluster_id, user) == sid);
@@ -120,7 +120,7 @@ pub(super) async fn change_command(
     }
     entries.sort_by(|a, b| a.sid.cmp(&b.sid));
     entries.dedup();
-    let subject = format!("share «{}»", request.share);
+    let subject = format!("share \"{}\"", request.share);
     let share = state
         .share_by_name(&request.share)
         .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
@@ -128,7 +128,7 @@ pub(super) async fn change_command(
     for name in &request.removed {
         let sid = resolver.resolve_name(name)?;
         if !share.access.iter().any(|entry| entry.sid == sid) {
-            return Err(Status::not_found(format!("{subject} has no entry for «{name}»")));
+            return Err(Status::not_found(format!("{subject} has no entry for \"{name}\"")));
         }
         removed.push(sid);
     }
@@ -144,10 +144,10 @@ pub(super) async fn change_command(
 pub(super) fn change_refusal_status(refusal: CommandRefusal, share: &str) -> Status {
     match refusal {
         CommandRefusal::InvalidParameter => Status::failed_precondition(format!(
-            "share «{share}»: this would leave no entry, or too many. Without entries every user may use the share; \
+            "share \"{share}\": this would leave no entry, or too many. Without entries every user may use the share; \
              `holdfast share revoke {share} --all` does that"
         )),
-        other => refusal_status(other, &format!("share «{share}»")),
+        other => refusal_status(other, &format!("share \"{share}\"")),
     }
 }
 
@@ -157,7 +157,7 @@ pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessRepl
     let resolver = PrincipalResolver::new(&state, node)?;
     let share = state
         .share_by_name(share)
-        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share «{share}»")))?;
+        .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share \"{share}\"")))?;
     resolver.look_up(node, [].iter(), share.access.iter().map(|entry| &entry.sid)).await;
     let entry = |entry: &ShareEntry| pb::ShareAccessEntry {
         name: resolver.resolve_sid(&entry.sid).unwrap_or_default(),
@@ -236,7 +236,7 @@ mod tests {
         let (node, _cluster) = testing::node(std::collections::BTreeMap::new());
         let refused =
             async |request| change_command(&node, request).await.unwrap_err().message().to_owned();
-        assert!(refused(request(&["nobody"], false)).await.contains("no user or group «nobody»"));
+        assert!(refused(request(&["nobody"], false)).await.contains("no user or group \"nobody\""));
         assert!(refused(request(&["S-1-22-1-1000"], false)).await.contains("not the SID"));
         let removed = vec![USER.to_owned()];
         let none = pb::ChangeShareAccessRequest { removed, ..request(&[], false) };

@@ -1,11 +1,11 @@
-//! Checks that a share leads to an existing folder.
+//! Checks that a share leads to an existing directory.
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_node::Node;
 use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
 
-/// Refuses a share whose folder this node does not find: clients would not find it either.
+/// Refuses a share whose directory this node does not find: clients would not find it either.
 pub(super) async fn ensure_share_directory_exists(
     node: &Node,
     settings: &ShareSettings,

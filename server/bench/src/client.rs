@@ -310,7 +310,7 @@ pub fn create_request(name: String) -> CreateRequest {
     }
 }
 
-/// A request to open a file or an empty folder that is deleted when it is closed.
+/// A request to open a file or an empty directory that is deleted when it is closed.
 pub fn delete_request(name: String) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::DELETE | AccessMask::READ_ATTRIBUTES,

@@ -55,11 +55,11 @@ const FILES_MAX: u64 = 100_000;
 const DURATION_SECONDS: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 /// Range of the size of reads and writes, in bytes.
 const IO_SIZE_BYTES: std::ops::RangeInclusive<u32> = 1 << 10..=8 << 20;
-/// For how long a server may be away when the folder is to be deleted.
+/// For how long a server may be away when the directory is to be deleted.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for deleting the folder that cannot be interrupted.
+/// Time for deleting the directory that cannot be interrupted.
 const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
-/// Pause before the next server is asked to delete the folder.
+/// Pause before the next server is asked to delete the directory.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What to measure, and how.
@@ -87,7 +87,7 @@ pub struct BenchArguments {
     /// Measure only this. Can be given several times, or as a list
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     only: Vec<Measurement>,
-    /// Give each client a folder of its own, as in home directories
+    /// Give each client a directory of its own, as in home directories
     #[arg(long)]
     folder_per_client: bool,
     /// Encrypt, even if neither server nor share requires it
@@ -196,7 +196,7 @@ fn is_failed(result: &MeasurementResult) -> bool {
     !matches!(result, Ok(_) | Err(MeasurementError::NotOffered(_)))
 }
 
-/// Creates the folder and carries out the measurements. Prints each result as a line, unless `is_json`.
+/// Creates the directory and carries out the measurements. Prints each result as a line, unless `is_json`.
 async fn measure_all(
     bench: &BenchContext,
     first: &BenchClient,
@@ -230,7 +230,7 @@ async fn measure_all(
     Ok(results)
 }
 
-/// Explains why the folder cannot be created.
+/// Explains why the directory cannot be created.
 fn describe_create_error(bench: &BenchContext, error: &RequestError) -> String {
     let LogonSettings { user, share, .. } = &*bench.account;
     match error.status() {
@@ -260,13 +260,13 @@ async fn ensure_same_files(bench: &BenchContext) -> Result<(), String> {
     Ok(())
 }
 
-/// Deletes the folder. If a server is gone, the next one is asked, until there was time for a node to return.
+/// Deletes the directory. If a server is gone, the next one is asked, until there was time for a node to return.
 async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
     let work = remove_directory(bench, first);
     let result = tokio::select! {
         result = bench.progress.show_during(&bench.directory.name, "deleting the folder", work) => result,
         () = async {
-            // People often press Ctrl-C several times. That must not leave the folder behind.
+            // People often press Ctrl-C several times. That must not leave the directory behind.
             sleep(UNINTERRUPTIBLE_CLEANUP).await;
             bench.stop.next_request().await;
         } => Err("interrupted".to_owned()),

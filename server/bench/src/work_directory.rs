@@ -1,4 +1,4 @@
-//! The folder on the share in which the measurements work. Nothing of it remains.
+//! The directory on the share in which the measurements work. Nothing of it remains.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,11 @@ use super::opens::DURABLE_TIMEOUT_MILLIS;
 const LISTING_BYTES: u32 = 64 << 10;
 /// Number of files that are deleted at the same time.
 const CONCURRENT_DELETES: usize = 16;
-/// For how long the folder may still be in use. Longer than the server keeps files open for clients that have gone.
+/// For how long the directory may still be in use. Longer than the server keeps files open for clients that have gone.
 const IN_USE_TIMEOUT: Duration = Duration::from_millis(DURABLE_TIMEOUT_MILLIS as u64 + 10_000);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A folder with a random name.
+/// A directory with a random name.
 #[derive(Clone)]
 pub struct WorkDirectory {
     pub name: String,
@@ -42,7 +42,7 @@ impl WorkDirectory {
         }
     }
 
-    /// The path of a file in the folder.
+    /// The path of a file in the directory.
     pub fn path(&self, file: impl std::fmt::Display) -> String {
         format!("{}\\{file}", self.name)
     }
@@ -73,7 +73,7 @@ impl WorkDirectory {
         create(client, self.name.clone()).await
     }
 
-    /// True if the client sees the folder.
+    /// True if the client sees the directory.
     pub async fn is_visible_to(&self, client: &BenchClient) -> Result<bool, RequestError> {
         match client.request_compound(&with_close(open_directory_request(self.name.clone()))).await
         {
@@ -83,7 +83,7 @@ impl WorkDirectory {
         }
     }
 
-    /// Deletes the folder with its content. Waits for files that are still in use.
+    /// Deletes the directory with its content. Waits for files that are still in use.
     pub async fn remove(&self, client: &Arc<BenchClient>) -> Result<(), RequestError> {
         let deadline = Instant::now() + IN_USE_TIMEOUT;
         loop {
@@ -112,7 +112,7 @@ fn is_in_use(error: &RequestError) -> bool {
     })
 }
 
-/// Creates a folder, which must not exist yet.
+/// Creates a directory, which must not exist yet.
 pub async fn create(client: &BenchClient, path: String) -> Result<(), RequestError> {
     let request = CreateRequest {
         create_options: CreateOptions::DIRECTORY_FILE,
@@ -131,7 +131,7 @@ fn open_directory_request(path: String) -> CreateRequest {
     }
 }
 
-/// Lists a folder.
+/// Lists a directory.
 pub async fn list(client: &BenchClient, path: String) -> Result<Vec<DirectoryEntry>, RequestError> {
     let opened = client.create(open_directory_request(path)).await?;
     let listed = list_open(client, opened.file_id).await;
@@ -166,7 +166,7 @@ async fn list_open(
     }
 }
 
-/// Deletes a folder with its content.
+/// Deletes a directory with its content.
 async fn remove(client: &Arc<BenchClient>, path: String) -> Result<(), RequestError> {
     let (directories, files): (Vec<_>, Vec<_>) = list(client, path.clone())
         .await?
@@ -189,7 +189,7 @@ async fn remove(client: &Arc<BenchClient>, path: String) -> Result<(), RequestEr
     delete(&client, path).await
 }
 
-/// Deletes a file or an empty folder. One that is gone already is no error.
+/// Deletes a file or an empty directory. One that is gone already is no error.
 pub async fn delete(client: &BenchClient, path: String) -> Result<(), RequestError> {
     match client.request_compound(&with_close(delete_request(path))).await {
         Err(error) if error.status() != Some(NtStatus::OBJECT_NAME_NOT_FOUND) => Err(error),

@@ -1,4 +1,4 @@
-//! A cluster that another program has started, and that may serve others. A run has a share, a user and a folder of its
+//! A cluster that another program has started, and that may serve others. A run has a share, a user and a directory of its
 //! own there, and touches nothing else.
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub struct RunningCluster {
     nodes: Arc<RemoteNodes>,
     cluster: Arc<FaultInjector>,
     share: TestShare,
-    /// Folder with everything that the command has stored.
+    /// Directory with everything that the command has stored.
     directory: PathBuf,
     format_title: String,
 }
@@ -119,7 +119,7 @@ impl RunningCluster {
         self.cluster.heal().await
     }
 
-    /// Removes share, folder and user.
+    /// Removes share, directory and user.
     async fn remove_test_resources(&self) -> Result<(), Error> {
         self.share.remove().await?;
         let user = &self.cluster.login.user;
@@ -232,7 +232,7 @@ fn ensure_faults_allowed(
     ))
 }
 
-/// A name that no share, user or folder has.
+/// A name that no share, user or directory has.
 async fn unused_name(client: &mut AdminClient, volume: &Path) -> Result<String, Error> {
     let shares = client.shares().await?;
     let users = client.users().await?;

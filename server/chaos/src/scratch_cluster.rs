@@ -1,4 +1,4 @@
-//! The cluster of a run of `holdfast chaos`: started for it in a scratch folder, and removed in the end.
+//! The cluster of a run of `holdfast chaos`: started for it in a scratch directory, and removed in the end.
 
 use std::fs;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct ScratchCluster {
 }
 
 impl ScratchCluster {
-    /// Starts the nodes in a scratch folder. [`TestCluster::clean_up`] must be called in any case.
+    /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any case.
     pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> Result<ScratchCluster, Error> {
         let layout = Arc::new(open_layout(nodes).await?);
         let (stop, stopped) = watch::channel(false);
@@ -117,7 +117,7 @@ impl TestCluster for ScratchCluster {
         Ok(())
     }
 
-    /// Ends all nodes. The scratch folder is removed when the cluster is dropped.
+    /// Ends all nodes. The scratch directory is removed when the cluster is dropped.
     async fn clean_up(&self, _stop_signals: &mut StopSignals) -> Result<(), Error> {
         let supervisor = self.supervisor.lock().take();
         self.cluster.nodes.thaw();

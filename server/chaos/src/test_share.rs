@@ -16,26 +16,26 @@ use tokio::time::{Instant, sleep};
 use crate::fault_injector::FaultInjector;
 use crate::node_control::Error;
 
-/// Time limit for the share to get a new folder.
+/// Time limit for the share to get a new directory.
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for the folders to be removed.
+/// Time limit for the directories to be removed.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CA_TIMEOUT_MILLIS: u64 = 180_000;
 
-/// Where the folders of the share are made.
+/// Where the directories of the share are made.
 pub struct ShareLocation {
     pub volume: u64,
     /// Root of the volume on this host.
     pub root: PathBuf,
-    /// Folder within the volume. Empty: its root.
+    /// Directory within the volume. Empty: its root.
     pub directory: String,
-    /// The folders get the owner of this one if this process runs as root.
+    /// The directories get the owner of this one if this process runs as root.
     pub owner_template: PathBuf,
 }
 
 impl ShareLocation {
-    /// Makes a folder within the volume.
+    /// Makes a directory within the volume.
     fn create_directory(&self, path: &str, mode: u32) -> Result<PathBuf, Error> {
         let directory = self.root.join(path);
         let created = create_private_directory_owned_like(&directory, &self.owner_template)
@@ -44,7 +44,7 @@ impl ShareLocation {
         Ok(directory)
     }
 
-    /// Path of a folder in the place, within the volume.
+    /// Path of a directory in the place, within the volume.
     fn path_in_volume(&self, name: &str) -> String {
         if self.directory.is_empty() {
             name.to_owned()
@@ -54,13 +54,13 @@ impl ShareLocation {
     }
 }
 
-/// A share that gets a new folder for each round.
+/// A share that gets a new directory for each round.
 pub struct TestShare {
     cluster: Arc<FaultInjector>,
     location: ShareLocation,
     /// Settings of the share. Its path is filled in.
     settings: pb::Share,
-    /// Number of folders that the share has had.
+    /// Number of directories that the share has had.
     directory_count: AtomicU32,
 }
 
@@ -79,7 +79,7 @@ impl TestShare {
         TestShare { cluster, location, settings, directory_count: AtomicU32::new(0) }
     }
 
-    /// Gives the share a new folder, so that each round finds what the first one found. Returns the folder.
+    /// Gives the share a new directory, so that each round finds what the first one found. Returns the directory.
     pub async fn reset(&self) -> Result<PathBuf, Error> {
         let number = self.directory_count.fetch_add(1, Ordering::Relaxed);
         if number == 0 && !self.location.directory.is_empty() {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-/// Files, and what each contains. None for a folder.
+/// Files, and what each contains. None for a directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TreeSnapshot(BTreeMap<PathBuf, Option<FileDigest>>);
 
@@ -18,7 +18,7 @@ struct FileDigest {
 }
 
 impl TreeSnapshot {
-    /// Reads everything below a folder. Symbolic links are not followed.
+    /// Reads everything below a directory. Symbolic links are not followed.
     pub fn read(directory: &Path) -> io::Result<TreeSnapshot> {
         let mut files = BTreeMap::new();
         let mut directories = vec![directory.to_owned()];

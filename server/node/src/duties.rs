@@ -291,7 +291,7 @@ async fn check_name_taken(
     }
 }
 
-/// Gives an open file that is about to lose its name another one in the hidden folder, where any
+/// Gives an open file that is about to lose its name another one in the hidden directory, where any
 /// node can open it again. If the storage has no hard links, the file is moved there.
 async fn link_into_hidden_directory(
     node: &Node,
@@ -314,7 +314,7 @@ async fn link_into_hidden_directory(
         linked => linked,
     };
     match preserved {
-        // Files with a quota or subvolume of their own cannot be moved to the hidden folder.
+        // Files with a quota or subvolume of their own cannot be moved to the hidden directory.
         Err(VfsError::LeavesVolume) => Err(VfsError::Busy),
         Err(error) => Err(error),
         Ok(()) => vfs.sync_dir(node.issuer(), &hidden_dir).await,

@@ -1,6 +1,6 @@
-//! `holdfast serve`: runs one node, from opening its folder to its orderly end.
+//! `holdfast serve`: runs one node, from opening its directory to its orderly end.
 //!
-//! The order matters. The node locks its folder before it reads anything there, and takes the lock
+//! The order matters. The node locks its directory before it reads anything there, and takes the lock
 //! of its life before other nodes learn of it. The watchdog starts before the storage is used, and
 //! the listeners start last. At the end the order is reversed.
 
@@ -143,7 +143,7 @@ async fn serve(
     result
 }
 
-/// Locks the node's folder and begins a life in it.
+/// Locks the node's directory and begins a life in it.
 fn acquire_resources(
     config: &NodeConfig,
 ) -> Result<ProcessResources, Box<dyn std::error::Error + Send + Sync>> {
@@ -184,7 +184,7 @@ fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdent
         process_start: resources.stamp.process_start,
         lock_path: resources.incarnation_lock.path().to_string_lossy().into_owned(),
         machine_version: version::NEWEST,
-        // Filled in later, from the folder itself.
+        // Filled in later, from the directory itself.
         data_directory_id: None,
         requires_fence_command: all_by_command,
         fence_command_volumes: volumes_by_command.collect(),

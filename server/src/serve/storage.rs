@@ -52,7 +52,7 @@ pub type VolumeMap = BTreeMap<VolumeId, Arc<dyn Vfs>>;
 /// Why a node cannot continue with its volumes.
 #[derive(Debug)]
 pub enum VolumeError {
-    /// The storage is not the cluster's volume. The node's folder records that, so that a node that
+    /// The storage is not the cluster's volume. The node's directory records that, so that a node that
     /// starts anew waits for the right storage.
     RestartRequired(VolumeId, &'static str),
     /// An error that waiting does not solve.
@@ -526,7 +526,7 @@ mod tests {
     const CLUSTER_ID: Guid = Guid([1; 16]);
     const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-    /// A node that has just started, with a folder of its own and its volume at `path`.
+    /// A node that has just started, with a directory of its own and its volume at `path`.
     fn node(scratch: &TempDir, name: &str, path: &Path, cluster_id: Guid) -> Arc<VolumeManager> {
         let directory = scratch.path().join(name);
         fs::create_dir_all(&directory).unwrap();

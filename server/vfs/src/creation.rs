@@ -1,7 +1,7 @@
 //! Creation of files and directories.
 //!
 //! A create that another node may have to repeat is *staged*. The object is completed in a hidden
-//! folder of the volume, and carries a mark that names the intent. It gets its name by a step that
+//! directory of the volume, and carries a mark that names the intent. It gets its name by a step that
 //! never replaces another object. A node that finds the mark under the name can tell which intent
 //! made the object. Creates that no node can be asked to repeat use
 //! [`Vfs::create_exclusive`](super::Vfs).
@@ -84,7 +84,7 @@ impl CreatedFile {
 }
 
 /// A complete object without a name that clients could see. Dropping this value leaves the object
-/// in the staging folder; [`Vfs::discard_staged`](super::Vfs::discard_staged) removes it.
+/// in the staging directory; [`Vfs::discard_staged`](super::Vfs::discard_staged) removes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use = "a staged object has to be put in place or discarded"]
 pub struct StagedObject {

@@ -137,7 +137,7 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// The list begins after the name `after`, which need not exist any more. `None` reads the
     /// directory again from its beginning.
     ///
-    /// Names that clients cannot use and the server's own folders are left out. Entries that are added
+    /// Names that clients cannot use and the server's own directories are left out. Entries that are added
     /// or removed during a listing may be missing or present. All others are returned exactly once.
     async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<DirListing>;
 

@@ -382,7 +382,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey>;
 
-    /// Creates a complete object in the staging folder, marked with its intent. Replaces what an
+    /// Creates a complete object in the staging directory, marked with its intent. Replaces what an
     /// earlier attempt of the same intent left there.
     async fn stage(
         &self,
@@ -391,7 +391,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         params: &CreateParams,
     ) -> VfsResult<StagedObject>;
 
-    /// Gives a staged object its name and removes it from the staging folder, in one step that
+    /// Gives a staged object its name and removes it from the staging directory, in one step that
     /// never replaces another object. On [`VfsError::AlreadyExists`] the object stays staged.
     async fn publish_staged(
         &self,
@@ -425,10 +425,10 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         marker: IntentMarker,
     ) -> VfsResult<()>;
 
-    /// Removes what an intent left in the staging folder. Succeeds if there is nothing.
+    /// Removes what an intent left in the staging directory. Succeeds if there is nothing.
     async fn discard_staged(&self, issuer: IoIssuer, marker: IntentMarker) -> VfsResult<()>;
 
-    /// The intents that have an object in the staging folder, in order, at most `limit`.
+    /// The intents that have an object in the staging directory, in order, at most `limit`.
     async fn staged_markers(&self, issuer: IoIssuer, limit: usize) -> VfsResult<Vec<IntentMarker>>;
 
     /// Moves `from` to `name` in `dir`. Repeats succeed: if `from` does not exist any more and the new name denotes
@@ -455,7 +455,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         mode: RenameMode,
     ) -> VfsResult<()>;
 
-    /// The folder for files that lose their name while clients have them open. Clients neither see
+    /// The directory for files that lose their name while clients have them open. Clients neither see
     /// nor reach it. Every node can open the files there again.
     async fn orphan_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 
@@ -472,7 +472,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Makes the current names in `dir` stable. One sync serves all callers that wait.
     async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()>;
 
-    /// The folder in which nodes test what the storage can do. It is created if it is missing.
+    /// The directory in which nodes test what the storage can do. It is created if it is missing.
     /// Clients neither see nor reach it.
     async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 

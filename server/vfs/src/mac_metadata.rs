@@ -29,17 +29,17 @@ const COPY_CHUNK_SIZE: u64 = 1 << 20;
 /// Result of a search for metadata of Macs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MacMetadataReport {
-    /// Number of files and folders that were examined.
+    /// Number of files and directories that were examined.
     pub examined: u64,
-    /// Number of files and folders with metadata that Macs do not find.
+    /// Number of files and directories with metadata that Macs do not find.
     pub found: u64,
-    /// The first file or folder with metadata that Macs do not find.
+    /// The first file or directory with metadata that Macs do not find.
     pub first_found: Option<VolumePath>,
     /// Files whose metadata could not be converted, and why.
     pub failed: Vec<(VolumePath, VfsError)>,
 }
 
-/// Examines everything in a directory and below it, but at most `entries_max` files and folders. With
+/// Examines everything in a directory and below it, but at most `entries_max` files and directories. With
 /// `convert`, converts the metadata that it finds.
 pub async fn scan(
     vfs: &dyn Vfs,

@@ -15,23 +15,23 @@ pub const MAX_NAME_UNITS: usize = 255;
 /// than 256 units can be longer than this, and is then refused as too long.
 pub const MAX_NAME_BYTES: usize = 255;
 
-/// The folder at the root of a volume in which objects are created before they get their names. It
+/// The directory at the root of a volume in which objects are created before they get their names. It
 /// is hidden, and cannot be reached by name.
 pub const STAGING_DIRECTORY: &str = ".holdfast";
 
-/// Prefix of files in the staging folder that lost their own name while clients have them open. The
+/// Prefix of files in the staging directory that lost their own name while clients have them open. The
 /// number of the step that removed the name completes each.
 pub const ORPHAN_PREFIX: &str = "nameless-";
 
-/// The folder at the root of a volume in which nodes test what the storage can do. It is hidden,
+/// The directory at the root of a volume in which nodes test what the storage can do. It is hidden,
 /// and cannot be reached by name.
 pub const DOCTOR_DIRECTORY: &str = ".holdfast-doctor";
 
-/// The folder at the root of a volume for streams that are too large for an attribute of their
+/// The directory at the root of a volume for streams that are too large for an attribute of their
 /// file. It is hidden, and cannot be reached by name.
 pub const STREAMS_DIRECTORY: &str = ".holdfast-streams";
 
-/// All folders that the server has at the root of a volume.
+/// All directories that the server has at the root of a volume.
 pub const INTERNAL_DIRECTORIES: [&str; 3] =
     [STAGING_DIRECTORY, DOCTOR_DIRECTORY, STREAMS_DIRECTORY];
 
@@ -102,7 +102,7 @@ pub fn is_listable(name: &str) -> bool {
     !is_stream(name) && check_name(&name_translation::to_client_name(name)).is_ok()
 }
 
-/// True for the names of the server's own folders, regardless of case. Only ASCII folds to ASCII.
+/// True for the names of the server's own directories, regardless of case. Only ASCII folds to ASCII.
 /// The names are reserved only at the root of a volume.
 pub fn is_internal_directory(name: &str) -> bool {
     INTERNAL_DIRECTORIES.iter().any(|internal| name.eq_ignore_ascii_case(internal))

@@ -10,7 +10,7 @@ use super::VolumePath;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotPattern {
     text: String,
-    /// The folder that contains the snapshots.
+    /// The directory that contains the snapshots.
     directory: VolumePath,
     /// Format of the snapshots' names.
     name_format: Vec<PatternPart>,
@@ -27,7 +27,7 @@ enum PatternPart {
 /// Reason why a text is no valid pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum SnapshotPatternError {
-    /// The text is no path below the root, or does not begin with a folder for snapshots alone.
+    /// The text is no path below the root, or does not begin with a directory for snapshots alone.
     #[error(
         "write a path below the volume's root that begins with a folder that holds only snapshots"
     )]
@@ -68,12 +68,12 @@ impl SnapshotPattern {
         &self.text
     }
 
-    /// The folder that contains the snapshots.
+    /// The directory that contains the snapshots.
     pub fn directory(&self) -> &VolumePath {
         &self.directory
     }
 
-    /// First component of the path. This folder is hidden from clients.
+    /// First component of the path. This directory is hidden from clients.
     pub fn hidden_directory(&self) -> &str {
         self.directory.components().next().unwrap_or_default()
     }

@@ -288,7 +288,7 @@ fn administrators_descriptor(control: SecurityControl, aces: Vec<Ace>) -> Securi
 }
 
 /// The descriptor that applies to the directory that a share exports. `found` is the directory's own
-/// one. Sharing a folder of the server's own account opens it, even if it was made with a strict umask.
+/// one. Sharing a directory of the server's own account opens it, even if it was made with a strict umask.
 pub fn share_root_descriptor(found: Option<Bytes>) -> Option<Bytes> {
     match found {
         Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => {

@@ -1,5 +1,5 @@
 //! Everything that a node's log reported as durable is there when the log is opened again. A node that lost
-//! some of it to a power cut, to decay, or with its folder may vote twice, and a quorum may rest on lost
+//! some of it to a power cut, to decay, or with its directory may vote twice, and a quorum may rest on lost
 //! entries. Such a node must not take part any more.
 
 use std::collections::BTreeMap;

@@ -18,10 +18,10 @@ macro_rules! codes {
 const EXIT_STATUS_HELP: &str = codes!();
 
 const PLAN_HELP: &str = concat!(
-    "A seed gives a plan: nodes, clients, timers, workload, faults. «plan --seed 7» shows one, and
-«plan --seed 7 --toml» writes it with every setting there is, as a file for --plan. Such a file may
+    "A seed gives a plan: nodes, clients, timers, workload, faults. \"plan --seed 7\" shows one, and
+\"plan --seed 7 --toml\" writes it with every setting there is, as a file for --plan. Such a file may
 leave out anything: what it does not say is drawn from the seed, also within a fault. So this is a
-plan, for «run --plan FILE --seed 7» or «sweep --plan FILE»:
+plan, for \"run --plan FILE --seed 7\" or \"sweep --plan FILE\":
 
 ",
     include_str!("../plan/example.toml"),
@@ -105,7 +105,7 @@ pub struct Sweep {
     /// several of them
     #[arg(long, requires = "resume")]
     pub any_build: bool,
-    /// Record the plan of each seed that fails in this folder, for «replay»
+    /// Record the plan of each seed that fails in this directory, for "replay"
     #[arg(long, value_name = "FOLDER")]
     pub keep: Option<PathBuf>,
 }
@@ -123,14 +123,14 @@ pub struct Run {
     /// Print what the processor does during the run, by package. Needs Linux's perf
     #[arg(long, conflicts_with_all = ["trace", "record"])]
     pub profile: bool,
-    /// Write the plan to this file, with what came of it, for «replay»
+    /// Write the plan to this file, with what came of it, for "replay"
     #[arg(long, value_name = "FILE")]
     pub record: Option<PathBuf>,
 }
 
 #[derive(Args)]
 pub struct Replay {
-    /// A plan with what came of it, as «run --record», «sweep --keep» and «shrink» write it
+    /// A plan with what came of it, as "run --record", "sweep --keep" and "shrink" write it
     pub file: PathBuf,
 }
 
@@ -159,7 +159,7 @@ pub struct Report {
     /// Write a page with a picture of the run to this file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Sum up what «sweep --resume FILE» kept, instead of a run
+    /// Sum up what "sweep --resume FILE" kept, instead of a run
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "file", "planted", "html"])]
     pub results: Option<PathBuf>,
 }

@@ -84,7 +84,7 @@ fn parse_line(line: &str) -> Option<(Option<ResultOrigin>, RunReport)> {
 impl ResultsFile {
     /// # Errors
     ///
-    /// The file exists and cannot be read, or its folder cannot be created.
+    /// The file exists and cannot be read, or its directory cannot be created.
     pub fn open(path: &Path, origin: ResultOrigin) -> Result<ResultsFile, String> {
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory)

@@ -38,7 +38,7 @@ pub fn replay(arguments: &Replay) -> Result<u8, Box<dyn Error>> {
     let file = PlanFile::read(&arguments.file)?;
     let name = arguments.file.display();
     let Some(recorded) = file.recorded()? else {
-        return Err(format!("{name} does not say what came of it: «run --record» does").into());
+        return Err(format!("{name} does not say what came of it: \"run --record\" does").into());
     };
     let plan = file.plan(None, None)?;
     let worker = WorkerProgram::build()?;

@@ -585,7 +585,7 @@ impl Plan {
         true
     }
 
-    /// In some runs, an administrator restores an older copy of a node's folder. No other fault hits nodes there: the
+    /// In some runs, an administrator restores an older copy of a node's directory. No other fault hits nodes there: the
     /// other nodes must know what that node had acknowledged, and a lost leader may have been the only one that did.
     /// Uses random numbers of its own.
     fn try_directory_restore_run(&mut self) {

@@ -253,7 +253,7 @@ pub enum Fault {
     FolderLost {
         node: u64,
     },
-    /// An administrator restores an older copy of a node's folder. The copy is made when the fault begins, and
+    /// An administrator restores an older copy of a node's directory. The copy is made when the fault begins, and
     /// restored after this time.
     FolderRestored {
         node: u64,

@@ -188,7 +188,7 @@ impl Plan {
             plan.extras.further.push(ClientRole::Probes);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
-            // A restored folder is noticed only if the other nodes keep running.
+            // A restored directory is noticed only if the other nodes keep running.
             plan.faults.retain(|(_, fault)| !matches!(fault, Fault::FolderRestored { .. }));
             plan.add_power_cuts_at_syncs(100);
         }

@@ -217,7 +217,7 @@ pub mod gap {
         let gaps = FREQUENT_GAPS.into_iter().chain([Gap::JointToUniform, Gap::LogToState]);
         gaps.clone().find(|gap| format!("{gap:?}") == name).ok_or_else(|| {
             let gaps: Vec<Gap> = gaps.collect();
-            D::Error::custom(format!("there is no gap «{name}»; there are {gaps:?}"))
+            D::Error::custom(format!("there is no gap \"{name}\"; there are {gaps:?}"))
         })
     }
 }

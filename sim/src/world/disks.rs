@@ -85,7 +85,7 @@ impl SimWorld {
         });
     }
 
-    /// Copies a node's folder now, and restores that copy after a while, as an administrator does who reverts a
+    /// Copies a node's directory now, and restores that copy after a while, as an administrator does who reverts a
     /// machine to a snapshot.
     pub fn restore_data_directory(self: &Arc<Self>, number: u64, after: Duration) {
         let backup = self.machine(number).back_up();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::{Done, Place};
 
-/// Copies the contents of the local folder `from` into the new directory `to` on the share.
+/// Copies the contents of the local directory `from` into the new directory `to` on the share.
 pub async fn put(place: &Place, from: &Path, to: &str) -> Done {
     place.make_directory(to).await?;
     let mut left = vec![(from.to_owned(), to.to_owned())];
@@ -26,7 +26,7 @@ pub async fn put(place: &Place, from: &Path, to: &str) -> Done {
     Ok(())
 }
 
-/// Copies the contents of the directory `from` on the share into the new local folder `to`.
+/// Copies the contents of the directory `from` on the share into the new local directory `to`.
 pub async fn get(place: &Place, from: &str, to: &Path) -> Done {
     let mut left = vec![(from.to_owned(), to.to_owned())];
     while let Some((there, here)) = left.pop() {

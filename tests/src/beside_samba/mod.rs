@@ -35,7 +35,7 @@ Exit status: 0 everything was measured, 2 something could not be measured.";
 /// Time limit for the cluster to serve.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_NOT_RUN: u8 = 2;
-/// Names of the two shares of each server, and of their folders. Only the second is continuously available.
+/// Names of the two shares of each server, and of their directories. Only the second is continuously available.
 const SHARES: [&str; 2] = ["ordinary", "available"];
 
 /// What to compare, and how.
@@ -53,7 +53,7 @@ pub struct ComparisonArguments {
     /// Time for each measurement in seconds
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Spread the clients over the three nodes. They work in one folder
+    /// Spread the clients over the three nodes. They work in one directory
     #[arg(long)]
     spread: bool,
     /// Use a continuously available share, and have Samba confirm only what is on the disk

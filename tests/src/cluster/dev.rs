@@ -63,7 +63,7 @@ impl DevProcess {
             let ended = self.child.try_wait().map_err(|error| error.to_string())?;
             if ended.is_some() || Instant::now() > deadline {
                 let output = fs::read_to_string(&self.output_file).unwrap_or_default();
-                return Err(format!("«holdfast dev» did not become ready:\n{output}"));
+                return Err(format!("`holdfast dev` did not become ready:\n{output}"));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -73,7 +73,7 @@ impl DevProcess {
     /// Ends the cluster in order.
     pub async fn stop(mut self) -> Result<(), String> {
         let signalled = self.process().and_then(|dev| {
-            dev.send_signal(Signal::INT).map_err(|error| format!("«holdfast dev»: {error}"))
+            dev.send_signal(Signal::INT).map_err(|error| format!("`holdfast dev`: {error}"))
         });
         signalled?;
         let deadline = Instant::now() + STOP_TIMEOUT;
@@ -83,12 +83,12 @@ impl DevProcess {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err("«holdfast dev» does not end".to_owned())
+        Err("`holdfast dev` does not end".to_owned())
     }
 
     /// The process of `holdfast dev`, not those of its nodes.
     pub fn process(&self) -> Result<ProcessHandle, String> {
-        ProcessHandle::open(self.child.id()).map_err(|error| format!("«holdfast dev»: {error}"))
+        ProcessHandle::open(self.child.id()).map_err(|error| format!("`holdfast dev`: {error}"))
     }
 }
 
@@ -98,7 +98,7 @@ impl Drop for DevProcess {
         if !matches!(self.child.try_wait(), Ok(Some(_))) {
             let ended = self.child.kill().and_then(|()| self.child.wait());
             if let Err(error) = ended {
-                eprintln!("«holdfast dev» cannot be ended: {error}");
+                eprintln!("`holdfast dev` cannot be ended: {error}");
             }
         }
     }

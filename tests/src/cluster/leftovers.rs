@@ -9,15 +9,15 @@ use rustix::process::Signal;
 
 use super::process::{ProcessHandle, is_runner};
 
-/// Prefix of the names of clusters' folders, before the runner's process id and a count.
+/// Prefix of the names of clusters' directories, before the runner's process id and a count.
 pub const DIRECTORY_PREFIX: &str = "holdfast-failover-";
 /// File with the id of the process that keeps the nodes running.
 pub const PID_FILE: &str = "dev.pid";
-/// File name extension of a history. Folders that contain one are kept.
+/// File name extension of a history. Directories that contain one are kept.
 pub const HISTORY_EXTENSION: &str = "history";
 
-/// Ends clusters whose runner has ended. Removes their folders, unless they contain a history. Returns the
-/// removed folders.
+/// Ends clusters whose runner has ended. Removes their directories, unless they contain a history. Returns the
+/// removed directories.
 pub fn remove_leftovers() -> Result<Vec<PathBuf>, String> {
     let directory = std::env::temp_dir();
     let with_path = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
@@ -47,7 +47,7 @@ fn kill_supervisor(directory: &Path) -> Result<(), String> {
     let Ok(text) = fs::read_to_string(directory.join(PID_FILE)) else { return Ok(()) };
     let Ok(pid) = text.trim().parse::<u32>() else { return Ok(()) };
     let Ok(process) = ProcessHandle::open(pid) else { return Ok(()) };
-    // The id may belong to another process by now. The right one names the folder on its command line.
+    // The id may belong to another process by now. The right one names the directory on its command line.
     let cmdline = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let path = directory.join("cluster");
     let names_directory =

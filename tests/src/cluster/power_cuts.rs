@@ -122,7 +122,7 @@ async fn run(arguments: &PowerCutArguments) -> Result<(), RoundFailure> {
     Ok(())
 }
 
-/// A host with one node. When dropped, its folder is removed unless it is kept.
+/// A host with one node. When dropped, its directory is removed unless it is kept.
 struct SingleNodeHost {
     program: PathBuf,
     root: PathBuf,

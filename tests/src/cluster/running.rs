@@ -1,4 +1,4 @@
-//! A running cluster in a scratch folder, with queries and faults for tests.
+//! A running cluster in a scratch directory, with queries and faults for tests.
 
 use std::fs::{self, File};
 use std::io;
@@ -53,7 +53,7 @@ pub enum ClusterKind {
     FloatingAddresses,
 }
 
-/// A running cluster. When dropped, it is killed, and its folder is removed unless it is kept.
+/// A running cluster. When dropped, it is killed, and its directory is removed unless it is kept.
 pub struct TestCluster {
     pub(super) settings: ClusterSettings,
     root: PathBuf,
@@ -240,7 +240,7 @@ impl TestCluster {
     pub async fn power_off(&self, limit: Duration) -> Result<(), String> {
         let supervision = std::mem::replace(&mut *self.supervision.lock(), Supervision::None);
         let Supervision::Dev(dev) = supervision else {
-            return Err("not a cluster of «holdfast dev»".to_owned());
+            return Err("not a cluster of `holdfast dev`".to_owned());
         };
         let mut processes = vec![dev.process()?];
         for node in self.nodes() {
@@ -276,17 +276,17 @@ impl TestCluster {
         }
     }
 
-    /// Folder with everything that belongs to this cluster.
+    /// Directory with everything that belongs to this cluster.
     pub fn directory(&self) -> &Path {
         &self.root
     }
 
-    /// Folder with the files of the share.
+    /// Directory with the files of the share.
     pub fn volume(&self) -> PathBuf {
         self.root.join("cluster/volume")
     }
 
-    /// Keeps the folder when the cluster is dropped.
+    /// Keeps the directory when the cluster is dropped.
     pub fn keep_directory(&mut self) {
         self.keeps_directory = true;
     }
@@ -395,7 +395,7 @@ pub(super) fn loopback(node: u64, port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(127, 0, 0, last), port))
 }
 
-/// Creates an empty folder. Returns its path and number.
+/// Creates an empty directory. Returns its path and number.
 pub(super) fn scratch_directory() -> io::Result<(PathBuf, u64)> {
     let mut number = u64::from(std::process::id()) << 16;
     // Configuration files contain the canonical path.

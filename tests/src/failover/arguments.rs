@@ -110,7 +110,7 @@ pub struct FailoverArguments {
     /// How many handles are open when a node dies, for many-opens
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub opens: u64,
-    /// Keep clusters' folders, with every round's history, even if nothing is broken
+    /// Keep clusters' directories, with every round's history, even if nothing is broken
     #[arg(long)]
     pub keep: bool,
 }

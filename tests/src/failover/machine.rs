@@ -22,7 +22,7 @@ pub struct MachineInfo {
     pub processor: String,
     pub memory_gib: u64,
     pub kernel: String,
-    /// Median duration of `fdatasync` after writing 4 KiB, where the clusters' folders are.
+    /// Median duration of `fdatasync` after writing 4 KiB, where the clusters' directories are.
     pub sync_p50: Duration,
     pub sync_p99: Duration,
 }

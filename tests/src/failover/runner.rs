@@ -253,10 +253,10 @@ fn runnable(faults: impl Iterator<Item = Fault>) -> Vec<Fault> {
     faults.filter(is_runnable).collect()
 }
 
-/// Removes what killed runs left behind: mounts, network namespaces and folders.
+/// Removes what killed runs left behind: mounts, network namespaces and directories.
 fn remove_leftovers() -> Result<(), String> {
     if rustix::process::geteuid().is_root() {
-        // Mounts go first: a folder with a mount that no process serves cannot be removed.
+        // Mounts go first: a directory with a mount that no process serves cannot be removed.
         for point in layer::remove_leftovers(is_runner)? {
             println!("note: {} of an earlier run is unmounted", point.display());
         }
@@ -281,7 +281,7 @@ async fn interrupted() -> Result<(), String> {
     }
 }
 
-/// Stops the cluster of a broken round and keeps its folder with the history in it.
+/// Stops the cluster of a broken round and keeps its directory with the history in it.
 async fn keep_failed_cluster(
     mut cluster: TestCluster,
     outcome: &RoundOutcome,
@@ -294,7 +294,7 @@ async fn keep_failed_cluster(
     Ok(())
 }
 
-/// Writes the violations and the history of a round to a file in the cluster's folder.
+/// Writes the violations and the history of a round to a file in the cluster's directory.
 fn write_history(cluster: &TestCluster, outcome: &RoundOutcome) -> Result<PathBuf, String> {
     let fault = outcome.result.fault.name();
     let number = outcome.result.number;

@@ -190,7 +190,7 @@ impl ScriptRound {
         Ok(ScriptOutcome { description, violations, history: workload.history.text() })
     }
 
-    /// Stops the cluster of a round that went wrong and keeps its folder with the history in it.
+    /// Stops the cluster of a round that went wrong and keeps its directory with the history in it.
     async fn keep(
         &self,
         mut cluster: TestCluster,

@@ -59,7 +59,7 @@ fn handle_request(mut connection: UnixStream, state: &Mutex<MountState>) -> std:
     BufReader::new(&connection).take(256).read_line(&mut line)?;
     let result = match parse_request(&line) {
         Some((node, pid, incarnation)) => state.lock().cut_off(node, pid, incarnation),
-        None => Err(format!("«{}» names no life of a node", line.trim_end())),
+        None => Err(format!("\"{}\" names no life of a node", line.trim_end())),
     };
     match result {
         Ok(_) => connection.write_all(DONE.as_bytes()),

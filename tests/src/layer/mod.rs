@@ -1,4 +1,4 @@
-//! A recording layer under the share: a FUSE file system between each node and the folder with the files.
+//! A recording layer under the share: a FUSE file system between each node and the directory with the files.
 //!
 //! The layer records the storage operations of each process of a node. It can hold operations as a slow path
 //! would. A fence command can cut a process off: none of its operations is carried out after that, even if the
@@ -7,7 +7,7 @@
 //! Each process of a node has a mount of its own. Therefore the kernel never makes one node wait for operations
 //! that another node's mount holds.
 //!
-//! The layer can also track unsynced changes, and restore the folder to what a power cut would leave.
+//! The layer can also track unsynced changes, and restore the directory to what a power cut would leave.
 
 mod fence_socket;
 mod inodes;

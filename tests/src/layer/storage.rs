@@ -1,4 +1,4 @@
-//! The storage that all nodes of a cluster use: one mount per node, all of the same folder.
+//! The storage that all nodes of a cluster use: one mount per node, all of the same directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,7 @@ use crate::random::SeededRandom;
 
 /// The storage of a cluster. It is unmounted when it is dropped.
 pub struct LayeredStorage {
-    /// The folder that contains the files.
+    /// The directory that contains the files.
     directory: PathBuf,
     points: MountPoints,
     /// Receives fence commands.
@@ -28,7 +28,7 @@ pub struct LayeredStorage {
 
 /// Mount points of the nodes.
 enum MountPoints {
-    /// One mount point per node below this folder.
+    /// One mount point per node below this directory.
     Below(PathBuf),
     /// A single mount point.
     Single(PathBuf),
@@ -88,7 +88,7 @@ impl LayeredStorage {
         })
     }
 
-    /// Socket for the fence command of the cluster whose folder is `root`.
+    /// Socket for the fence command of the cluster whose directory is `root`.
     pub fn socket(root: &Path) -> PathBuf {
         root.join("switch")
     }
@@ -192,7 +192,7 @@ impl Drop for LayeredStorage {
 
 impl MountState {
     /// Cuts off the life with this process id. A process that has ended without a life here had no operations
-    /// under way: the first processes of the nodes use the folder without a layer.
+    /// under way: the first processes of the nodes use the directory without a layer.
     pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> Result<CutOffRecord, String> {
         let matches =
             |process_io: &&Arc<ProcessIo>| process_io.node == node && process_io.pid() == Some(pid);

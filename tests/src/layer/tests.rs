@@ -1,4 +1,4 @@
-//! Tests of the layer over a real folder. They need /dev/fuse and the right to mount.
+//! Tests of the layer over a real directory. They need /dev/fuse and the right to mount.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -109,7 +109,7 @@ fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
     fs::remove_dir_all(&root).unwrap();
 }
 
-/// A folder behind a layer that tracks unsynced changes.
+/// A directory behind a layer that tracks unsynced changes.
 fn crashable_storage(root: &std::path::Path) -> Option<(LayeredStorage, PathBuf)> {
     storage(root)?;
     let storage =
@@ -119,7 +119,7 @@ fn crashable_storage(root: &std::path::Path) -> Option<(LayeredStorage, PathBuf)
     Some((storage, point))
 }
 
-/// Simulates a power failure, and mounts the folder for the next life.
+/// Simulates a power failure, and mounts the directory for the next life.
 fn cut_power(storage: &LayeredStorage, survival_percent: u64) -> super::LostChanges {
     storage.process_io(1).unwrap().freeze().cut_off();
     let lost =

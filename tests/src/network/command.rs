@@ -16,7 +16,7 @@ pub fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            Err(format!("«{program} {}»: {}", arguments.join(" "), stderr.trim()))
+            Err(format!("\"{program} {}\": {}", arguments.join(" "), stderr.trim()))
         }
     }
 }

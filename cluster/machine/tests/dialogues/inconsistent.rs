@@ -147,7 +147,7 @@ fn an_inconsistent_snapshot_is_refused() {
         change(&mut broken);
         match decode_snapshot(&broken.encode_to_vec()) {
             Err(EncodingError::Inconsistent(message)) if message.contains(expected) => {}
-            other => failures.push(format!("{number}, «{expected}»: {:?}", other.err())),
+            other => failures.push(format!("{number}, \"{expected}\": {:?}", other.err())),
         }
     }
     for (change, expected) in DECODABLE_CASES {
@@ -155,7 +155,7 @@ fn an_inconsistent_snapshot_is_refused() {
         change(&mut odd);
         let checked = decode_snapshot(&odd.encode_to_vec()).unwrap().check_invariants();
         if !checked.as_ref().is_err_and(|message| message.contains(expected)) {
-            failures.push(format!("«{expected}»: {checked:?}"));
+            failures.push(format!("\"{expected}\": {checked:?}"));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

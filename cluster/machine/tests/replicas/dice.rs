@@ -46,7 +46,7 @@ pub fn location(rng: &mut SeededRng) -> FileLocation {
     }
 }
 
-/// The place for replaced files that are still open: a hidden folder in the root.
+/// The place for replaced files that are still open: a hidden directory in the root.
 pub fn hidden_location(volume: VolumeId) -> FileLocation {
     let parent = FileKey { volume, ..file(9) };
     FileLocation { parent, ancestors: Vec::new(), path: "hidden/".to_owned() }

@@ -17,7 +17,7 @@ pub(super) struct ValueFiles {
 }
 
 impl ValueFiles {
-    /// Opens the folder of the files, which is made if it is missing.
+    /// Opens the directory of the files, which is made if it is missing.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let directory_file = File::open(directory)?;

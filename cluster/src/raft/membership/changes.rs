@@ -157,7 +157,7 @@ impl MemberChangeExecutor {
         let welcome = welcome.map_err(|reason| {
             MemberChangeStatus::Refused(format!(
                 "no node {0} waits to be added at {address}: {reason}. First create its data \
-                 directory with «holdfast cluster init --join», and start «holdfast serve» there",
+                 directory with `holdfast cluster init --join`, and start `holdfast serve` there",
                 node.0
             ))
         })?;
@@ -165,7 +165,7 @@ impl MemberChangeExecutor {
             return Err(MemberChangeStatus::Refused(format!(
                 "node {} at {address} does not wait to be added: its data directory was created \
                  for a new cluster, or the node took part in this cluster before. Create a new \
-                 data directory with «holdfast cluster init --join», with an id that was never \
+                 data directory with `holdfast cluster init --join`, with an id that was never \
                  used",
                 node.0
             )));
@@ -296,7 +296,7 @@ fn in_progress(text: &str) -> MemberChangeStatus {
 fn not_proven_ended(node: NodeId) -> MemberChangeStatus {
     MemberChangeStatus::Refused(format!(
         "node {0} does not answer, and nothing proves that it has ended: stop it, or have it \
-         fenced («holdfast node fence {0} --yes»)",
+         fenced (`holdfast node fence {0} --yes`)",
         node.0
     ))
 }

@@ -190,7 +190,7 @@ impl MembershipView {
         if let Some(other) = self.members.iter().find(|member| !member.is_voter) {
             return Err(format!(
                 "node {0} is being added, and members change one at a time: wait until it votes, \
-                 or cancel that with «holdfast node remove {0}»",
+                 or cancel that with `holdfast node remove {0}`",
                 other.node.0
             ));
         }
@@ -300,8 +300,8 @@ impl MembershipView {
 /// The refusal to remove a node that serves clients.
 pub fn not_drained_message(node: NodeId, sessions: usize, opens: usize) -> String {
     format!(
-        "node {0} serves clients ({sessions} sessions, {opens} opens): first run «holdfast node \
-         drain {0}», or stop the node",
+        "node {0} serves clients ({sessions} sessions, {opens} opens): first run `holdfast node \
+         drain {0}`, or stop the node",
         node.0
     )
 }

@@ -240,7 +240,7 @@ impl IncomingStream {
             let unknown = || {
                 format!(
                     "node {0} is not a member of this cluster. If its data directory was created \
-                     with «holdfast cluster init --join», add it with «holdfast node add {0}»",
+                     with `holdfast cluster init --join`, add it with `holdfast node add {0}`",
                     hello.from
                 )
             };
@@ -272,7 +272,7 @@ impl IncomingStream {
             return Err(format!(
                 "this is cluster {0}, and node {1} belongs to another one: its configuration file \
                  names an address of this cluster, or its data directory was created without \
-                 «--cluster-id {0}»",
+                 \"--cluster-id {0}\"",
                 self.identity.cluster_id, hello.from
             ));
         }

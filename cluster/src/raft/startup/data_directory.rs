@@ -41,7 +41,7 @@ pub struct BootstrapConfig {
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryRecordError {
-    #[error("the data directory belongs to no cluster: run «holdfast cluster init» first")]
+    #[error("the data directory belongs to no cluster: run `holdfast cluster init` first")]
     Empty,
     #[error("the data directory already belongs to node {node} of cluster {cluster}")]
     AlreadyInitialized { cluster: Guid, node: NodeId },

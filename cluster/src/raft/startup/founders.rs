@@ -73,7 +73,7 @@ impl FoundingMembers {
             "the configuration files of nodes {0} and {1} list different founders of one cluster \
              (node {0}: {2}; node {1}: {3}), and each list could begin a cluster of its own on the \
              same storage. List the same [[cluster.peer]] on every node, and create a new data \
-             directory for the node whose list was wrong («holdfast cluster init»)",
+             directory for the node whose list was wrong (`holdfast cluster init`)",
             self.node,
             hello.from,
             format_members(own),

@@ -58,8 +58,8 @@ impl MemberStartup {
         let node = self.config.node.0;
         let address = &self.config.identity.peer_address;
         tracing::info!(
-            "waiting to be added to the cluster: run «holdfast node add {node} --address \
-             {address}» on one of its nodes"
+            "waiting to be added to the cluster: run `holdfast node add {node} --address \
+             {address}` on one of its nodes"
         );
         while !raft.is_initialized().await.map_err(|error| fatal(&error))? {
             sleep(ADMISSION_POLL_INTERVAL).await;

@@ -67,7 +67,7 @@ pub enum StartError {
     OtherNode { stored: NodeId, configured: NodeId },
     #[error(
         "the data directory belongs to cluster {0}, but its log is gone. The node has lost its \
-         votes and must not take part again: replace it («holdfast node replace»)"
+         votes and must not take part again: replace it (`holdfast node replace`)"
     )]
     LogMissing(Guid),
     #[error(
@@ -83,7 +83,7 @@ pub enum StartError {
     #[error(
         "the other nodes connect to node {node} at {logged}, but its configuration file says \
          {configured}: restore cluster.listen. To give a node another address, replace it by one \
-         with another id («holdfast node replace»)"
+         with another id (`holdfast node replace`)"
     )]
     OtherAddress { node: NodeId, logged: String, configured: String },
     #[error("the timers cannot be used: {0}")]

@@ -1,7 +1,7 @@
 //! `holdfast dev`: a whole cluster on one machine, to try things out and to test against.
 //!
 //! Each node is a process of its own that runs this program as `serve`, as in a real cluster. This
-//! module creates the folders, starts the processes, restarts them when they end, and ends them all
+//! module creates the directories, starts the processes, restarts them when they end, and ends them all
 //! with itself.
 
 mod page;
@@ -50,10 +50,10 @@ pub fn is_dev_directory(directory: &Path) -> bool {
 /// Arguments of `holdfast dev`.
 #[derive(Args)]
 pub struct DevArguments {
-    /// How many nodes; 3 unless the folder already holds a cluster
+    /// How many nodes; 3 unless the directory already holds a cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     nodes: Option<u8>,
-    /// Keep everything in this folder; a cluster that is there already goes on
+    /// Keep everything in this directory; a cluster that is there already goes on
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The port on which clients connect, on every node
@@ -83,8 +83,8 @@ pub struct DevArguments {
     /// Have the nodes talk TLS to each other, with certificates made for this cluster
     #[arg(long)]
     tls: bool,
-    /// Fence nodes by this program and its arguments instead of SIGKILL (see «holdfast config check
-    /// --help»)
+    /// Fence nodes by this program and its arguments instead of SIGKILL (see "holdfast config check
+    /// --help")
     #[arg(long, value_name = "WORD", num_args = 1..)]
     fence_command: Vec<String>,
     /// How long the fence command may take

@@ -1,6 +1,6 @@
-//! The folder of a dev cluster: its layout and its creation.
+//! The directory of a dev cluster: its layout and its creation.
 //!
-//! `dev.toml` is written last: a folder that has it contains a complete cluster.
+//! `dev.toml` is written last: a directory that has it contains a complete cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -67,7 +67,7 @@ pub struct DevState {
     pub passwords: BTreeMap<String, String>,
 }
 
-/// The cluster's folder. A scratch folder is removed when this is dropped.
+/// The cluster's directory. A scratch directory is removed when this is dropped.
 struct ClusterRoot {
     path: PathBuf,
     is_temporary: bool,
@@ -97,7 +97,7 @@ impl Drop for ClusterRoot {
     }
 }
 
-/// A dev cluster's folder, locked by this process.
+/// A dev cluster's directory, locked by this process.
 pub struct ClusterLayout {
     root: ClusterRoot,
     ports: ClientPorts,
@@ -109,8 +109,8 @@ pub struct ClusterLayout {
 }
 
 impl ClusterLayout {
-    /// Opens the cluster in the folder, or creates one there. Without a folder, this uses a scratch
-    /// folder.
+    /// Opens the cluster in the directory, or creates one there. Without a directory, this uses a scratch
+    /// directory.
     pub async fn open(
         dir: Option<&Path>,
         nodes: Option<u8>,
@@ -222,7 +222,7 @@ impl ClusterLayout {
         (1..=u64::from(self.state.lock().nodes)).map(NodeId)
     }
 
-    /// Path of the cluster's folder.
+    /// Path of the cluster's directory.
     pub fn root(&self) -> &Path {
         &self.root.path
     }
@@ -232,12 +232,12 @@ impl ClusterLayout {
         self.root.path.join("volume")
     }
 
-    /// A node's folder.
+    /// A node's directory.
     pub fn data_directory(&self, node: NodeId) -> DataDirectory {
         DataDirectory::at(self.root.path.join(format!("node{}", node.0)))
     }
 
-    /// Every node's folder.
+    /// Every node's directory.
     pub fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory> {
         self.nodes().map(|node| (node, self.data_directory(node))).collect()
     }
@@ -302,7 +302,7 @@ fn take_lock(root: &Path) -> Result<File, Error> {
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            Err(format!("{}: another «holdfast dev» runs in this folder", root.display()).into())
+            Err(format!("{}: another `holdfast dev` runs in this folder", root.display()).into())
         }
         Err(error) => Err(with_path(&path)(error.into())),
     }

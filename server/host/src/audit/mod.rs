@@ -27,9 +27,9 @@ pub enum AuditKind {
     Logons,
     /// Shares and files that a user was not allowed to open.
     Refusals,
-    /// Opened files and folders.
+    /// Opened files and directories.
     Opens,
-    /// Files and folders that were created, written, renamed, or got other permissions or attributes.
+    /// Files and directories that were created, written, renamed, or got other permissions or attributes.
     Changes,
     Deletions,
     /// What administrators did with `holdfast`.
@@ -98,7 +98,7 @@ pub struct AuditRecord {
 /// The events that the log has no room for are only counted.
 #[derive(Debug, Default)]
 pub struct AuditLog {
-    /// The folder for the files. Without one, nothing is recorded.
+    /// The directory for the files. Without one, nothing is recorded.
     directory: OnceLock<PathBuf>,
     /// The thread that writes them, once there was an event. None if it could not be started.
     writer: OnceLock<Option<SyncSender<AuditRecord>>>,
@@ -106,7 +106,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Sets the folder for the files. The first event creates it.
+    /// Sets the directory for the files. The first event creates it.
     pub fn set_directory(&self, directory: PathBuf) {
         // A node has one data directory, so that a second call can only repeat the first one.
         let _ = self.directory.set(directory);

@@ -1,6 +1,6 @@
 //! The authority of a cluster. Its key issues the certificates of nodes.
 //!
-//! Its folder contains two files. `authority.pem` is the key with its certificate (mode 0600).
+//! Its directory contains two files. `authority.pem` is the key with its certificate (mode 0600).
 //! `trusted.pem` has the certificates that nodes must trust: this authority's and, until a
 //! replacement is finished, those of earlier ones.
 //!
@@ -49,7 +49,7 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Creates the authority of a cluster in a folder that has none.
+    /// Creates the authority of a cluster in a directory that has none.
     pub fn create(
         directory: &Path,
         cluster_id: Guid,
@@ -66,7 +66,7 @@ impl CertificateAuthority {
         Ok(ca)
     }
 
-    /// Opens the folder of an authority.
+    /// Opens the directory of an authority.
     pub fn open(directory: &Path) -> Result<CertificateAuthority, CertificateError> {
         let path = key_path(directory);
         let text = super::directory::read_private(&path)?;
@@ -74,7 +74,7 @@ impl CertificateAuthority {
             .map_err(|why| CertificateError::InvalidCaFile { path, why: why.to_owned() })
     }
 
-    /// Opens the folder of the cluster's authority. Creates an authority if the folder has none.
+    /// Opens the directory of the cluster's authority. Creates an authority if the directory has none.
     pub fn open_or_create(
         directory: &Path,
         cluster_id: Option<Guid>,
@@ -107,7 +107,7 @@ impl CertificateAuthority {
     }
 
     /// Creates a new key and certificate for a node. Writes them and the trusted authorities to the
-    /// node's folder, in place of earlier ones.
+    /// node's directory, in place of earlier ones.
     pub fn issue(
         &self,
         node: NodeId,
@@ -116,7 +116,7 @@ impl CertificateAuthority {
         clock: &dyn Clock,
     ) -> Result<(), CertificateError> {
         let identity = self.generate_identity(node, days, clock)?;
-        // The authorities come first, because the node may read the folder in between.
+        // The authorities come first, because the node may read the directory in between.
         self.install_trust_bundle(destination)?;
         destination.write_identity(&identity)
     }
@@ -152,7 +152,7 @@ impl CertificateAuthority {
         Ok(Zeroizing::new(key.serialize_pem() + &certificate.pem()))
     }
 
-    /// Writes the trusted authorities to a node's folder.
+    /// Writes the trusted authorities to a node's directory.
     pub fn install_trust_bundle(
         &self,
         destination: &CertificateDirectory,

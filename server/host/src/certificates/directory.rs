@@ -1,4 +1,4 @@
-//! A node's folder of certificates.
+//! A node's directory of certificates.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use holdfast_proto::types::{Guid, NodeId};
 use super::{CertificateError, CertificateParcel, ensure_private_directory, io_error_at};
 use crate::data_directory::write_atomically;
 
-/// The folder of certificates that a node's configuration names.
+/// The directory of certificates that a node's configuration names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateDirectory {
     path: PathBuf,
@@ -20,12 +20,12 @@ pub struct CertificateDirectory {
 pub type FileStamp = (u64, i64, i64, u64);
 
 impl CertificateDirectory {
-    /// The folder at `path`, whether it exists or not.
+    /// The directory at `path`, whether it exists or not.
     pub fn at(path: impl Into<PathBuf>) -> CertificateDirectory {
         CertificateDirectory { path: path.into() }
     }
 
-    /// Path of the folder.
+    /// Path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -66,7 +66,7 @@ impl CertificateDirectory {
         Some((stamp(self.identity_path())?, stamp(self.trust_bundle_path())?))
     }
 
-    /// Replaces the content of the folder by that of a parcel.
+    /// Replaces the content of the directory by that of a parcel.
     pub fn install_parcel(&self, parcel: &CertificateParcel) -> Result<(), CertificateError> {
         self.write_trust_bundle(&parcel.trust_bundle)?;
         self.write_identity(&parcel.identity)

@@ -1,13 +1,13 @@
 //! Certificates by which the nodes of a cluster authenticate each other.
 //!
-//! A cluster has an authority ([`CertificateAuthority`]). Its key is in a folder of the operator, and on no
-//! node. Each node has a folder ([`CertificateDirectory`]) with two files:
+//! A cluster has an authority ([`CertificateAuthority`]). Its key is in a directory of the operator, and on no
+//! node. Each node has a directory ([`CertificateDirectory`]) with two files:
 //!
 //! - The node's own key and certificate. They are in one file so that they are replaced together.
 //! - The certificates of the authorities that the node trusts. There are several while the
 //!   authority is being replaced.
 //!
-//! A running node reads its folder again when it changes ([`reload_on_change`]). A new node may fetch
+//! A running node reads its directory again when it changes ([`reload_on_change`]). A new node may fetch
 //! its first certificate from a running one by a [`JoinToken`]. The running node stores it as a
 //! [`CertificateParcel`] in a [`ParcelDirectory`].
 //!
@@ -66,7 +66,7 @@ fn io_error_at(path: &Path) -> impl Fn(io::Error) -> CertificateError {
     move |error| CertificateError::Io { path: path.to_owned(), error }
 }
 
-/// Creates a folder that only its owner may enter, if it is missing.
+/// Creates a directory that only its owner may enter, if it is missing.
 fn ensure_private_directory(path: &Path) -> Result<(), CertificateError> {
     create_private_directory(path).map_err(io_error_at(path))
 }

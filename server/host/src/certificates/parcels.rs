@@ -1,4 +1,4 @@
-//! The parcels that a node stores for new nodes: a folder with one file for each.
+//! The parcels that a node stores for new nodes: a directory with one file for each.
 //!
 //! The file of a parcel is removed, and the removal made durable, before its content is sent. If
 //! the same parcel is requested twice at once, only the request that removed the file gets it.
@@ -19,14 +19,14 @@ use crate::data_directory::{with_path, write_atomically};
 /// since 1970, big endian.
 const HEADER_SIZE: usize = 8;
 
-/// A node's folder of parcels.
+/// A node's directory of parcels.
 pub struct ParcelDirectory {
     path: PathBuf,
     clock: Arc<dyn Clock>,
 }
 
 impl ParcelDirectory {
-    /// The folder at `path`, whether it exists or not.
+    /// The directory at `path`, whether it exists or not.
     pub fn at(path: PathBuf, clock: Arc<dyn Clock>) -> ParcelDirectory {
         ParcelDirectory { path, clock }
     }

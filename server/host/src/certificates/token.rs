@@ -115,7 +115,7 @@ impl FromStr for JoinToken {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<JoinToken, &'static str> {
-        const INVALID: &str = "this is not a token. «holdfast cluster certificates token» prints \
+        const INVALID: &str = "this is not a token. `holdfast cluster certificates token` prints \
                              tokens, such as holdfast1,192.0.2.1:14451,0123…";
         let mut parts = text.trim().split(',');
         if parts.next() != Some(PREFIX) {

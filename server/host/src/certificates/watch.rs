@@ -18,7 +18,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 /// The log warns if a certificate is valid for less than this time.
 pub const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// Keeps `credentials` equal to the content of the folder. Files that cannot be used change
+/// Keeps `credentials` equal to the content of the directory. Files that cannot be used change
 /// nothing. Returns only if signals cannot be received.
 pub async fn reload_on_change(
     directory: CertificateDirectory,
@@ -81,7 +81,7 @@ fn warn_of_expiry(credentials: &PeerCredentials, clock: &dyn Clock) {
             warn!(
                 until = format_date(until),
                 "the {owner} certificate expires soon. Other nodes then refuse this node: see \
-                 «holdfast cluster certificates --help»"
+                 `holdfast cluster certificates --help`"
             );
         }
     }

@@ -61,7 +61,7 @@ pub struct NodeConfig {
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// Peers that vote and store the log, but serve no clients.
     pub arbiters: BTreeSet<NodeId>,
-    /// Folder of this node's certificate and of the authorities that it trusts. `None`: the nodes
+    /// Directory of this node's certificate and of the authorities that it trusts. `None`: the nodes
     /// communicate in plain text, which is allowed only over loopback.
     pub certificates: Option<PathBuf>,
     /// The node may decide alone in directories that no other node uses.
@@ -85,7 +85,7 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Reads and checks a configuration file. Relative paths in it start at the folder of the file.
+    /// Reads and checks a configuration file. Relative paths in it start at the directory of the file.
     pub fn load(file: &Path) -> Result<NodeConfig, ConfigError> {
         let unreadable = |error| ConfigError::Unreadable { file: file.to_owned(), error };
         let text = match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION) {
@@ -289,7 +289,7 @@ fn interface_name(name: String) -> Result<String, String> {
     let is_valid = name.len() < 16 && !name.chars().any(|c| c.is_whitespace() || "/:".contains(c));
     match is_valid {
         true => Ok(name),
-        false => Err(format!("«{name}» names no interface; `ip link` lists them: \"eth0\"")),
+        false => Err(format!("\"{name}\" names no interface; `ip link` lists them: \"eth0\"")),
     }
 }
 

@@ -196,7 +196,7 @@ impl<'d> ConfigSection<'d> {
             ) {
                 (Some(remedy), _) => remedy.to_owned(),
                 (None, Some(suggestion)) => {
-                    format!("there is no such setting; did you mean «{suggestion}»?")
+                    format!("there is no such setting; did you mean \"{suggestion}\"?")
                 }
                 (None, None) => {
                     format!("there is no such setting; there are {}", known_keys.join(", "))

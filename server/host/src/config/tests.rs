@@ -39,7 +39,7 @@ pub(super) fn problems(text: &str) -> Vec<String> {
 #[track_caller]
 pub(super) fn assert_refused(text: &str, prefix: &str) {
     let found = problems(text);
-    assert!(found.iter().any(|p| p.starts_with(prefix)), "no «{prefix}» in {found:#?}");
+    assert!(found.iter().any(|p| p.starts_with(prefix)), "no \"{prefix}\" in {found:#?}");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn problems_name_line_setting_and_remedy() {
     assert_refused(&VALID_CONFIG.replace("id = 1\nfolder", "id = 0\nfolder"), "3: node.id: ");
     assert_refused(
         &VALID_CONFIG.replace("folder", "foldr"),
-        "4: node.foldr: there is no such setting; did you mean «folder»?",
+        "4: node.foldr: there is no such setting; did you mean \"folder\"?",
     );
     assert_refused(
         &VALID_CONFIG.replace("listen = [\"127.0.0.1:4451\"]", "listen = [\"here\"]"),
@@ -109,7 +109,7 @@ fn problems_name_line_setting_and_remedy() {
     );
     assert_refused(
         &VALID_CONFIG.replace("[node]", "[nod]"),
-        "2: nod: there is no such setting; did you mean «node»?",
+        "2: nod: there is no such setting; did you mean \"node\"?",
     );
     assert_refused("[node", "1: ");
     assert_refused("", "1: node.id: ");
@@ -160,7 +160,7 @@ fn an_interface_for_floating_addresses_is_read_and_written_back() {
     assert_eq!(config.address_interface.as_deref(), Some("bond0.7"));
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    assert_refused(&text.replace("bond0.7", "a/b"), "25: addresses.interface: «a/b» names no");
+    assert_refused(&text.replace("bond0.7", "a/b"), "25: addresses.interface: \"a/b\" names no");
     assert_refused(&text.replace("interface", "device"), "25: addresses.device: there is no such");
 }
 
@@ -282,7 +282,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ),
     ("id = 2", "id = \"two\"", "is not a whole number from 1"),
     ("id = 2", "id = 1", "node 1 is listed twice"),
-    ("path = ", "patth = ", "did you mean «path»?"),
+    ("path = ", "patth = ", "did you mean \"path\"?"),
     ("\"127.0.0.2:14451\"", "127.0.0.2:14451", "18: : "),
 ];
 

@@ -24,14 +24,14 @@ pub enum DataDirectoryError {
     /// The directory is not empty.
     #[error(
         "{}: the data directory is not empty, and a cluster needs an empty one. If it belongs to a \
-         node already, start that node with «holdfast serve»",
+         node already, start that node with `holdfast serve`",
         .0.display()
     )]
     NotEmpty(PathBuf),
     /// There is no node in the directory.
     #[error(
-        "{}: there is no node in this data directory. For a new cluster, run «holdfast cluster \
-         init» first. If the cluster is not new, this is the wrong directory, or its disk is not \
+        "{}: there is no node in this data directory. For a new cluster, run `holdfast cluster \
+         init` first. If the cluster is not new, this is the wrong directory, or its disk is not \
          mounted. Holdfast never creates a data directory by itself, because a node without its \
          votes could harm the cluster",
         .0.display()

@@ -116,7 +116,7 @@ pub fn with_path(path: &Path, error: &io::Error) -> io::Error {
 
 /// Writes a file atomically: a reader, and a restart after a power cut, find either all of it or
 /// the old content. If this process runs as root, the file gets the owner of the old file, or else
-/// of its folder: nodes may run as another user.
+/// of its directory: nodes may run as another user.
 pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("new");
     match fs::remove_file(&temporary) {
@@ -136,7 +136,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent_of(path))?.sync_all()
 }
 
-/// The folder that contains `path`. A name alone is in the working directory.
+/// The directory that contains `path`. A name alone is in the working directory.
 fn parent_of(path: &Path) -> &Path {
     match path.parent() {
         Some(directory) if directory.as_os_str().is_empty() => Path::new("."),

@@ -1,6 +1,6 @@
 //! Ownership of the files that root creates for a node. Nodes may run as another user, who must be able to use them.
 //!
-//! The owner of a folder can replace its content at any moment. Root therefore follows no link
+//! The owner of a directory can replace its content at any moment. Root therefore follows no link
 //! there, and gives away no file that may have a second name elsewhere.
 
 use std::fs::{self, DirBuilder, File, Metadata};
@@ -51,7 +51,7 @@ pub fn copy_owner(file: &File, reference: &Metadata) -> io::Result<()> {
     }
 }
 
-/// Gives everything that root has created below a folder to the folder's owner.
+/// Gives everything that root has created below a directory to the directory's owner.
 ///
 /// # Errors
 /// An error of the operating system.

@@ -54,7 +54,7 @@ impl VolumeRecords {
         let root = self.describe_root();
         let found = VolumeIdFile::read(&self.path);
         let found = found.map_err(|error| format!("is not there: {error}. Is it mounted?"))?;
-        let adopt = format!("«holdfast cluster adopt-volume {}»", self.volume.0);
+        let adopt = format!("`holdfast cluster adopt-volume {}`", self.volume.0);
         let Some(found) = found else {
             if !recorded.is_empty() {
                 return Err(format!(
@@ -80,8 +80,8 @@ impl VolumeRecords {
         if recorded == refused_record(Some(found.random_id)) {
             return Err(format!(
                 "is not this cluster's volume: is it mounted? The other nodes have seen another \
-                 mark on the volume. If this is the right one, run {adopt}. Never do that if «holdfast cluster \
-                 recover» has made a cluster without this node: replace its data directory"
+                 mark on the volume. If this is the right one, run {adopt}. Never do that if `holdfast cluster \
+                 recover` has made a cluster without this node: replace its data directory"
             ));
         }
         Ok(if recorded == accepted_record(found.random_id) {

@@ -95,7 +95,7 @@ pub fn evaluate(measurement: &ClockRateMeasurement) -> Option<DoctorFinding> {
         return Some(finding.fail(
             "the clocks of the two nodes run at different speeds: a node lease may end on one \
              clock and still hold on the other",
-            "find out which clock is wrong («holdfast doctor» on both hosts), and correct its \
+            "find out which clock is wrong (`holdfast doctor` on both hosts), and correct its \
              clock source or what sets its speed (adjtimex, the hypervisor)",
         ));
     }

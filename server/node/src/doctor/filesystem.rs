@@ -110,10 +110,10 @@ fn describe_mount(mount: &MountInfo) -> String {
 fn unsafe_sync_finding(finding: DoctorFinding, option: &str) -> DoctorFinding {
     finding.fail(
         format!(
-            "it is mounted with «{option}»: synced data may still be in a volatile cache, and a \
+            "it is mounted with \"{option}\": synced data may still be in a volatile cache, and a \
              power cut loses them"
         ),
-        format!("mount it without «{option}»"),
+        format!("mount it without \"{option}\""),
     )
 }
 
@@ -143,7 +143,7 @@ pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
     }
 }
 
-/// Judges the file system of a volume. `subject` names the volume, such as «volume 1». `is_fenced_by_command` is
+/// Judges the file system of a volume. `subject` names the volume, such as "volume 1". `is_fenced_by_command` is
 /// set if the site's fence command fences every node.
 pub fn evaluate_volume(
     subject: &str,
@@ -156,8 +156,8 @@ pub fn evaluate_volume(
     }
     if let Some(HarmfulOption { option, consequence, .. }) = harmful_option(mount) {
         return finding.warn(
-            format!("it is mounted with «{option}»: {consequence}"),
-            format!("mount it without «{option}» on every host"),
+            format!("it is mounted with \"{option}\": {consequence}"),
+            format!("mount it without \"{option}\" on every host"),
         );
     }
     if has_persistent_write_back(&mount.fs_type) {
@@ -275,7 +275,7 @@ mod tests {
             assert!(found.reason.contains(option) && found.remedy.contains(option), "{found:?}");
         }
         assert_eq!(evaluate("ceph", "recover_session=no").level, Severity::Ok);
-        // As the kernel shows «actimeo=0», and also «noac».
+        // As the kernel shows "actimeo=0", and also "noac".
         let none = "lookupcache=none,acregmin=0,acregmax=0,acdirmin=0,acdirmax=0";
         assert_eq!(evaluate("nfs4", &format!("hard,{none},local_lock=none")).level, Severity::Ok);
         assert_eq!(evaluate("fuse.rclone", "user_id=0").level, Severity::Warn);

@@ -16,7 +16,7 @@ pub enum Severity {
 /// Result of one check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DoctorFinding {
-    /// What was checked, such as «log: sync» or «volume 1: size».
+    /// What was checked, such as "log: sync" or "volume 1: size".
     pub check: String,
     pub level: Severity,
     /// What was measured.
@@ -84,7 +84,7 @@ pub fn worst_severity(findings: &[DoctorFinding]) -> Severity {
     findings.iter().map(|finding| finding.level).max().unwrap_or(Severity::Ok)
 }
 
-/// A duration for operators, such as «3.9 ms».
+/// A duration for operators, such as "3.9 ms".
 pub fn format_millis(time: std::time::Duration) -> String {
     let value = time.as_secs_f64() * 1000.0;
     match value {
@@ -94,7 +94,7 @@ pub fn format_millis(time: std::time::Duration) -> String {
     }
 }
 
-/// A size for operators, such as «1.5 GiB».
+/// A size for operators, such as "1.5 GiB".
 pub fn format_bytes(size: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let mut value = size as f64 / 1024.0;

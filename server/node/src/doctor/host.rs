@@ -53,7 +53,7 @@ fn downgrade_for_trial_cluster(finding: DoctorFinding) -> DoctorFinding {
 async fn examine_log(config: &NodeConfig) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let wal = DataDirectory::at(&config.data_directory).wal();
-    // Before «cluster init» the folder does not exist yet. Its nearest existing parent is on the
+    // Before "cluster init" the directory does not exist yet. Its nearest existing parent is on the
     // same disk.
     let Some(existing) = wal.ancestors().find(|path| path.is_dir()).map(Path::to_owned) else {
         let finding = DoctorFinding::ok("log: folder", config.data_directory.display().to_string());
@@ -63,7 +63,7 @@ async fn examine_log(config: &NodeConfig) -> Vec<DoctorFinding> {
         let finding = DoctorFinding::ok("log: folder", config.data_directory.display().to_string());
         findings.push(finding.warn(
             format!("there is no data directory yet; {} was examined instead", existing.display()),
-            "if the node already has one, mount its disk; otherwise «holdfast cluster init» \
+            "if the node already has one, mount its disk; otherwise `holdfast cluster init` \
              creates it",
         ));
     }
@@ -91,7 +91,7 @@ async fn examine_log(config: &NodeConfig) -> Vec<DoctorFinding> {
 fn unmounted_finding(id: VolumeId, path: &Path) -> DoctorFinding {
     DoctorFinding::ok(format!("volume {}: needs", id.0), path.display().to_string()).fail(
         "the volume has no mark, so this is not the storage that the node has served",
-        "mount the storage of this volume; if it is mounted, see «holdfast status»",
+        "mount the storage of this volume; if it is mounted, see `holdfast status`",
     )
 }
 
@@ -141,7 +141,7 @@ async fn examine_volume(
     findings
 }
 
-/// Tests syncs in a new folder, so that no existing file can be replaced.
+/// Tests syncs in a new directory, so that no existing file can be replaced.
 async fn examine_sync(subject: &str, directory: &Path, limits: &SyncLimits) -> DoctorFinding {
     let scratch_dir = directory.join(format!("doctor-{}", std::process::id()));
     match measure_sync_in(&scratch_dir).await {

@@ -12,7 +12,7 @@ use super::DoctorFinding;
 /// Maximum number of files that are examined.
 const FILES_MAX: u64 = 1000;
 
-/// Returns the first file with such metadata in a folder of the volume. Only the first files are
+/// Returns the first file with such metadata in a directory of the volume. Only the first files are
 /// examined, and unreadable ones are skipped. The command that the finding names searches them all.
 pub async fn first_unconverted_file(
     volume: &LocalVolume,
@@ -26,7 +26,7 @@ pub async fn first_unconverted_file(
 /// What an operator can do about such metadata. `volume` is the volume's path on this host.
 pub fn remedy(volume: &Path) -> String {
     format!(
-        "«holdfast import-mac-metadata --dry-run {}» counts such files; without --dry-run it makes them readable for \
+        "`holdfast import-mac-metadata --dry-run {}` counts such files; without --dry-run it makes them readable for \
          Macs",
         volume.display()
     )
@@ -35,7 +35,7 @@ pub fn remedy(volume: &Path) -> String {
 /// Returns a finding if the volume at `path` has such metadata.
 pub async fn evaluate(subject: &str, path: &Path, volume: &LocalVolume) -> Option<DoctorFinding> {
     let first = first_unconverted_file(volume, &VolumePath::root()).await?;
-    let finding = DoctorFinding::ok(format!("{subject}: metadata of Macs"), format!("«{first}»"));
+    let finding = DoctorFinding::ok(format!("{subject}: metadata of Macs"), format!("\"{first}\""));
     Some(finding.warn(
         "Samba has stored tags or resource forks of Macs in a form that Macs cannot read here",
         remedy(path),

@@ -107,7 +107,7 @@ fn evaluate_path(measurement: &PathMeasurement, limits: &PathLimits) -> DoctorFi
                 "the node does not answer; without a quorum, a node stops serving after {}",
                 format_millis(limits.lease)
             ),
-            "check that it runs («holdfast status»), and that its [cluster] address can be reached \
+            "check that it runs (`holdfast status`), and that its [cluster] address can be reached \
              from this host",
         );
     }

@@ -295,7 +295,7 @@ fn witness_registrations(node: &Node) -> Vec<pb::Registered> {
 }
 
 async fn address_objection(node: &Node, address: &str) -> Result<Option<String>, String> {
-    let address = address.parse().map_err(|_| format!("«{address}» is no address"))?;
+    let address = address.parse().map_err(|_| format!("\"{address}\" is no address"))?;
     node.addresses.find_conflict(address).await
 }
 

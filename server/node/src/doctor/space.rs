@@ -30,7 +30,7 @@ pub fn evaluate_log(free: u64) -> DoctorFinding {
     finding
 }
 
-/// Judges the free space on a volume. `subject` names it, such as «volume 1».
+/// Judges the free space on a volume. `subject` names it, such as "volume 1".
 pub fn evaluate_volume(subject: &str, free: u64, total: u64) -> DoctorFinding {
     let figure = format!("{} of {} free", format_bytes(free), format_bytes(total));
     let finding = DoctorFinding::ok(format!("{subject}: space"), figure);

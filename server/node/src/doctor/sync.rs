@@ -87,7 +87,7 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncMeasure
     Ok(SyncMeasurement { syncs })
 }
 
-/// Judges a disk's syncs. `subject` names it, such as «log» or «volume 1».
+/// Judges a disk's syncs. `subject` names it, such as "log" or "volume 1".
 pub fn evaluate(
     subject: &str,
     measurement: &SyncMeasurement,

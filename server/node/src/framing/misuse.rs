@@ -9,7 +9,7 @@ pub enum ClientMisuse {
     #[error("it is malformed: {0}")]
     Malformed(DecodeError),
     #[error(
-        "it is not signed («holdfast share set NAME --accept-unsigned» lets clients in that cannot sign)"
+        "it is not signed (`holdfast share set NAME --accept-unsigned` lets clients in that cannot sign)"
     )]
     Unsigned,
     #[error("its signature is wrong")]
@@ -17,7 +17,7 @@ pub enum ClientMisuse {
     #[error("it is not encrypted, and its session demands that")]
     UnencryptedForSession,
     #[error(
-        "it is not encrypted, and its share demands that («holdfast cluster set --help» tells \
+        "it is not encrypted, and its share demands that (`holdfast cluster set --help` tells \
         how to let clients in that cannot encrypt)"
     )]
     UnencryptedForShare,

@@ -93,7 +93,7 @@ fn info(context: &RpcContext<'_>, key: FileKey, open: &Open, user: &str) -> File
     }
 }
 
-/// Path of an open file. Its share is shown as a folder of a drive.
+/// Path of an open file. Its share is shown as a directory of a drive.
 fn path(context: &RpcContext<'_>, open: &Open) -> String {
     let (share, below) = context.state.share_path(open);
     let Some(share) = share else { return below.to_owned() };

@@ -19,7 +19,7 @@ pub struct DomainKeeper {
     node: Arc<Node>,
     kerberos: Arc<SystemKerberos>,
     data_directory: DataDirectory,
-    /// The keytab in the folder; none: there is no file. The outer value is `None` until that is known.
+    /// The keytab in the directory; none: there is no file. The outer value is `None` until that is known.
     written: Option<Option<Keytab>>,
     /// The trouble that was logged last.
     last_logged_error: Option<String>,

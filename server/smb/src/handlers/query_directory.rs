@@ -42,7 +42,7 @@ const SINGLE_ENTRY_BATCH_SIZE: usize = 2;
 const UNSUPPORTED_CLASSES: RangeInclusive<u8> = 78..=81;
 /// Maximum length of a search pattern in characters: no name is longer.
 const PATTERN_MAX: usize = 255;
-/// A search in a large folder takes long. After this time it releases its open for a moment, so
+/// A search in a large directory takes long. After this time it releases its open for a moment, so
 /// that a waiting task can end the open. A CLOSE that follows a search has to wait for it.
 const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 /// Number of comparisons after which other tasks may run. A name counts as its length times the
@@ -248,7 +248,7 @@ async fn read_ahead(
     }
     if check_name(&search.pattern).is_ok() {
         // A pattern without wildcards means one name. Clients query many files in this way, so it
-        // has to be fast in a large folder, too.
+        // has to be fast in a large directory, too.
         search.end = true;
         return match search.last_name {
             Some(_) => Ok(Vec::new()),

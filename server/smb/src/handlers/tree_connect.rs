@@ -142,7 +142,7 @@ async fn open_root(
     let Some(volume) = node.volume(settings.volume) else {
         error!(
             share = %settings.name, volume = %settings.volume,
-            "this node does not serve the share's volume: see «holdfast status»"
+            "this node does not serve the share's volume: see `holdfast status`"
         );
         return Err(NtStatus::BAD_NETWORK_NAME.into());
     };

@@ -147,7 +147,7 @@ async fn listed(client: &mut WireClient, pattern: &str) -> Vec<String> {
     names
 }
 
-/// Lists a folder in which every second file is closed to others.
+/// Lists a directory in which every second file is closed to others.
 async fn check_hidden_entries(node: &Arc<Node>, cluster: &SingleNodeCluster) {
     add_user(cluster, "bob");
     for (name, hide_unreadable) in [("open", false), ("hiding", true)] {

@@ -200,7 +200,7 @@ fn create_tmpfile(dir: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     open_beneath(dir, ".", OFlags::TMPFILE | OFlags::RDWR, FILE_MODE)
 }
 
-/// A new name in the staging folder for an object that belongs to no intent.
+/// A new name in the staging directory for an object that belongs to no intent.
 pub(super) fn new_temporary_name() -> Result<String, Errno> {
     let unique = getrandom::u64().map_err(|_| Errno::IO)?;
     Ok(format!("{TEMPORARY_PREFIX}{unique:016x}"))

@@ -1,4 +1,4 @@
-//! The server's own folders at the root of a volume. They are hidden from clients.
+//! The server's own directories at the root of a volume. They are hidden from clients.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -31,7 +31,7 @@ impl VolumeState {
                         && (snapshots.is_some_and(is_snapshots)
                             || self.is_alias_of_internal_directory(name, snapshots))
             }
-            // The roots of snapshots contain the server's own folders, too.
+            // The roots of snapshots contain the server's own directories, too.
             VolumeView::Snapshots => is_internal_directory(name),
         }
     }
@@ -43,7 +43,7 @@ impl VolumeState {
         inode(dir) == inode(self.root_key)
     }
 
-    /// True if `name` at the root is another spelling of one of the server's own folders. Storage
+    /// True if `name` at the root is another spelling of one of the server's own directories. Storage
     /// that ignores case may treat more names as equal than clients do. For ASCII names, a
     /// comparison without case is enough.
     fn is_alias_of_internal_directory(&self, name: &str, snapshots: Option<&str>) -> bool {
@@ -57,13 +57,13 @@ impl VolumeState {
                 || snapshots.is_some_and(has_same_inode))
     }
 
-    /// The folder for open files that have lost their names: the staging folder.
+    /// The directory for open files that have lost their names: the staging directory.
     pub(super) fn orphan_directory(&self) -> VfsResult<DirRef> {
         let root = DirRef { key: self.root_key, path: VolumePath::root(), ancestors: Vec::new() };
         Ok(root.child_dir(STAGING_DIRECTORY, self.key_of_open(self.staging())?))
     }
 
-    /// The folder for tests of the storage. It is created if it is missing.
+    /// The directory for tests of the storage. It is created if it is missing.
     pub(super) fn doctor_directory(&self) -> VfsResult<DirRef> {
         const OPERATION: &str = "make the folder for trials";
         match rustix::fs::mkdirat(self.root(), DOCTOR_DIRECTORY, DIRECTORY_MODE) {
@@ -85,7 +85,7 @@ fn inode_of(dir: BorrowedFd<'_>, name: &str) -> Option<u64> {
     FsObject::Child(dir, name).statx().ok().map(|statx| statx.stx_ino)
 }
 
-/// True if the storage finds the staging folder under another spelling: in another case, or with
+/// True if the storage finds the staging directory under another spelling: in another case, or with
 /// equivalent characters.
 pub(super) fn folds_names(root: BorrowedFd<'_>) -> bool {
     let staging_inode = inode_of(root, STAGING_DIRECTORY);
@@ -94,7 +94,7 @@ pub(super) fn folds_names(root: BorrowedFd<'_>) -> bool {
         .any(|other| inode_of(root, other) == staging_inode)
 }
 
-/// Opens the staging folder, and creates it if it is missing.
+/// Opens the staging directory, and creates it if it is missing.
 pub(super) fn open_staging(root: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     match rustix::fs::mkdirat(root, STAGING_DIRECTORY, DIRECTORY_MODE) {
         Ok(()) => {
@@ -107,7 +107,7 @@ pub(super) fn open_staging(root: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     open_beneath(root, STAGING_DIRECTORY, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
 }
 
-/// Gives a folder that root has created to the owner of the volume, because the server may run as that user.
+/// Gives a directory that root has created to the owner of the volume, because the server may run as that user.
 pub(super) fn chown_to_volume_owner(root: BorrowedFd<'_>, name: &str) -> Result<(), Errno> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
@@ -146,7 +146,7 @@ mod tests {
         let elsewhere = FileKey { file: root.file ^ 1_u128 << 64, ..root };
         assert!(!volume.is_hidden(elsewhere, other));
         assert!(!volume.is_hidden(elsewhere, DOCTOR_DIRECTORY));
-        // A copy of the root in a subvolume has the server's folders as well.
+        // A copy of the root in a subvolume has the server's directories as well.
         let copy = FileKey { file: root.file ^ 1_u128 << 96, ..root };
         assert!(volume.is_hidden(copy, DOCTOR_DIRECTORY));
     }

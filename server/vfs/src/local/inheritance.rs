@@ -1,7 +1,7 @@
 //! Group, mode, POSIX ACLs and `chattr` flags of new objects.
 //!
-//! An object is created for its owner alone, and mostly in the staging folder. Moving it to its directory passes nothing
-//! on, so the server does what the kernel would have done there, and removes what the staging folder has passed on.
+//! An object is created for its owner alone, and mostly in the staging directory. Moving it to its directory passes nothing
+//! on, so the server does what the kernel would have done there, and removes what the staging directory has passed on.
 //!
 //! Invariant: after every step, and so after every failure, the object is no more open than it is meant to be.
 
@@ -126,7 +126,7 @@ impl NewObject<'_> {
                 mode |= SET_GROUP_ID;
             }
         }
-        // The mode comes last: it is also the mask of entries that the staging folder has passed on.
+        // The mode comes last: it is also the mask of entries that the staging directory has passed on.
         let is_extended = acl.iter().any(|entry| entry.tag == AclTag::Mask);
         changed |= self.store_acl(ACCESS_ACL_ATTRIBUTE, is_extended.then_some(acl.as_slice()))?;
         if u32::from(self.statx.stx_mode) & 0o7777 != mode {

@@ -91,7 +91,7 @@ impl LocalVolume {
         self.0.id_scheme == id_file.id_scheme
     }
 
-    /// Opens `root` as the volume `id`, and creates its staging folder if it is missing. Blocks;
+    /// Opens `root` as the volume `id`, and creates its staging directory if it is missing. Blocks;
     /// meant for the start of a node.
     pub fn open(root: &Path, id: VolumeId) -> Result<LocalVolume, VolumeOpenError> {
         LocalVolume::with_snapshots(root, id, None)

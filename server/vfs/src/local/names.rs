@@ -254,7 +254,7 @@ impl VolumeState {
     }
 
     /// Gives a file the name of another one in a single step. For that, the file first gets a name
-    /// in the staging folder, which is then renamed.
+    /// in the staging directory, which is then renamed.
     fn link_replacing(
         &self,
         old: BorrowedFd<'_>,

@@ -1,9 +1,9 @@
-//! The directories in which new objects are completed: one for each node, below the staging folder.
+//! The directories in which new objects are completed: one for each node, below the staging directory.
 //!
 //! On a cluster file system, a directory in which several hosts create names is locked at the metadata server for each of
 //! them, and no host may cache it.
 //!
-//! Older programs stage in the staging folder itself, and look for a lost node's objects only there. Objects are
+//! Older programs stage in the staging directory itself, and look for a lost node's objects only there. Objects are
 //! therefore searched in both places, and what an older program has overlooked is removed when a volume is opened.
 
 mod journal_flush;
@@ -146,7 +146,7 @@ impl VolumeState {
         }
     }
 
-    /// Calls `visit` with the staging folder, and then with the directory of each node.
+    /// Calls `visit` with the staging directory, and then with the directory of each node.
     pub(super) fn for_each_staging(
         &self,
         mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,

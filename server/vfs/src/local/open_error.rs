@@ -15,7 +15,7 @@ pub enum VolumeOpenError {
         /// Error of the operating system.
         reason: String,
     },
-    /// The staging folder cannot be made or used.
+    /// The staging directory cannot be made or used.
     #[error("{path}/.holdfast: the staging folder cannot be used: {reason}")]
     Staging {
         /// The root.

@@ -42,12 +42,12 @@ impl VolumeSnapshots {
         &self.volume
     }
 
-    /// True if `path` lies in the folder of snapshots.
+    /// True if `path` lies in the directory of snapshots.
     pub(super) fn contains(&self, path: &VolumePath) -> bool {
         path.is_within(self.pattern.directory())
     }
 
-    /// Times of the snapshots, the newest first. Without the folder there are none.
+    /// Times of the snapshots, the newest first. Without the directory there are none.
     pub(super) fn times(&self) -> VfsResult<Vec<FileTime>> {
         let flags = OFlags::PATH | OFlags::DIRECTORY;
         let directory = match self.volume.open_path(self.pattern.directory(), flags) {

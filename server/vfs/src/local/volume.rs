@@ -1,4 +1,4 @@
-//! The volume itself: its root, its staging folder, and the opening of paths.
+//! The volume itself: its root, its staging directory, and the opening of paths.
 //!
 //! Every path is opened by `openat2` beneath the root, without following any link. It may lead into
 //! other file systems that are mounted below ([`super::file_system`]).
@@ -57,7 +57,7 @@ pub(super) const XFS_MAGIC: u64 = 0x5846_5342;
 pub(super) const BTRFS_MAGIC: u64 = 0x9123_683e;
 pub(super) const TMPFS_MAGIC: u64 = 0x0102_1994;
 
-/// An attribute of the staging folder that tests what the file system can do.
+/// An attribute of the staging directory that tests what the file system can do.
 const PROBE_ATTRIBUTE: &str = "user.holdfast.probe";
 
 /// Longer paths are opened in pieces: the kernel takes 4,095 bytes at once.
@@ -66,7 +66,7 @@ const PATH_CHUNK_MAX: usize = 4000;
 /// The part of a volume that is accessed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum VolumeView {
-    /// The current files. The folder of snapshots is hidden, if there is one.
+    /// The current files. The directory of snapshots is hidden, if there is one.
     Current { snapshots: Option<String> },
     /// The files in snapshots.
     Snapshots,
@@ -98,7 +98,7 @@ pub(super) struct VolumeState {
     pub(super) id_scheme: FileIdScheme,
     /// The subvolume that contains the root.
     pub(super) subvolume: RootSubvolume,
-    /// The storage may find the server's own folders under other spellings of their names.
+    /// The storage may find the server's own directories under other spellings of their names.
     pub(super) folds_names: bool,
     /// Files can be created without a name and get one later.
     pub(super) supports_tmpfile: bool,
@@ -139,7 +139,7 @@ pub(super) struct VolumeState {
 }
 
 impl VolumeState {
-    /// Opens a directory as a volume, and creates its staging folder if it is missing.
+    /// Opens a directory as a volume, and creates its staging directory if it is missing.
     pub(super) fn open(
         path: &Path,
         id: VolumeId,
@@ -229,7 +229,7 @@ impl VolumeState {
         self.root.as_fd()
     }
 
-    /// The staging folder.
+    /// The staging directory.
     pub(super) fn staging(&self) -> BorrowedFd<'_> {
         self.staging.as_fd()
     }
@@ -633,7 +633,7 @@ fn attribute_block_size(root: BorrowedFd<'_>) -> u64 {
     }
 }
 
-/// Tests extended attributes: writes and reads one on the staging folder.
+/// Tests extended attributes: writes and reads one on the staging directory.
 fn probe_attributes(staging: BorrowedFd<'_>) -> Result<(), Errno> {
     let target = FsObject::Open(staging);
     target.set_attribute(PROBE_ATTRIBUTE, b"1", XattrFlags::empty())?;

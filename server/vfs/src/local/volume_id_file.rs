@@ -1,4 +1,4 @@
-//! The mark of a volume: a file in its staging folder. It records which cluster serves the volume
+//! The mark of a volume: a file in its staging directory. It records which cluster serves the volume
 //! and how its files are identified.
 //!
 //! The mark is checked before anything is served. An unmounted mount point is an empty directory,
@@ -26,7 +26,7 @@ use super::profile::FileSystemProfile;
 use super::volume::{open_beneath, retry};
 use crate::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
-/// Name of the mark's file in the staging folder.
+/// Name of the mark's file in the staging directory.
 const ID_FILE_NAME: &str = "volume";
 const ID_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR).union(Mode::RGRP).union(Mode::ROTH);
 
@@ -151,7 +151,7 @@ impl VolumeIdFile {
         Ok(rustix::fs::fsync(&staging)?)
     }
 
-    /// Removes the mark of a directory that is no volume, and the staging folder if that is empty.
+    /// Removes the mark of a directory that is no volume, and the staging directory if that is empty.
     ///
     /// # Errors
     /// The storage does not let them be removed.
@@ -199,7 +199,7 @@ fn initial_id_scheme(root: BorrowedFd<'_>) -> Result<FileIdScheme, Errno> {
 
 impl FileIdScheme {
     /// How the files of a volume without a mark are identified. A released program that has served
-    /// the volume made a choice, which stays, whatever the storage reports by now. The staging folder
+    /// the volume made a choice, which stays, whatever the storage reports by now. The staging directory
     /// shows that one has, and must therefore be created after this call.
     pub(super) fn choose_initial(
         root: BorrowedFd<'_>,
@@ -221,7 +221,7 @@ impl FileIdScheme {
             return Ok(FileIdScheme::Kept);
         }
         // Only a program that identified files by attributes has left one at the root. After an update
-        // of the kernel, it may have used birth times. The newest folder of large streams shows that.
+        // of the kernel, it may have used birth times. The newest directory of large streams shows that.
         if !has_stored_id(root, statx.stx_ino)? || newest_stream_uses_birth_time(root) {
             return Ok(FileIdScheme::BirthTime);
         }
@@ -229,7 +229,7 @@ impl FileIdScheme {
     }
 }
 
-/// True if the newest folder of large streams is named after a file with a birth time. Other ids
+/// True if the newest directory of large streams is named after a file with a birth time. Other ids
 /// are random: one in eleven would pass for a time.
 fn newest_stream_uses_birth_time(root: &FsObject<'_>) -> bool {
     const YEAR_2000: u64 = 946_684_800_000_000_000;

@@ -241,7 +241,7 @@ impl VolumeState {
             return Ok(Some(found));
         }
         match self.name_cache.find(dir, key, requested, miss_policy)? {
-            // Hidden folders have short names, too.
+            // Hidden directories have short names, too.
             Some(stored_name) if !self.is_hidden(key, &stored_name) => {
                 examine(self, dir, &stored_name)
             }

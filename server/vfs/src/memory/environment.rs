@@ -83,7 +83,7 @@ pub enum StorageOperation {
         /// The name.
         name: String,
     },
-    /// Makes an object in the staging folder.
+    /// Makes an object in the staging directory.
     Stage {
         /// The intent.
         marker: IntentMarker,

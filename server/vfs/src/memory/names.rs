@@ -128,7 +128,7 @@ impl StorageState {
         Ok(self.key(id))
     }
 
-    /// The folder for tests of the storage. It is created if it is missing.
+    /// The directory for tests of the storage. It is created if it is missing.
     pub(super) fn doctor_directory(&mut self, at: FileTime) -> VfsResult<DirRef> {
         let id = match self.trees.current.find_exact(ROOT, DOCTOR_DIRECTORY) {
             Some(id) => id,
@@ -142,7 +142,7 @@ impl StorageState {
         Ok(root.child_dir(DOCTOR_DIRECTORY, self.key(id)))
     }
 
-    /// Makes a marked object in the staging folder.
+    /// Makes a marked object in the staging directory.
     pub(super) fn stage(
         &mut self,
         marker: IntentMarker,
@@ -230,7 +230,7 @@ impl StorageState {
         self.remove(STAGING, &staged_name(marker));
     }
 
-    /// The intents that have an object in the staging folder.
+    /// The intents that have an object in the staging directory.
     pub(super) fn staged_markers(&self, limit: usize) -> Vec<IntentMarker> {
         let entries = self.trees.current.entries(STAGING);
         entries
@@ -349,7 +349,7 @@ impl StorageState {
         }
     }
 
-    /// The folder for open files that have lost their names.
+    /// The directory for open files that have lost their names.
     pub(super) fn orphan_directory(&self) -> DirRef {
         let path = VolumePath::root().join(STAGING_DIRECTORY);
         DirRef { key: self.key(STAGING), path, ancestors: vec![self.key(ROOT)] }

@@ -204,7 +204,7 @@ impl StorageControl {
         self.0.observe(observer);
     }
 
-    /// All objects with a name, in order of path, the staging folder included.
+    /// All objects with a name, in order of path, the staging directory included.
     pub fn tree(&self) -> Vec<(VolumePath, FileStat)> {
         self.0.with_state(|state| {
             let mut found = Vec::new();

@@ -18,7 +18,7 @@ pub(super) type InodeId = u64;
 
 /// Id of the root.
 pub(super) const ROOT: InodeId = 1;
-/// Id of the staging folder.
+/// Id of the staging directory.
 pub(super) const STAGING: InodeId = 2;
 
 /// Metadata of an object.
@@ -107,7 +107,7 @@ pub(super) struct InodeTree {
 }
 
 impl InodeTree {
-    /// A root with a staging folder.
+    /// A root with a staging directory.
     pub(super) fn new(at: FileTime) -> InodeTree {
         let mut tree = InodeTree::default();
         tree.inodes.insert(ROOT, Inode::new(FileKind::Directory, at));

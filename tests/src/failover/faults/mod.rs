@@ -185,7 +185,7 @@ impl Fault {
         };
         let missing = |programs: &[&str]| {
             let missing = programs.iter().find(|program| !is_installed(program))?;
-            Some(format!("there is no «{missing}»"))
+            Some(format!("there is no \"{missing}\""))
         };
         match (self, self.cluster_kind()) {
             (_, ClusterKind::RecordingStorage | ClusterKind::CrashableStorage)

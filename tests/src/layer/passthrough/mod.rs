@@ -1,4 +1,4 @@
-//! Carries operations out on the folder beneath the layer.
+//! Carries operations out on the directory beneath the layer.
 
 mod attributes;
 mod data;
@@ -18,7 +18,7 @@ use super::inodes::{HandleTable, InodeTable};
 use super::unsynced::{UnsyncedChanges, UnsyncedContents};
 use super::wire::{Answer, Body, MAJOR, Request, op};
 
-/// The folder beneath the layer, as one mount shows it.
+/// The directory beneath the layer, as one mount shows it.
 pub struct PassthroughFs {
     inodes: InodeTable,
     handles: HandleTable,

@@ -40,7 +40,7 @@ impl UnsyncedChanges {
         lost.names += lost_names.len() as u64;
         self.restore_names(tree, &lost_names).map_err(|(entry, errno)| {
             let name = String::from_utf8_lossy(&entry.name).into_owned();
-            format!("«{name}» in directory {}: {errno}", entry.directory)
+            format!("\"{name}\" in directory {}: {errno}", entry.directory)
         })?;
         tree.retained_fds.clear();
         tree.limbo.clear();

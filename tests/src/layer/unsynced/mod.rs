@@ -1,5 +1,5 @@
 //! Tracks what a power failure would lose: every change that reached the storage and that no sync has made
-//! stable. The folder beneath the layer always has the newest state. This module has the stable state, to
+//! stable. The directory beneath the layer always has the newest state. This module has the stable state, to
 //! restore it.
 //!
 //! A sync covers no more than it promises: `fdatasync` the data and length of one file, `fsync` also its
@@ -8,7 +8,7 @@
 //! Some unsynced changes may survive: sectors of 512 bytes in any order, names and lengths without earlier
 //! changes. Times, owners and modes are not tracked.
 //!
-//! A removed file stays in a folder beside the storage until its removal is stable. Files are told apart by
+//! A removed file stays in a directory beside the storage until its removal is stable. Files are told apart by
 //! inode number and birth time, and no new file can get the same ones.
 
 mod contents;
@@ -69,9 +69,9 @@ impl fmt::Display for LostChanges {
     }
 }
 
-/// All unsynced changes of one folder, for all mounts that show it.
+/// All unsynced changes of one directory, for all mounts that show it.
 pub struct UnsyncedChanges {
-    /// Folder for removed files and directories.
+    /// Directory for removed files and directories.
     limbo: OwnedFd,
     tree: Mutex<NamespaceState>,
     contents: Mutex<BTreeMap<InodeNumber, Arc<Mutex<UnsyncedContents>>>>,
@@ -93,7 +93,7 @@ pub struct SyncInProgress {
 }
 
 impl UnsyncedChanges {
-    /// Creates `limbo`, the folder for removed files. It must be on the same file system.
+    /// Creates `limbo`, the directory for removed files. It must be on the same file system.
     pub fn new(limbo: &Path) -> Result<UnsyncedChanges, String> {
         let at = |reason: &dyn fmt::Display| format!("{}: {reason}", limbo.display());
         std::fs::create_dir_all(limbo).map_err(|error| at(&error))?;

@@ -57,7 +57,7 @@ impl CapturedLog {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT + TIMEOUT;
         let holds = |text: &str| text.lines().any(|l| l.contains("WARN") && l.contains(what));
         while !holds(&self.text()) {
-            assert!(Instant::now() < deadline, "no «{what}» in:\n{}", self.text());
+            assert!(Instant::now() < deadline, "no \"{what}\" in:\n{}", self.text());
             sleep(Duration::from_millis(5)).await;
         }
     }

@@ -6,7 +6,7 @@ use std::{fs, io};
 use super::netlink::{AssignedAddress, NetlinkSocket};
 use crate::addresses::{InterfaceAddress, InterfaceSource};
 
-/// Folder in which Linux describes its interfaces.
+/// Directory in which Linux describes its interfaces.
 const SYSFS_NET: &str = "/sys/class/net";
 
 /// All interfaces of this host.

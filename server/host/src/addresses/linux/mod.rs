@@ -60,15 +60,15 @@ impl HostInterface {
                 ));
             }
         }
-        let failed = |error: io::Error| format!("interface «{name}»: {error}");
+        let failed = |error: io::Error| format!("interface \"{name}\": {error}");
         let mut netlink = NetlinkSocket::open().map_err(failed)?;
         let index = link::index_of(name).map_err(|error| {
-            format!("there is no interface «{name}» on this host ({error}); «ip link» lists them")
+            format!("there is no interface \"{name}\" on this host ({error}); \"ip link\" lists them")
         })?;
         let found = netlink.link(index).map_err(failed)?;
         if found.hardware.is_none() {
             return Err(format!(
-                "interface «{name}» is not an Ethernet interface, so addresses cannot be announced \
+                "interface \"{name}\" is not an Ethernet interface, so addresses cannot be announced \
                  on it: name the interface through which clients reach this host"
             ));
         }
@@ -115,7 +115,7 @@ impl FloatingAddressPort for HostInterface {
                 Err(io::Error::other("it is not an Ethernet interface"))
             }
             LinkState { up: false, .. } => {
-                Err(io::Error::other(format!("interface «{}» is down", self.name)))
+                Err(io::Error::other(format!("interface \"{}\" is down", self.name)))
             }
             LinkState { .. } => Ok(()),
         }

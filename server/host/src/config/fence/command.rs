@@ -113,7 +113,7 @@ pub(super) fn check_program(program: &Path) -> Result<(), String> {
             metadata.uid()
         ));
     }
-    // A user who may write in a folder above the program could replace it. Group-writable folders
+    // A user who may write in a directory above the program could replace it. Group-writable directories
     // are accepted, because some distributions ship /usr/local like that.
     let ancestors = program.ancestors().skip(1).chain(resolved.ancestors().skip(1));
     for directory in ancestors {

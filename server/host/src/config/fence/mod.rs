@@ -301,7 +301,7 @@ mod tests {
         let text = format!("{VALID_CONFIG}\n[fence]\n{settings}\n");
         assert_refused(&text, &format!("{FIRST}: fence.{setting}: "));
         let found = problems(&text);
-        assert!(found.iter().any(|problem| problem.contains(what)), "no «{what}» in {found:#?}");
+        assert!(found.iter().any(|problem| problem.contains(what)), "no \"{what}\" in {found:#?}");
     }
 
     #[test]
@@ -368,6 +368,6 @@ mod tests {
         wrong("use = \"command\"", "use", "no command");
         wrong("use = \"sometimes\"", "use", "neither");
         wrong("timeout_seconds = 0\ncommand = [\"/bin/true\"]", "timeout_seconds", "1 to 600");
-        wrong("comand = [\"/bin/true\"]", "comand", "did you mean «command»?");
+        wrong("comand = [\"/bin/true\"]", "comand", "did you mean \"command\"?");
     }
 }

@@ -18,7 +18,7 @@ use crate::fence::{
 const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A script for `/bin/sh`, whose `$0` is a file in the scratch folder.
+/// A script for `/bin/sh`, whose `$0` is a file in the scratch directory.
 fn script(text: &str, file: &Path) -> FenceCommand {
     FenceCommand {
         program: PathBuf::from("/bin/sh"),
@@ -96,7 +96,7 @@ async fn a_successful_fence_command_is_a_proof_and_is_recorded() {
         "HOLDFAST_TIMEOUT_SECONDS=20",
         "/",
     ] {
-        assert!(environment.lines().any(|found| found == line), "no «{line}» in {environment}");
+        assert!(environment.lines().any(|found| found == line), "no \"{line}\" in {environment}");
     }
     assert!(
         !environment.contains("CARGO"),

@@ -14,7 +14,7 @@ const DEFAULT_REMEDY: &str = "every node must see at once what the others change
     system, or mount without caches of names and attributes (NFS: lookupcache=none,actimeo=0)";
 
 const LOCKS_REMEDY: &str = "mount the storage so that locks reach every host. NFS: without local_lock, and give \
-    every host a name of its own («hostname»), because the server takes hosts of one name for one";
+    every host a name of its own (\"hostname\"), because the server takes hosts of one name for one";
 
 /// Whether shares on a volume may be continuously available.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -168,7 +168,7 @@ fn evaluate_shared_tree(subject: &str, examination: &CoherenceReport) -> DoctorF
         Some(error) => troubled(finding, error),
         None if !examination.complete => finding.unknown(
             "not every node of the cluster took part",
-            "run this again when all nodes are live («holdfast status»)",
+            "run this again when all nodes are live (`holdfast status`)",
         ),
         None => finding,
     }
@@ -182,7 +182,7 @@ fn troubled(finding: DoctorFinding, error: &StepError) -> DoctorFinding {
         ),
         StepError::NoReply(why) => finding.unknown(
             format!("not examined: {why}"),
-            "run this again when all nodes are live («holdfast status»)",
+            "run this again when all nodes are live (`holdfast status`)",
         ),
     }
 }
@@ -246,17 +246,17 @@ fn describe_violation(
         | ObservedOutcome::Repeated { wrong: 0, .. }
         | ObservedOutcome::CaseFolded(_) => None,
         ObservedOutcome::Visible(VisibilityDelay::After(late)) => {
-            Some(format!("«{expectation}»: on node {observer} only after {}", format_millis(late)))
+            Some(format!("\"{expectation}\": on node {observer} only after {}", format_millis(late)))
         }
         ObservedOutcome::Visible(VisibilityDelay::Exceeded(waited)) => Some(format!(
-            "«{expectation}»: not on node {observer} within {}",
+            "\"{expectation}\": not on node {observer} within {}",
             format_millis(waited)
         )),
         ObservedOutcome::Repeated { total: 1, .. } => {
-            Some(format!("«{expectation}»: wrong between nodes {} and {observer}", result.actor.0))
+            Some(format!("\"{expectation}\": wrong between nodes {} and {observer}", result.actor.0))
         }
         ObservedOutcome::Repeated { wrong, total } => Some(format!(
-            "«{expectation}»: wrong {wrong} of {total} times between nodes {} and {observer}",
+            "\"{expectation}\": wrong {wrong} of {total} times between nodes {} and {observer}",
             result.actor.0
         )),
     }

@@ -3,7 +3,7 @@
 //! node are broken.
 //!
 //! The examining node acts and looks itself, and lets every other live node do the same in turn.
-//! They work in a folder of the volume that is hidden from clients. If there is no other node, both
+//! They work in a directory of the volume that is hidden from clients. If there is no other node, both
 //! sides are on this one, which tests the storage's general abilities.
 
 mod evaluation;
@@ -45,7 +45,7 @@ pub struct CoherenceReport {
     pub node: NodeId,
     /// What nodes on different hosts report about their mounts.
     pub mounts: BTreeMap<NodeId, MountReport>,
-    /// Whether the other nodes see the folder that this one made.
+    /// Whether the other nodes see the directory that this one made.
     pub directory_visibility: Vec<(NodeId, Result<bool, StepError>)>,
     /// Results for each pair of nodes, in both directions.
     pub results: Vec<PropertyResult>,

@@ -1,4 +1,4 @@
-//! State of one side of an examination: its folder on the volume, and the descriptors that it keeps
+//! State of one side of an examination: its directory on the volume, and the descriptors that it keeps
 //! open between steps. Steps use the same storage port as clients' requests, so that they test what
 //! clients rely on.
 
@@ -44,13 +44,13 @@ pub struct SideState {
     locks: Mutex<BTreeMap<String, StorageLock>>,
 }
 
-/// Name of an examination's folder.
+/// Name of an examination's directory.
 pub fn test_directory_name(run: u64) -> String {
     format!("run-{run:016x}")
 }
 
 impl SideState {
-    /// Finds the folder of an examination. None if this node does not see it.
+    /// Finds the directory of an examination. None if this node does not see it.
     pub async fn find(
         volume: Arc<dyn Vfs>,
         issuer: IoIssuer,
@@ -187,7 +187,7 @@ impl SideState {
         Ok(kind)
     }
 
-    /// Locks a file. An empty name means the examination's folder itself.
+    /// Locks a file. An empty name means the examination's directory itself.
     async fn lock(&self, name: &str) -> VfsResult<Kind> {
         if self.locks.lock().len() >= OPEN_FILES_MAX {
             return Err(VfsError::TooManyOpenFiles);

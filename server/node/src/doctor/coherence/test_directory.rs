@@ -1,4 +1,4 @@
-//! The folder of one examination: created before it, and removed with all its files afterwards.
+//! The directory of one examination: created before it, and removed with all its files afterwards.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use holdfast_vfs::{
 use super::side_state::test_directory_name;
 use crate::Node;
 
-/// Age at which the folder of an interrupted examination is removed: ten minutes, in FileTime's
+/// Age at which the directory of an interrupted examination is removed: ten minutes, in FileTime's
 /// units of 100 ns.
 const STALE_AGE: u64 = 600 * 10_000_000;
-/// Maximum number of old folders that are removed at once.
+/// Maximum number of old directories that are removed at once.
 const STALE_REMOVALS_MAX: usize = 16;
 /// Number of directory entries that are read at once.
 const LIST_BATCH: usize = 256;
 
-/// The folder of an examination.
+/// The directory of an examination.
 pub struct TestDirectory {
     volume: Arc<dyn Vfs>,
     issuer: IoIssuer,
@@ -27,10 +27,10 @@ pub struct TestDirectory {
 }
 
 impl TestDirectory {
-    /// Creates the folder, and removes old ones of interrupted examinations.
+    /// Creates the directory, and removes old ones of interrupted examinations.
     ///
     /// # Errors
-    /// Why the folder cannot be created, in words for an operator.
+    /// Why the directory cannot be created, in words for an operator.
     pub async fn create(node: &Node, volume: VolumeId, run: u64) -> Result<TestDirectory, String> {
         let storage = node.volume(volume).ok_or("this node has no such volume")?;
         let _permit =
@@ -39,7 +39,7 @@ impl TestDirectory {
         created.map_err(|error| format!("the folder for the examination cannot be made: {error}"))
     }
 
-    /// Removes the folder.
+    /// Removes the directory.
     ///
     /// # Errors
     /// Why something is left on the volume, in words for an operator.
@@ -89,7 +89,7 @@ impl TestDirectory {
     }
 }
 
-/// Removes a folder that contains only files.
+/// Removes a directory that contains only files.
 async fn remove(
     volume: &dyn Vfs,
     issuer: IoIssuer,

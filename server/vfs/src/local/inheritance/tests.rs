@@ -123,7 +123,7 @@ fn the_mode_of_the_share_limits_a_default_acl() {
 #[test]
 fn nothing_is_inherited_from_the_staging_folder() {
     let scratch = scratch();
-    // The staging folder is created later, and inherits both.
+    // The staging directory is created later, and inherits both.
     set_group(scratch.path());
     set_default_acl(scratch.path(), &acl([7, 7, 7, 7, 7]));
     for kind in KINDS {

@@ -23,7 +23,7 @@ pub(super) enum StreamContent {
 /// Location of a stream that is stored in a file of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct StreamPointer {
-    /// The id that the owning file had when the stream got a file of its own. The folder is named after this id.
+    /// The id that the owning file had when the stream got a file of its own. The directory is named after this id.
     pub(super) owner: u128,
     /// The id of the stream.
     pub(super) id: u64,

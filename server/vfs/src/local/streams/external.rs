@@ -1,4 +1,4 @@
-//! Streams in files of their own. A hidden folder of the volume has one folder for each file with such
+//! Streams in files of their own. A hidden directory of the volume has one directory for each file with such
 //! streams, named after the file's id. Each stream in it is a file that is named after the id of the stream.
 //!
 //! A crash can leave a file to which no pointer leads. It is overwritten when the stream is moved
@@ -39,7 +39,7 @@ fn stream_file_path(pointer: &StreamPointer) -> String {
 
 impl VolumeState {
     /// Opens the file of an external stream of the open file `owner`, or the copy that came with a
-    /// copy of the volume. A snapshot has its own folders of streams.
+    /// copy of the volume. A snapshot has its own directories of streams.
     pub(super) fn open_external(
         &self,
         owner: BorrowedFd<'_>,
@@ -102,7 +102,7 @@ impl VolumeState {
             OFlags::RDWR | OFlags::CREATE,
             FILE_MODE,
         ) {
-            // The folder was empty, and has just been collected.
+            // The directory was empty, and has just been collected.
             Err(Errno::NOENT) => return Err(VfsError::Locked),
             created => created.map_err(os_error(OPERATION))?,
         };
@@ -125,8 +125,8 @@ impl VolumeState {
         Ok(created)
     }
 
-    /// False if the folder of an object's streams need not be looked for. CephFS would ask its metadata server for the
-    /// folder, but has the object's attributes in its cache. What a crash has left in the folder is then only collected later.
+    /// False if the directory of an object's streams need not be looked for. CephFS would ask its metadata server for the
+    /// directory, but has the object's attributes in its cache. What a crash has left in the directory is then only collected later.
     pub(in crate::local) fn may_have_external(&self, owner: &FsObject<'_>) -> bool {
         let has_no_stream =
             |names: Vec<String>| names.iter().all(|name| stream_name(name).is_none());
@@ -166,7 +166,7 @@ impl VolumeState {
         self.sync_directory(STREAMS_DIRECTORY).map_err(sync_failed)
     }
 
-    /// Creates a folder if it is missing, and makes its name stable in any case: another node may
+    /// Creates a directory if it is missing, and makes its name stable in any case: another node may
     /// have created it a moment ago.
     fn ensure_directory(&self, path: &str) -> Result<(), Errno> {
         match rustix::fs::mkdirat(self.root(), path, DIRECTORY_MODE) {

@@ -1,7 +1,7 @@
 //! Removal of large streams whose files are gone. When a client deletes a file, its streams are
-//! removed, too. When a program on the host deletes a file, its streams stay in their folder.
+//! removed, too. When a program on the host deletes a file, its streams stay in their directory.
 //!
-//! Each folder of streams records the path of its file. If the file is not there, the whole volume is
+//! Each directory of streams records the path of its file. If the file is not there, the whole volume is
 //! searched for it, slowly and by one node at a time. A search may miss a file that is moved
 //! meanwhile. Streams are therefore removed only after several searches without success, a day apart.
 
@@ -29,7 +29,7 @@ use crate::local::walk::for_each_name;
 use crate::name_rules::{DOCTOR_DIRECTORY, STREAMS_DIRECTORY};
 use crate::{VfsError, VfsResult};
 
-/// Attribute in which a folder of streams records the path of its file.
+/// Attribute in which a directory of streams records the path of its file.
 const PATH_ATTRIBUTE: &str = "user.holdfast.path";
 /// Attribute with the number of successive searches that have not found the file.
 const MISSED_ATTRIBUTE: &str = "user.holdfast.missed";
@@ -125,7 +125,7 @@ impl VolumeState {
         Ok(displaced)
     }
 
-    /// True if the file whose streams are in the folder of `owner` is still at the recorded path.
+    /// True if the file whose streams are in the directory of `owner` is still at the recorded path.
     fn is_at_recorded_path(&self, owner: u128) -> VfsResult<bool> {
         let Some(directory) = self.open_stream_directory(owner)? else { return Ok(true) };
         let path = FsObject::Open(directory.as_fd())
@@ -150,7 +150,7 @@ impl VolumeState {
         }
     }
 
-    /// Records the path of a file in the folder of its streams. If that fails, a search will find the file.
+    /// Records the path of a file in the directory of its streams. If that fails, a search will find the file.
     pub(super) fn record_owner_path(&self, owner: u128, file: BorrowedFd<'_>) {
         let path = self.path_below_root(file);
         if let (Ok(path), Ok(Some(directory))) = (path, self.open_stream_directory(owner)) {
@@ -158,7 +158,7 @@ impl VolumeState {
         }
     }
 
-    /// Examines everything in a folder. Returns the owners that are still missing, and the folders below.
+    /// Examines everything in a directory. Returns the owners that are still missing, and the directories below.
     fn search_directory(
         &self,
         dir: &Path,
@@ -168,7 +168,7 @@ impl VolumeState {
         let path = if dir.as_os_str().is_empty() { OsStr::new(".") } else { dir.as_os_str() };
         let opened =
             match open_beneath_any_mount(self.root(), path, OFlags::RDONLY | OFlags::DIRECTORY) {
-                // The folder was removed or moved since its name was read.
+                // The directory was removed or moved since its name was read.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {
                     return Ok((missing_owners, subdirectories));
                 }
@@ -202,7 +202,7 @@ impl VolumeState {
         Ok((missing_owners, subdirectories))
     }
 
-    /// True for names at the root that contain no files of clients. The staging folder does contain
+    /// True for names at the root that contain no files of clients. The staging directory does contain
     /// some: open files that have lost their names.
     fn is_internal_name(&self, name: &OsStr) -> bool {
         let VolumeView::Current { snapshots } = &self.view else { return false };
@@ -250,7 +250,7 @@ impl VolumeState {
         Ok(removed)
     }
 
-    /// Removes a folder of streams. Stops at a stream that is locked, because a node is just storing it there.
+    /// Removes a directory of streams. Stops at a stream that is locked, because a node is just storing it there.
     fn remove_stream_directory(&self, owner: u128, directory: BorrowedFd<'_>) -> VfsResult<bool> {
         let mut names = Vec::new();
         for_each_name(directory, |name| names.push(name.to_owned()))?;
@@ -279,7 +279,7 @@ fn end_search(search: &OwnedFd) -> VfsResult<()> {
     rustix::fs::futimens(search, &times).map_err(os_error(OPERATION))
 }
 
-/// Records the path of a file in the folder of its streams, and resets the number of searches that missed it.
+/// Records the path of a file in the directory of its streams, and resets the number of searches that missed it.
 fn record_path(directory: BorrowedFd<'_>, path: &[u8]) {
     let target = FsObject::Open(directory);
     let recorded = target
@@ -358,7 +358,7 @@ mod tests {
         let missed = volume.0.displaced_owners().unwrap();
         assert_eq!(volume.0.record_misses(&missed), Ok(0));
         assert_eq!(volume.0.record_misses(&missed), Ok(0));
-        // Another process is just storing a stream in that folder.
+        // Another process is just storing a stream in that directory.
         let directory = at(&stream_directory_path(*missed.first().unwrap()));
         let stream = fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
         let stream = fs::File::options().write(true).open(stream).unwrap();

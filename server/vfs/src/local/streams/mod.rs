@@ -170,7 +170,7 @@ impl StreamOwner<'_> {
             return Ok(true);
         }
         match self.volume.open_external(self.fd.as_fd(), pointer, false) {
-            // A copy or a snapshot may have been made without the folder of the streams.
+            // A copy or a snapshot may have been made without the directory of the streams.
             Err(VfsError::NotFound) => Ok(false),
             content => Ok(external::is_copied(content?.as_fd())? || self.owns(pointer)?),
         }

@@ -10,7 +10,7 @@ use crate::doctor::coherence::executor::{
     LOCK_TIMEOUT, StepError, TestSide, VisibilityDelay, steps,
 };
 
-/// Stands for the examination's own folder in steps about locks.
+/// Stands for the examination's own directory in steps about locks.
 const DIRECTORY: &str = "";
 
 pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {

@@ -198,5 +198,5 @@ fn lists(result: &Kind, name: &str) -> bool {
 /// Creates a file under a name that only this examination uses.
 async fn create_new_file(side: TestSide<'_>, name: &str) -> Result<Vec<u8>, StepError> {
     let key = side.try_create(super::executor::steps::create(name)).await?;
-    key.ok_or_else(|| StepError::Storage(format!("somebody else made «{name}»")))
+    key.ok_or_else(|| StepError::Storage(format!("somebody else made \"{name}\"")))
 }
