@@ -44,7 +44,9 @@ pub async fn run(arguments: AnnounceArguments) -> CommandResult {
         let share = shares.iter().find(|share| share.name.eq_ignore_ascii_case(&requested));
         let share = share.ok_or_else(|| format!("there is no share \"{requested}\""))?;
         if share.read_only {
-            return Err(format!("share \"{requested}\" is read-only: no backup can go there").into());
+            return Err(
+                format!("share \"{requested}\" is read-only: no backup can go there").into()
+            );
         }
         if share.name.contains(',') {
             return Err(format!("\"{requested}\" cannot be announced: its name has a comma").into());

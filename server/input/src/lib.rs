@@ -4,6 +4,7 @@
 //! so that the editor makes no difference. Other encodings cannot be told apart reliably, and are refused.
 
 mod decoding;
+mod duration;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 pub use decoding::{EncodingProblem, decode};
+pub use duration::parse_duration;
 
 /// The size limit of one kind of input. `docs/input-files.md` lists all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -63,7 +63,9 @@ impl HostInterface {
         let failed = |error: io::Error| format!("interface \"{name}\": {error}");
         let mut netlink = NetlinkSocket::open().map_err(failed)?;
         let index = link::index_of(name).map_err(|error| {
-            format!("there is no interface \"{name}\" on this host ({error}); \"ip link\" lists them")
+            format!(
+                "there is no interface \"{name}\" on this host ({error}); \"ip link\" lists them"
+            )
         })?;
         let found = netlink.link(index).map_err(failed)?;
         if found.hardware.is_none() {

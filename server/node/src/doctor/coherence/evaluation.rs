@@ -245,16 +245,18 @@ fn describe_violation(
         ObservedOutcome::Visible(VisibilityDelay::None)
         | ObservedOutcome::Repeated { wrong: 0, .. }
         | ObservedOutcome::CaseFolded(_) => None,
-        ObservedOutcome::Visible(VisibilityDelay::After(late)) => {
-            Some(format!("\"{expectation}\": on node {observer} only after {}", format_millis(late)))
-        }
+        ObservedOutcome::Visible(VisibilityDelay::After(late)) => Some(format!(
+            "\"{expectation}\": on node {observer} only after {}",
+            format_millis(late)
+        )),
         ObservedOutcome::Visible(VisibilityDelay::Exceeded(waited)) => Some(format!(
             "\"{expectation}\": not on node {observer} within {}",
             format_millis(waited)
         )),
-        ObservedOutcome::Repeated { total: 1, .. } => {
-            Some(format!("\"{expectation}\": wrong between nodes {} and {observer}", result.actor.0))
-        }
+        ObservedOutcome::Repeated { total: 1, .. } => Some(format!(
+            "\"{expectation}\": wrong between nodes {} and {observer}",
+            result.actor.0
+        )),
         ObservedOutcome::Repeated { wrong, total } => Some(format!(
             "\"{expectation}\": wrong {wrong} of {total} times between nodes {} and {observer}",
             result.actor.0
