@@ -324,7 +324,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<ClusterState, EncodingError> {
         return Err(EncodingError::UnknownFormat { found: message.format, known: SNAPSHOT_FORMAT });
     }
     let state = state_from_pb(message)?;
-    state.check_tables().map_err(EncodingError::Inconsistent)?;
+    state.check_tables().map_err(|violation| EncodingError::Inconsistent(violation.to_string()))?;
     if encode_snapshot(&state) != bytes {
         return Err(EncodingError::UnknownFields);
     }

@@ -9,6 +9,7 @@ use core::net::IpAddr;
 use holdfast_proto::types::NodeId;
 use imbl::{OrdMap, OrdSet};
 
+use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, NodeStatus};
 use crate::command::{ClientPath, NodeIncarnation};
 use crate::log_time::LogTime;
@@ -130,28 +131,28 @@ impl ClusterState {
             .filter(move |path| path.address == address)
     }
 
-    pub(crate) fn check_addresses(&self) -> Result<(), String> {
+    pub(crate) fn check_addresses(&self) -> Result<(), InvariantViolation> {
         let has_eligible_node = self.live_eligible_holders().next().is_some();
         if let Some(incarnation) =
             self.addresses.eligible_holders().find(|incarnation| !self.is_active(*incarnation))
         {
-            return Err(format!("{incarnation:?} has ended and takes addresses"));
+            return Err(violation!("{incarnation:?} has ended and takes addresses"));
         }
         for (address, record) in self.addresses.iter() {
-            let violation = match record.holder {
+            let description = match record.holder {
                 Some(incarnation) if !self.is_active(incarnation) => "its holder has ended",
                 Some(_) if record.assignable_at.is_some() => {
                     "it has a holder and waits for its end"
                 }
                 Some(_) => continue,
-                None if record.moving_to.is_some() => "nobody holds it, and it leaves",
-                None if record.holder_suspected_at.is_some() => "nobody holds it, and is doubted",
+                None if record.moving_to.is_some() => "it has no holder, but a destination",
+                None if record.holder_suspected_at.is_some() => "it has no holder, but a suspected one",
                 None if record.assignable_at.is_none() && has_eligible_node => {
                     "it is free, and nobody was given it"
                 }
                 None => continue,
             };
-            return Err(format!("{address}: {violation}"));
+            return Err(violation!("{address}: {description}"));
         }
         Ok(())
     }

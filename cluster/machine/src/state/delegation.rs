@@ -10,6 +10,7 @@
 
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
 
+use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::planted::{self, PlantedBug};
@@ -324,20 +325,20 @@ impl ClusterState {
     }
 
     /// Checks that delegations do not overlap, that their holders live, and that no other node uses them.
-    pub(crate) fn check_delegations(&self) -> Result<(), String> {
+    pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;
             let covering = self.delegations_covering(&delegation.location, None).next();
             if !self.delegates_by_directory() && covering.is_some_and(|covering| covering != dir) {
-                return Err(format!("{dir} and {covering:?} are delegated, and overlap"));
+                return Err(violation!("{dir} and {covering:?} are delegated, and overlap"));
             }
             if self.is_fenced_on(holder, dir.volume) {
-                return Err(format!("{dir} is delegated to {holder:?}, which is cut off"));
+                return Err(violation!("{dir} is delegated to {holder:?}, which is fenced"));
             }
             if let Some(item) =
                 self.find_foreign_use(holder, dir, |item| self.is_covered_by_delegation(item, dir))
             {
-                return Err(format!(
+                return Err(violation!(
                     "{dir} is delegated to {holder:?}, and another node has {item:?}"
                 ));
             }

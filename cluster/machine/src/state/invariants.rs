@@ -6,27 +6,40 @@ use holdfast_proto::types::LeaseState;
 use super::*;
 use crate::command::LockRange;
 
+/// Describes an invariant of the state that does not hold, and the record that breaks it.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{description}")]
+pub struct InvariantViolation {
+    pub(super) description: String,
+}
+
+/// Builds an [`InvariantViolation`] from the arguments of `format!`.
+macro_rules! violation {
+    ($($argument:tt)*) => { InvariantViolation { description: format!($($argument)*) } };
+}
+pub(super) use violation;
+
 impl ClusterState {
     /// Reports the first invariant that does not hold.
-    pub fn check_invariants(&self) -> Result<(), String> {
+    pub fn check_invariants(&self) -> Result<(), InvariantViolation> {
         self.check_tables()?;
         for (key, file) in self.files() {
-            check_share_modes(file).map_err(|error| format!("{key}: {error}"))?;
+            check_share_modes(file).map_err(|error| violation!("{key}: {error}"))?;
         }
         match self.find_missed_wakeup() {
-            Some(wait) => Err(format!("it waits although it could be decided: {wait}")),
+            Some(wait) => Err(violation!("it waits although it could be decided: {wait}")),
             None => Ok(()),
         }
     }
 
     /// Checks the invariants between the tables, which a snapshot must satisfy, too.
-    pub(crate) fn check_tables(&self) -> Result<(), String> {
+    pub(crate) fn check_tables(&self) -> Result<(), InvariantViolation> {
         let rebuilt = StateIndexes::rebuild(self);
         if rebuilt != self.indexes {
             return Err(self.first_difference(&rebuilt));
         }
         for (key, file) in self.files() {
-            self.check_file(key, file).map_err(|error| format!("{key}: {error}"))?;
+            self.check_file(key, file).map_err(|error| violation!("{key}: {error}"))?;
         }
         self.check_names()?;
         self.check_owners()?;
@@ -36,27 +49,27 @@ impl ClusterState {
         self.check_delegations()?;
         for (incarnation, _) in &self.submit_histories {
             if !self.is_active(*incarnation) {
-                return Err(format!("{incarnation:?} has ended or is doomed, and has a window"));
+                return Err(violation!("{incarnation:?} is not active, and has a submit history"));
             }
         }
         for node in self.removed_nodes() {
             if self.node(node).is_some() {
-                return Err(format!("node {node} was removed and has a life"));
+                return Err(violation!("node {node} was removed and has an incarnation"));
             }
         }
         for (id, session) in self.sessions() {
             if !self.is_current(session.incarnation) {
-                return Err(format!("{id} is served by a life that ended"));
+                return Err(violation!("{id} is served by an incarnation that ended"));
             }
         }
         Ok(())
     }
 
-    fn first_difference(&self, rebuilt: &StateIndexes) -> String {
+    fn first_difference(&self, rebuilt: &StateIndexes) -> InvariantViolation {
         macro_rules! compare {
             ($($index:ident),*) => {
                 $(if self.indexes.$index != rebuilt.$index {
-                    return format!(
+                    return violation!(
                         "index {}: {:?}, and by the tables {:?}",
                         stringify!($index),
                         self.indexes.$index,
@@ -82,49 +95,49 @@ impl ClusterState {
             queued_deletions,
             path_quota
         );
-        "an index differs from what the tables say".to_owned()
+        violation!("an index differs from the tables")
     }
 
-    fn check_file(&self, key: FileKey, file: &FileState) -> Result<(), String> {
+    fn check_file(&self, key: FileKey, file: &FileState) -> Result<(), InvariantViolation> {
         if file.is_idle() {
-            return Err("nothing is left to say about it".to_owned());
+            return Err(violation!("it is idle, but still recorded"));
         }
         for open in file.opens() {
-            self.check_open(key, file, open).map_err(|error| format!("{}: {error}", open.id))?;
+            self.check_open(key, file, open).map_err(|error| violation!("{}: {error}", open.id))?;
         }
         if !file.opens.indexes_are_consistent() {
-            return Err("its opens are not sorted as they are now".to_owned());
+            return Err(violation!("its opens are not sorted as they are now"));
         }
         for (id, lease) in file.leases() {
             if file.lease_opens(id).next().is_none() {
-                return Err(format!("{id:?} has no open"));
+                return Err(violation!("{id:?} has no open"));
             }
             let others = || file.leases().filter(|(other, _)| *other != id);
             if lease.state.contains(LeaseState::WRITE)
                 && others().any(|(_, other)| !other.state.is_empty())
             {
-                return Err(format!("{id:?} caches writes and is not alone"));
+                return Err(violation!("{id:?} caches writes and is not alone"));
             }
             if lease.breaking.is_some_and(|breaking| !lease.state.contains(breaking.target())) {
-                return Err(format!("{id:?} is breaking to more than it is"));
+                return Err(violation!("{id:?} is breaking to more than it is"));
             }
         }
         self.check_locks(file)?;
         let concerns_file =
             |record: &DutyRecord| record.file() == key || record.replaced_open_file() == Some(key);
         if file.duty.is_some_and(|id| !self.duty(id).is_some_and(concerns_file)) {
-            return Err("its duty is not there".to_owned());
+            return Err(violation!("its duty is not there"));
         }
         let intent = file.overwriting.map(|id| self.intent(id).and_then(|intent| intent.target));
         if intent.is_some_and(|target| target != Some(key)) {
-            return Err("the intent that overwrites it is not there".to_owned());
+            return Err(violation!("the intent that overwrites it is not there"));
         }
         Ok(())
     }
 
-    fn check_open(&self, key: FileKey, file: &FileState, open: &Open) -> Result<(), String> {
+    fn check_open(&self, key: FileKey, file: &FileState, open: &Open) -> Result<(), InvariantViolation> {
         if open.id.0 >= limits::OPEN_ID_END || open.id.0 > self.counters.open {
-            return Err("its id was never given out".to_owned());
+            return Err(violation!("its id was never given out"));
         }
         if let Some((incarnation, session)) = open.bound_to() {
             let serves = self.session(session).is_some_and(|session| {
@@ -134,20 +147,20 @@ impl ClusterState {
                 || !self.is_current(incarnation)
                 || self.is_fenced_on(incarnation, key.volume)
             {
-                return Err(format!(
+                return Err(violation!(
                     "it is bound to {session} on {incarnation:?}, which does not serve it"
                 ));
             }
         } else if open.timeout_millis().is_none() {
-            return Err("it waits for a client to which nothing was promised".to_owned());
+            return Err(violation!("it waits for a client to which nothing was promised"));
         }
         if open.lease_id().is_some_and(|id| file.lease(id).is_none()) {
-            return Err("its lease is not there".to_owned());
+            return Err(violation!("its lease is not there"));
         }
         Ok(())
     }
 
-    fn check_locks(&self, file: &FileState) -> Result<(), String> {
+    fn check_locks(&self, file: &FileState) -> Result<(), InvariantViolation> {
         // If two locks exclude each other, one of them is exclusive. Each lock is therefore tested against exclusive
         // locks only.
         let sorted = SortedLocks::new(file.locks());
@@ -156,18 +169,18 @@ impl ClusterState {
         };
         for lock in file.locks() {
             if file.open(lock.open).is_none() {
-                return Err(format!("{lock:?} belongs to no open"));
+                return Err(violation!("{lock:?} belongs to no open"));
             }
             if overlaps_exclusive(lock)
                 && let Some(other) = file.locks().iter().find(|other| other.conflicts_with(lock))
             {
-                return Err(format!("{lock:?} and {other:?} exclude each other"));
+                return Err(violation!("{lock:?} and {other:?} exclude each other"));
             }
         }
         Ok(())
     }
 
-    fn check_names(&self) -> Result<(), String> {
+    fn check_names(&self) -> Result<(), InvariantViolation> {
         let mut holders = std::collections::BTreeMap::new();
         let intents = self
             .intents()
@@ -181,26 +194,26 @@ impl ClusterState {
                 if let Some(other) = holders.insert(name.clone(), holder)
                     && other != holder
                 {
-                    return Err(format!("{name:?} is held by {holder:?} and {other:?}"));
+                    return Err(violation!("{name:?} is held by {holder:?} and {other:?}"));
                 }
             }
         }
         Ok(())
     }
 
-    fn check_owners(&self) -> Result<(), String> {
+    fn check_owners(&self) -> Result<(), InvariantViolation> {
         let no_active_node =
             self.nodes().all(|(_, record)| record.has_ended() || record.is_partially_fenced());
         let intents = self.intents().map(|(_, intent)| (intent.owner, intent.volume()));
         let duties = self.duties().map(|record| (record.owner, record.file().volume));
         let is_fenced = |(owner, volume): &(NodeIncarnation, _)| self.is_fenced_on(*owner, *volume);
         match intents.chain(duties).find(|step| !no_active_node && is_fenced(step)) {
-            Some((owner, _)) => Err(format!("{owner:?} is cut off and has to carry something out")),
+            Some((owner, _)) => Err(violation!("{owner:?} is fenced and owns a storage step")),
             None => Ok(()),
         }
     }
 
-    fn check_waits(&self) -> Result<(), String> {
+    fn check_waits(&self) -> Result<(), InvariantViolation> {
         for (number, wait) in self.waits() {
             let linked = match &wait.target {
                 WaitTarget::File(file) => {
@@ -214,15 +227,15 @@ impl ClusterState {
                 }
             };
             if !linked {
-                return Err(format!(
-                    "{number:?} waits for {:?}, which does not know it",
+                return Err(violation!(
+                    "{number:?} waits for {:?}, which does not list it",
                     wait.target
                 ));
             }
             let incarnation =
                 NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
             if !self.is_active(incarnation) {
-                return Err(format!("{number:?} waits for a life that ended or is doomed"));
+                return Err(violation!("{number:?} was submitted by an incarnation that is not active"));
             }
         }
         Ok(())
@@ -230,12 +243,12 @@ impl ClusterState {
 }
 
 /// Checks that each open shares what all others may do ([MS-FSA] 2.1.5.1.2.2), also while its client is away.
-fn check_share_modes(file: &FileState) -> Result<(), String> {
+fn check_share_modes(file: &FileState) -> Result<(), InvariantViolation> {
     let mode = Open::share_mode;
     for open in file.opens() {
         let mut before = file.opens().take_while(|other| other.id != open.id);
         if let Some(other) = before.find(|other| mode(open).conflicts_with(mode(other))) {
-            return Err(format!("{} and {} do not share it", other.id, open.id));
+            return Err(violation!("{} and {} do not share it", other.id, open.id));
         }
     }
     Ok(())
@@ -252,7 +265,7 @@ mod tests {
         let mut state = ClusterState::default();
         assert_eq!(state.check_invariants(), Ok(()));
         state.indexes.opens.insert(OpenId(7), FileKey::default());
-        let message = state.check_invariants().unwrap_err();
+        let message = state.check_invariants().unwrap_err().to_string();
         assert!(
             message.starts_with("index opens: ") && message.contains("and by the tables {}"),
             "{message}"

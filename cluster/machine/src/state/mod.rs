@@ -56,6 +56,7 @@ pub use file_state::{
 pub(crate) use file_state::{DeletePendingName, SortedLocks};
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
+pub use invariants::InvariantViolation;
 pub use node::{IncarnationEnd, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::excess_path_bytes;

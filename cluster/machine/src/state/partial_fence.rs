@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::{ClientGuid, FileKey, SessionId, VolumeId};
 
+use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, NodeRecord, NodeStatus};
 use crate::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use crate::planted::{self, PlantedBug};
@@ -161,18 +162,18 @@ impl ClusterState {
         self.unfenced_client_sessions(client, file.volume).next().is_some()
     }
 
-    pub(crate) fn check_partial_fences(&self) -> Result<(), String> {
+    pub(crate) fn check_partial_fences(&self) -> Result<(), InvariantViolation> {
         for (node, record) in self.nodes().filter(|(_, record)| record.is_partially_fenced()) {
             let incarnation = record.node_incarnation(node);
             if !matches!(record.status, NodeStatus::Suspected { .. }) {
-                return Err(format!("{incarnation:?} is doomed and {:?}", record.status));
+                return Err(violation!("{incarnation:?} is partially fenced and {:?}", record.status));
             }
             let open = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
             if let Some(file) =
                 open.into_iter().find(|file| !record.unfenced_volumes.contains(&file.volume))
             {
-                return Err(format!(
-                    "{incarnation:?} is cut off from volume {} and has {file} open",
+                return Err(violation!(
+                    "{incarnation:?} is fenced on volume {} and has {file} open",
                     file.volume.0
                 ));
             }

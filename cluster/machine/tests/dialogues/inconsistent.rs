@@ -45,7 +45,7 @@ const CASES: [CorruptionCase; 27] = [
             let key = s.files[0].key.map(|key| FileKey { file_low: 77, ..key });
             s.files.push(pb::File { key, ..pb::File::default() });
         },
-        "nothing is left",
+        "it is idle",
     ),
     (|s| open(s, 0).id = 77, "was never given out"),
     (|s| s.counters.as_mut().unwrap().open = 1, "was never given out"),
@@ -91,15 +91,15 @@ const CASES: [CorruptionCase; 27] = [
     (|s| s.files[0].duty = Some(7), "its duty is not there"),
     (|s| s.files[0].overwriting = Some(7), "the intent that overwrites it is not there"),
     (|s| s.intents[1].location = s.intents[0].location.clone(), "is held by"),
-    (|s| s.intents[0].owner = Some(ENDED_INCARNATION), "is cut off and has to carry something out"),
+    (|s| s.intents[0].owner = Some(ENDED_INCARNATION), "is fenced and owns a storage step"),
     (
         |s| s.files.iter_mut().for_each(|file| file.key.as_mut().unwrap().volume = 9),
-        "does not know it",
+        "does not list it",
     ),
-    (|s| s.waits[0].submit.as_mut().unwrap().incarnation = 99, "waits for a life that ended"),
-    (|s| s.windows[0].incarnation = Some(ENDED_INCARNATION), "and has a window"),
-    (|s| s.removed_nodes = vec![3], "was removed and has a life"),
-    (|s| s.nodes[2].unfenced_volumes = vec![1], "is doomed and Live"),
+    (|s| s.waits[0].submit.as_mut().unwrap().incarnation = 99, "was submitted by an incarnation that is not active"),
+    (|s| s.windows[0].incarnation = Some(ENDED_INCARNATION), "and has a submit history"),
+    (|s| s.removed_nodes = vec![3], "was removed and has an incarnation"),
+    (|s| s.nodes[2].unfenced_volumes = vec![1], "is partially fenced and Live"),
     (|s| s.carriers = vec![ENDED_INCARNATION], "has ended and takes addresses"),
     (
         |s| s.addresses = vec![address(|address| address.holder = Some(ENDED_INCARNATION))],
@@ -107,7 +107,7 @@ const CASES: [CorruptionCase; 27] = [
     ),
     (
         |s| s.addresses = vec![address(|address| address.holder_suspected_at = Some(1))],
-        "and is doubted",
+        "but a suspected one",
     ),
     (
         |s| {
@@ -154,7 +154,7 @@ fn an_inconsistent_snapshot_is_refused() {
         let mut odd = intact.clone();
         change(&mut odd);
         let checked = decode_snapshot(&odd.encode_to_vec()).unwrap().check_invariants();
-        if !checked.as_ref().is_err_and(|message| message.contains(expected)) {
+        if !checked.as_ref().is_err_and(|violation| violation.to_string().contains(expected)) {
             failures.push(format!("\"{expected}\": {checked:?}"));
         }
     }
