@@ -146,7 +146,9 @@ impl ClusterState {
                 }
                 Some(_) => continue,
                 None if record.moving_to.is_some() => "it has no holder, but a destination",
-                None if record.holder_suspected_at.is_some() => "it has no holder, but a suspected one",
+                None if record.holder_suspected_at.is_some() => {
+                    "it has no holder, but a suspected one"
+                }
                 None if record.assignable_at.is_none() && has_eligible_node => {
                     "it is free, and nobody was given it"
                 }

@@ -135,7 +135,12 @@ impl ClusterState {
         Ok(())
     }
 
-    fn check_open(&self, key: FileKey, file: &FileState, open: &Open) -> Result<(), InvariantViolation> {
+    fn check_open(
+        &self,
+        key: FileKey,
+        file: &FileState,
+        open: &Open,
+    ) -> Result<(), InvariantViolation> {
         if open.id.0 >= limits::OPEN_ID_END || open.id.0 > self.counters.open {
             return Err(violation!("its id was never given out"));
         }
@@ -235,7 +240,9 @@ impl ClusterState {
             let incarnation =
                 NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
             if !self.is_active(incarnation) {
-                return Err(violation!("{number:?} was submitted by an incarnation that is not active"));
+                return Err(violation!(
+                    "{number:?} was submitted by an incarnation that is not active"
+                ));
             }
         }
         Ok(())

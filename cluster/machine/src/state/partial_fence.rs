@@ -166,7 +166,10 @@ impl ClusterState {
         for (node, record) in self.nodes().filter(|(_, record)| record.is_partially_fenced()) {
             let incarnation = record.node_incarnation(node);
             if !matches!(record.status, NodeStatus::Suspected { .. }) {
-                return Err(violation!("{incarnation:?} is partially fenced and {:?}", record.status));
+                return Err(violation!(
+                    "{incarnation:?} is partially fenced and {:?}",
+                    record.status
+                ));
             }
             let open = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
             if let Some(file) =

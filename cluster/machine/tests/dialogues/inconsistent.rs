@@ -96,7 +96,10 @@ const CASES: [CorruptionCase; 27] = [
         |s| s.files.iter_mut().for_each(|file| file.key.as_mut().unwrap().volume = 9),
         "does not list it",
     ),
-    (|s| s.waits[0].submit.as_mut().unwrap().incarnation = 99, "was submitted by an incarnation that is not active"),
+    (
+        |s| s.waits[0].submit.as_mut().unwrap().incarnation = 99,
+        "was submitted by an incarnation that is not active",
+    ),
     (|s| s.windows[0].incarnation = Some(ENDED_INCARNATION), "and has a submit history"),
     (|s| s.removed_nodes = vec![3], "was removed and has an incarnation"),
     (|s| s.nodes[2].unfenced_volumes = vec![1], "is partially fenced and Live"),

@@ -24,6 +24,23 @@ use crate::state::{AddressDestination, FloatingAddress, limits};
 /// s each time. After that, the kernel removes the address within 1.25 s.
 const ADDRESS_EXPIRY_MILLIS: u64 = 4_000;
 
+/// Which addresses may move when the load is balanced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::apply) enum RebalanceScope {
+    All,
+    /// Only addresses through which no client is logged on.
+    Unused,
+}
+
+/// What a fence proof shows about the process of an incarnation that holds addresses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::apply) enum HolderProcess {
+    /// The process has exited, or has left the cluster gracefully.
+    Stopped,
+    /// The process may still run, and its host may still answer for the addresses.
+    MayBeRunning,
+}
+
 impl StateTransition<'_> {
     /// Changes or creates the record of an address.
     pub(in crate::apply) fn update_address(
@@ -66,7 +83,7 @@ impl StateTransition<'_> {
 
     /// Makes nodes give up addresses that have at least two more than another node. `gently`: only addresses through
     /// which no client is logged on.
-    pub(in crate::apply) fn rebalance_addresses(&mut self, only_unused: bool) {
+    pub(in crate::apply) fn rebalance_addresses(&mut self, scope: RebalanceScope) {
         loop {
             let Some(to) = self.least_loaded_holder() else { return };
             let fewest = self.state.addresses.assigned_count(to);
@@ -74,7 +91,7 @@ impl StateTransition<'_> {
                 let holder = record.holder.filter(|_| record.moving_to.is_none())?;
                 let load = self.state.addresses.assigned_count(holder);
                 let used = || self.state.connections_through(address, holder).next().is_some();
-                let should_move = load > fewest + 1 && !(only_unused && used());
+                let should_move = load > fewest + 1 && !(scope == RebalanceScope::Unused && used());
                 should_move.then_some((load, address))
             });
             // The first address of the node that has the most.
@@ -128,7 +145,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn revoke_addresses(
         &mut self,
         incarnation: NodeIncarnation,
-        process_may_run: bool,
+        process: HolderProcess,
     ) {
         self.state.addresses.set_eligible(incarnation, false);
         let now = self.state.time;
@@ -149,7 +166,7 @@ impl StateTransition<'_> {
             let record = self.state.addresses.get(address).cloned().unwrap_or_default();
             let assignable_at: LogTime =
                 record.holder_suspected_at.unwrap_or(now).plus_millis(ADDRESS_EXPIRY_MILLIS);
-            if process_may_run
+            if process == HolderProcess::MayBeRunning
                 && assignable_at > now
                 && record.moving_to != Some(AddressDestination::Nowhere)
             {

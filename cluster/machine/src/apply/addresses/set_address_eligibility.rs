@@ -3,6 +3,7 @@
 
 use core::net::IpAddr;
 
+use super::RebalanceScope;
 use crate::apply::*;
 use crate::state::{AddressDestination, FloatingAddress};
 
@@ -18,7 +19,7 @@ impl StateTransition<'_> {
         self.state.addresses.set_eligible(incarnation, eligible);
         if eligible {
             self.assign_addresses();
-            self.rebalance_addresses(true);
+            self.rebalance_addresses(RebalanceScope::Unused);
             return Ok(Outcome::Done);
         }
         let stays = |record: &FloatingAddress| {

@@ -7,13 +7,21 @@ use crate::command::{Command, DutyId, FileLocation, IntentId};
 use crate::outcome::DutyKind;
 use crate::state::limits;
 
-/// What a name denotes once its reservation ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The file that a name refers to: when its reservation ends, or as a waiting command expects it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::apply) enum NameTarget {
-    /// Whatever the name denoted before.
-    Unchanged,
-    /// The name denotes this file, or no file.
-    Now(Option<FileKey>),
+    /// No statement: the name refers to what it did before, or the command does not depend on it.
+    Unspecified,
+    /// The name refers to no file.
+    Absent,
+    File(FileKey),
+}
+
+impl NameTarget {
+    /// True if both are specified and differ.
+    fn contradicts(self, other: NameTarget) -> bool {
+        self != NameTarget::Unspecified && other != NameTarget::Unspecified && self != other
+    }
 }
 
 impl StateTransition<'_> {
@@ -49,22 +57,22 @@ impl StateTransition<'_> {
         }
         match &record.duty.kind {
             DutyKind::Delete { location, .. } => {
-                let name_target = if done { NameTarget::Now(None) } else { NameTarget::Unchanged };
+                let name_target = if done { NameTarget::Absent } else { NameTarget::Unspecified };
                 self.free_name(location, name_target);
             }
             DutyKind::Rename { from, to, link: true, .. } if done => {
-                self.free_name(from, NameTarget::Unchanged);
-                self.free_name(to, NameTarget::Now(Some(file)));
+                self.free_name(from, NameTarget::Unspecified);
+                self.free_name(to, NameTarget::File(file));
             }
             DutyKind::Rename { from, to, .. } if done => {
                 if NameKey::of(from) != NameKey::of(to) {
-                    self.free_name(from, NameTarget::Now(None));
+                    self.free_name(from, NameTarget::Absent);
                 }
-                self.free_name(to, NameTarget::Now(Some(file)));
+                self.free_name(to, NameTarget::File(file));
             }
             DutyKind::Rename { from, to, .. } => {
-                self.free_name(from, NameTarget::Unchanged);
-                self.free_name(to, NameTarget::Unchanged);
+                self.free_name(from, NameTarget::Unspecified);
+                self.free_name(to, NameTarget::Unspecified);
             }
         }
     }
@@ -81,11 +89,7 @@ impl StateTransition<'_> {
         let mut to_retry = OrdSet::new();
         for number in reserved.waiters {
             let Some(wait) = self.state.waits.get(&number) else { continue };
-            let changed = match (name_target, expected_target(&wait.command, &name)) {
-                (NameTarget::Now(now), Some(expected)) => now != expected,
-                (NameTarget::Unchanged, _) | (_, None) => false,
-            };
-            if changed {
+            if name_target.contradicts(expected_target(&wait.command, &name)) {
                 sometimes!("name_denotes_something_else_by_now");
                 self.resolve_wait(number, Outcome::Refused(CommandRefusal::PlaceChanged));
             } else {
@@ -107,14 +111,15 @@ impl StateTransition<'_> {
     }
 }
 
-/// What a waiting command expects the name to denote; `None` if that does not matter.
-fn expected_target(command: &Command, name: &NameKey) -> Option<Option<FileKey>> {
-    match command {
-        Command::OpenFile { file, .. } => Some(Some(*file)),
-        Command::BeginCreate { target, .. } => Some(*target),
-        Command::BeginRename { to, replace, .. } if NameKey::of(to) == *name => Some(*replace),
-        _ => None,
-    }
+/// The file that a waiting command expects `name` to refer to.
+fn expected_target(command: &Command, name: &NameKey) -> NameTarget {
+    let file = match command {
+        Command::OpenFile { file, .. } => Some(*file),
+        Command::BeginCreate { target, .. } => *target,
+        Command::BeginRename { to, replace, .. } if NameKey::of(to) == *name => *replace,
+        _ => return NameTarget::Unspecified,
+    };
+    file.map_or(NameTarget::Absent, NameTarget::File)
 }
 
 #[cfg(test)]
@@ -154,7 +159,13 @@ mod tests {
             link: false,
             moves_own_opens: false,
         };
-        assert_eq!(expected_target(&rename, &NameKey::of(&location("new"))), Some(replace));
-        assert_eq!(expected_target(&rename, &NameKey::of(&location("other"))), None);
+        assert_eq!(
+            expected_target(&rename, &NameKey::of(&location("new"))),
+            NameTarget::File(FileKey::default())
+        );
+        assert_eq!(
+            expected_target(&rename, &NameKey::of(&location("other"))),
+            NameTarget::Unspecified
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::VolumeId;
 
-use super::incarnation_end::survival_rule;
+use super::incarnation_end::{HostBoot, survival_rule};
 use crate::apply::*;
 use crate::command::FenceProof;
 use crate::state::{IncarnationEnd, ScopedProof, limits};
@@ -30,15 +30,11 @@ impl StateTransition<'_> {
             return Err(CommandRefusal::NodeLives);
         }
         let unfenced_volumes = self.state.unfenced_volumes_after(incarnation, scoped_proof);
-        match unfenced_volumes.is_empty() {
-            true => {
-                self.end_incarnation(
-                    incarnation,
-                    IncarnationEnd::Fenced(proof.clone()),
-                    survival_rule(proof, false),
-                );
-            }
-            false => self.fence_partially(incarnation, unfenced_volumes, proof),
+        if unfenced_volumes.is_empty() {
+            let survival = survival_rule(proof, HostBoot::OtherOrUnknown);
+            self.end_incarnation(incarnation, IncarnationEnd::Fenced(proof.clone()), survival);
+        } else {
+            self.fence_partially(incarnation, unfenced_volumes, proof);
         }
         Ok(Outcome::Done)
     }

@@ -2,6 +2,7 @@
 
 use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
 
+use crate::apply::addresses::HolderProcess;
 use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
@@ -72,7 +73,8 @@ impl StateTransition<'_> {
             self.state.node_opens(incarnation).filter(is_on_fenced_volume).collect(),
         );
         self.report_lost_changes(&opens);
-        let (_, duties) = self.detach_or_close(opens, survival_rule(proof, false));
+        let (_, duties) =
+            self.detach_or_close(opens, survival_rule(proof, HostBoot::OtherOrUnknown));
         let sessions =
             self.state.node_sessions(incarnation).filter_map(|id| self.state.session(id));
         let clients: BTreeSet<ClientGuid> = sessions.map(|session| session.client_guid).collect();
@@ -90,7 +92,11 @@ impl StateTransition<'_> {
         self.state.submit_histories.remove(&incarnation);
         self.drop_waits_of(incarnation);
         // The addresses are taken while the sessions still exist, because these list the connected clients.
-        self.revoke_addresses(incarnation, proof.is_some_and(|proof| !proof.proves_process_exit()));
+        let process = match proof {
+            Some(proof) if !proof.proves_process_exit() => HolderProcess::MayBeRunning,
+            Some(_) | None => HolderProcess::Stopped,
+        };
+        self.revoke_addresses(incarnation, process);
     }
 
     /// Gives each disconnected open at least its whole timeout again. The cluster may have been down, so that clients
@@ -116,12 +122,19 @@ impl StateTransition<'_> {
     }
 }
 
-/// Which opens survive a life that ended with that proof. `same_boot`: the kernel that served it is known to run on,
-/// and has all data that was written to it.
-pub(in crate::apply) fn survival_rule(proof: &FenceProof, same_boot: bool) -> SurvivalRule {
+/// Whether the host of an ended incarnation still runs the same kernel, with all data in its page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::apply) enum HostBoot {
+    /// The node has joined again with the same boot id.
+    Same,
+    OtherOrUnknown,
+}
+
+/// Which opens survive an incarnation that `proof` has ended.
+pub(in crate::apply) fn survival_rule(proof: &FenceProof, boot: HostBoot) -> SurvivalRule {
     match proof {
         FenceProof::ProcessEnded { .. } => SurvivalRule::Reclaimable,
-        FenceProof::Rejoined if same_boot => SurvivalRule::Reclaimable,
+        FenceProof::Rejoined if boot == HostBoot::Same => SurvivalRule::Reclaimable,
         // The host may have lost its power, or its access to the storage, before it wrote all data.
         FenceProof::Rejoined
         | FenceProof::HostRebooted

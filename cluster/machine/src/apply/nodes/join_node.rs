@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::{Incarnation, NodeId};
 
-use super::incarnation_end::survival_rule;
+use super::incarnation_end::{HostBoot, survival_rule};
 use crate::apply::*;
 use crate::command::{FenceProof, NodeIdentity};
 use crate::planted::{self, PlantedBug};
@@ -38,37 +38,19 @@ impl StateTransition<'_> {
                     true => Err(CommandRefusal::NodeGone),
                 };
             }
-            let previous_directory = record.identity.data_directory_id;
-            let is_other_directory =
-                previous_directory.is_some() && previous_directory != identity.data_directory_id;
-            if is_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
-                return Err(CommandRefusal::OtherDirectory);
-            }
-            let same_boot = record.identity.boot_id == identity.boot_id;
-            let is_proof_contradicted = matches!(proof, FenceProof::HostRebooted) && same_boot;
-            let scoped_proof = ScopedProof { proof, volumes: &[] };
-            let is_proof_complete = scoped_proof.is_valid(self.state, &record.identity)
-                && self
-                    .state
-                    .unfenced_volumes_after(record.node_incarnation(node), scoped_proof)
-                    .is_empty();
-            if !record.has_ended() && (is_proof_contradicted || !is_proof_complete) {
-                sometimes!("join_waits_for_the_proof_of_an_earlier_life");
-                return Err(CommandRefusal::NodeLives);
-            }
+            self.check_rejoin(node, record, identity, proof)?;
         } else if self.state.nodes.len() >= limits::NODES {
             return Err(CommandRefusal::InsufficientResources);
         }
         let restarted = previous.as_ref().is_some_and(|record| !record.has_ended());
         if let Some(record) = previous.filter(|record| !record.has_ended()) {
             sometimes!("join_ends_an_earlier_life");
-            let same_boot = record.identity.boot_id == identity.boot_id;
+            let boot = match record.identity.boot_id == identity.boot_id {
+                true => HostBoot::Same,
+                false => HostBoot::OtherOrUnknown,
+            };
             let end = IncarnationEnd::Fenced(proof.clone());
-            self.end_incarnation(
-                record.node_incarnation(node),
-                end,
-                survival_rule(proof, same_boot),
-            );
+            self.end_incarnation(record.node_incarnation(node), end, survival_rule(proof, boot));
         }
         // If no other node ended the earlier life, all nodes may have been down.
         let all_ended = self.state.nodes().all(|(_, record)| record.has_ended());
@@ -90,6 +72,34 @@ impl StateTransition<'_> {
         self.state.nodes.insert(node, record);
         self.reassign_orphaned_steps();
         Ok(outcome)
+    }
+
+    /// Checks the join of a node that has joined before. The node must have the same data directory, and its `previous`
+    /// incarnation must have ended, or `proof` must fence it on every volume that it uses.
+    fn check_rejoin(
+        &self,
+        node: NodeId,
+        previous: &NodeRecord,
+        identity: &NodeIdentity,
+        proof: &FenceProof,
+    ) -> Result<(), CommandRefusal> {
+        let previous_directory = previous.identity.data_directory_id;
+        let is_other_directory =
+            previous_directory.is_some() && previous_directory != identity.data_directory_id;
+        if is_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
+            return Err(CommandRefusal::OtherDirectory);
+        }
+        let same_boot = previous.identity.boot_id == identity.boot_id;
+        let is_proof_contradicted = matches!(proof, FenceProof::HostRebooted) && same_boot;
+        let scoped_proof = ScopedProof { proof, volumes: &[] };
+        let incarnation = previous.node_incarnation(node);
+        let is_proof_complete = scoped_proof.is_valid(self.state, &previous.identity)
+            && self.state.unfenced_volumes_after(incarnation, scoped_proof).is_empty();
+        if !previous.has_ended() && (is_proof_contradicted || !is_proof_complete) {
+            sometimes!("join_waits_for_the_proof_of_an_earlier_life");
+            return Err(CommandRefusal::NodeLives);
+        }
+        Ok(())
     }
 }
 

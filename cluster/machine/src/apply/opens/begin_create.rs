@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::apply::leases::directory_leases::parent_lease;
-use crate::apply::*;
 use holdfast_proto::types::CreateDisposition;
 
+use super::new_open::ContentChange;
+use crate::apply::leases::directory_leases::parent_lease;
+use crate::apply::*;
 use crate::command::{FileLocation, IntentId, OpenTerms};
 use crate::planted::{self, PlantedBug};
 use crate::state::{Intent, LeaseId, limits};
@@ -42,7 +43,9 @@ impl StateTransition<'_> {
         }
         let mut broken = Vec::new();
         if let Some(file) = target {
-            if let Some(decision) = self.resolve_open_conflicts(terms, location, file, true) {
+            if let Some(decision) =
+                self.resolve_open_conflicts(terms, location, file, ContentChange::Overwrite)
+            {
                 return decision;
             }
             let own = terms

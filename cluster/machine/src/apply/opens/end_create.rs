@@ -10,7 +10,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn end_create(&mut self, id: IntentId, file: FileKey) -> CommandResult {
         let intent = self.owned_intent(id)?.clone();
         self.report_create(&intent.location, intent.directory, CreateAction::Created);
-        self.end_intent(id, NameTarget::Now(Some(file)));
+        self.end_intent(id, NameTarget::File(file));
         self.break_listing_leases(intent.location.listing_directory(), None);
         Ok(Outcome::Done)
     }

@@ -12,7 +12,7 @@ impl StateTransition<'_> {
         if !untouched {
             self.report_unknown_change_at(&location);
         }
-        self.end_intent(id, NameTarget::Unchanged);
+        self.end_intent(id, NameTarget::Unspecified);
         self.break_listing_leases(location.listing_directory(), None);
         Ok(Outcome::Done)
     }

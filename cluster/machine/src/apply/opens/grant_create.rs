@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::{CreateAction, OpenId};
 
-use super::new_open::NewOpen;
+use super::new_open::{GrantKind, NewOpen};
 use super::open_end::SurvivalRule;
 use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::names::name_reservations::NameTarget;
@@ -31,7 +31,7 @@ impl StateTransition<'_> {
         let has_share_conflict = Some(file) != intent.target
             && self.state.file(file).is_some_and(|state| state.share_modes_conflict(mode));
         let has_session = self.state.active_session_server(intent.terms.session).is_some();
-        self.end_intent(id, NameTarget::Now(Some(file)));
+        self.end_intent(id, NameTarget::File(file));
         let exempt_lease =
             parent_lease(&intent.terms).filter(|_| has_session && !has_share_conflict);
         if !planted::is(PlantedBug::ListingBrokenAtBegin) {
@@ -51,7 +51,7 @@ impl StateTransition<'_> {
         });
         self.mark_dirty(file);
         if has_session {
-            return Ok(Outcome::Granted(Box::new(self.build_grant(open, false))));
+            return Ok(Outcome::Granted(Box::new(self.build_grant(open, GrantKind::New))));
         }
         sometimes!("created_for_a_client_that_left");
         Ok(self.detach_open(open))

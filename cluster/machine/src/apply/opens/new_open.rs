@@ -22,6 +22,22 @@ pub(in crate::apply) struct NewOpen<'t> {
     pub action: CreateAction,
 }
 
+/// What a CREATE does to the content of an existing file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::apply) enum ContentChange {
+    Keep,
+    Overwrite,
+}
+
+/// Which open a grant describes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::apply) enum GrantKind {
+    /// An open that this entry has created.
+    New,
+    /// An existing open, for a replayed CREATE or a reconnect.
+    Reattached,
+}
+
 impl StateTransition<'_> {
     /// The checks that come before those of the file itself. `Some` ends the command or makes it wait.
     pub(in crate::apply) fn check_open_preconditions(
@@ -100,11 +116,12 @@ impl StateTransition<'_> {
         terms: &OpenTerms,
         location: &FileLocation,
         file: FileKey,
-        overwrites: bool,
+        content: ContentChange,
     ) -> Option<CommandDecision> {
         if let Some(decision) = self.close_app_instance_opens(terms, location, file) {
             return Some(decision);
         }
+        let overwrites = content == ContentChange::Overwrite;
         let contender = Contender {
             lease: terms
                 .lease
@@ -294,7 +311,7 @@ impl StateTransition<'_> {
 
     /// The open as the response describes it, with the barrier that its grant needs. A lease with READ limits the plain
     /// I/O of other opens, and so do locks whose barrier may not have been passed.
-    pub(in crate::apply) fn build_grant(&mut self, id: OpenId, reattached: bool) -> OpenGrant {
+    pub(in crate::apply) fn build_grant(&mut self, id: OpenId, kind: GrantKind) -> OpenGrant {
         let file = self.state.file_of_open(id).expect("an open that is granted is in the index");
         let index = self.index;
         let state = self.file_mut(file);
@@ -324,7 +341,7 @@ impl StateTransition<'_> {
             lease,
             oplock: oplock.map_or(0, |oplock| level_of_state(oplock.state).0),
             channel_sequence: open.channel_sequence,
-            reattached,
+            reattached: kind == GrantKind::Reattached,
             barrier,
             search: open.search.clone(),
             position: open.position,

@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::CreateAction;
 
-use super::new_open::NewOpen;
+use super::new_open::{ContentChange, GrantKind, NewOpen};
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
 
@@ -23,7 +23,9 @@ impl StateTransition<'_> {
         if let Some(decision) = self.resolve_stream_conflicts(terms, location, Some(file)) {
             return decision;
         }
-        if let Some(decision) = self.resolve_open_conflicts(terms, location, file, false) {
+        if let Some(decision) =
+            self.resolve_open_conflicts(terms, location, file, ContentChange::Keep)
+        {
             return decision;
         }
         let id = self.create_open(NewOpen {
@@ -33,6 +35,6 @@ impl StateTransition<'_> {
             directory,
             action: CreateAction::Opened,
         });
-        CommandDecision::Now(Outcome::Granted(Box::new(self.build_grant(id, false))))
+        CommandDecision::Now(Outcome::Granted(Box::new(self.build_grant(id, GrantKind::New))))
     }
 }

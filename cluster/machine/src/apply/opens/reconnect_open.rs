@@ -2,6 +2,7 @@
 
 use holdfast_proto::types::{CreateAction, FoldedName, LeaseState, OpenId};
 
+use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{LeaseRequest, OpenDurability};
 use crate::outcome::DutyKind;
@@ -52,7 +53,7 @@ impl StateTransition<'_> {
             }
             Some(_) | None => self.reattach(id, *session, *client_guid, *channel_sequence),
         }
-        let mut grant = self.build_grant(id, true);
+        let mut grant = self.build_grant(id, GrantKind::Reattached);
         grant.action = CreateAction::Opened;
         Ok(CommandDecision::Now(Outcome::Granted(Box::new(grant))))
     }

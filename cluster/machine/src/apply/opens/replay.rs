@@ -3,6 +3,7 @@
 
 use holdfast_proto::types::{AccessMask, OpenId};
 
+use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
 use crate::planted::{self, PlantedBug};
@@ -106,7 +107,7 @@ impl StateTransition<'_> {
         }
         match open.bound_to() {
             Some((_, session)) if session == terms.session && eligible => {
-                let grant = self.build_grant(id, true);
+                let grant = self.build_grant(id, GrantKind::Reattached);
                 CommandDecision::Now(Outcome::Granted(Box::new(grant)))
             }
             Some((_, session)) if session == terms.session => {
@@ -124,7 +125,7 @@ impl StateTransition<'_> {
                 let session = terms.session;
                 let client = terms.client_guid;
                 self.reattach(id, session, client, terms.channel_sequence);
-                let grant = self.build_grant(id, true);
+                let grant = self.build_grant(id, GrantKind::Reattached);
                 CommandDecision::Now(Outcome::Granted(Box::new(grant)))
             }
         }
