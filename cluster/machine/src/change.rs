@@ -54,7 +54,9 @@ impl ChangeFeed {
 
     /// Passes on what entries have changed that were applied and published.
     pub fn notify(&self, changes: &[DirectoryChange]) {
-        if let (Some(listener), false) = (self.listener.get(), changes.is_empty()) {
+        if !changes.is_empty()
+            && let Some(listener) = self.listener.get()
+        {
             listener.on_changes(changes);
         }
     }

@@ -36,15 +36,18 @@ impl StateTransition<'_> {
             let Some(wait) = self.state.waits.get(&number).cloned() else { continue };
             match self.decide_waitable(wait.submit, &wait.command) {
                 Some(CommandDecision::Now(outcome)) => self.resolve_wait(number, outcome),
-                Some(CommandDecision::Wait(wait_target))
-                    if wait_target != wait.target
-                        || matches!(wait_target, WaitTarget::Name(_))
-                            && !planted::is(PlantedBug::WaitForNameForgotten) =>
-                {
-                    sometimes!("waits_for_something_else_by_now", wait_target != wait.target);
-                    self.retarget_wait(number, wait_target);
+                Some(CommandDecision::Wait(wait_target)) => {
+                    let has_new_target = wait_target != wait.target;
+                    // The name was freed and reserved again, and the new reservation does not list this request yet.
+                    let waits_for_name = matches!(wait_target, WaitTarget::Name(_));
+                    if has_new_target
+                        || waits_for_name && !planted::is(PlantedBug::WaitForNameForgotten)
+                    {
+                        sometimes!("waits_for_something_else_by_now", has_new_target);
+                        self.retarget_wait(number, wait_target);
+                    }
                 }
-                Some(CommandDecision::Wait(_)) | None => {}
+                None => {}
             }
         }
     }

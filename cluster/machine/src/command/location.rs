@@ -50,8 +50,7 @@ impl FileLocation {
     /// This place after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
     pub(crate) fn after_move_of(&self, dir: FileKey, to: &FileLocation) -> Option<FileLocation> {
         let directories = self.ancestors.iter().copied().chain([self.parent]);
-        let from_dir: Vec<FileKey> =
-            directories.skip_while(|directories| *directories != dir).collect();
+        let from_dir: Vec<FileKey> = directories.skip_while(|ancestor| *ancestor != dir).collect();
         let (parent, between) = from_dir.split_last()?;
         // Each of these directories contributes the name of one entry to the path.
         let mut names: Vec<&str> = self.path.rsplit('/').take(from_dir.len()).collect();

@@ -307,7 +307,11 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .map(|incarnation| incarnation.to_pb())
             .collect(),
         removed_nodes: state.removed_nodes.iter().map(ProtobufCodec::to_pb).collect(),
-        delegations: state.delegations.iter().map(|(dir, it)| (*dir, it.clone()).to_pb()).collect(),
+        delegations: state
+            .delegations
+            .iter()
+            .map(|(dir, row)| (*dir, row.clone()).to_pb())
+            .collect(),
         domain_users: state.domain_users.iter().map(domain_user_to_pb).collect(),
         groups: state.groups.values().map(ProtobufCodec::to_pb).collect(),
         authenticators: state.replay_cache.authenticators.iter().map(authenticator_to_pb).collect(),

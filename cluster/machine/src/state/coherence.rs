@@ -42,20 +42,20 @@ impl ClusterState {
     pub fn may_serve_volume(&self, volume: VolumeId, node: NodeId) -> bool {
         let Some(own) = self.node(node).filter(|own| !own.has_ended()) else { return false };
         let is_own_host = |record: &NodeRecord| record.identity.boot_id == own.identity.boot_id;
-        let active_nodes = || self.nodes().filter(|(_, record)| !record.has_ended());
-        if active_nodes().all(|(_, record)| is_own_host(record))
+        let running_nodes = || self.nodes().filter(|(_, record)| !record.has_ended());
+        if running_nodes().all(|(_, record)| is_own_host(record))
             || self.is_exempt_from_coherence(volume)
         {
             return true;
         }
-        let has_passed = |id| self.coherence_record(volume, id).is_some_and(|known| known.passed);
-        if active_nodes().any(|(id, _)| has_passed(id)) {
-            return active_nodes().any(|(id, record)| has_passed(id) && is_own_host(record));
+        let has_passed = |id| self.coherence_record(volume, id).is_some_and(|record| record.passed);
+        if running_nodes().any(|(id, _)| has_passed(id)) {
+            return running_nodes().any(|(id, record)| has_passed(id) && is_own_host(record));
         }
         let has_volume =
             |id| self.version() < version::COHERENCE || self.coherence_record(volume, id).is_some();
         let with_volume =
-            active_nodes().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
+            running_nodes().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
         with_volume.min_by_key(|record| record.incarnation).is_some_and(is_own_host)
     }
 }

@@ -55,7 +55,7 @@ impl ClusterState {
                     after.must_be_in_log() || after.awaits_deletion_since(self.file(*file))
                 })
         };
-        let needs_log = match &result.outcome {
+        let outcome_needs_log = match &result.outcome {
             Outcome::Waiting(_) => true,
             // A file that loses its name while it is open must be removed if this node fails.
             Outcome::DutyStarted { duty } => {
@@ -63,8 +63,9 @@ impl ClusterState {
             }
             _ => false,
         };
-        let needs_log =
-            needs_log || !stale_listings.is_empty() || written_files.iter().any(must_be_in_log);
+        let needs_log = outcome_needs_log
+            || !stale_listings.is_empty()
+            || written_files.iter().any(must_be_in_log);
         let begins_storage_step = state.counters.intent != self.counters.intent
             || state.counters.duty != self.counters.duty;
         DelegatedStep {
@@ -101,7 +102,8 @@ impl FileState {
 
 impl Open {
     fn must_be_in_log(&self) -> bool {
-        self.durability.survives_node() && !planted::is(PlantedBug::PersistentDecidedAlone)
+        let must_survive_node = self.durability.survives_node();
+        must_survive_node && !planted::is(PlantedBug::PersistentDecidedAlone)
             || self.is_disconnected()
             || self.app_instance.is_some()
             || self.search.is_some()

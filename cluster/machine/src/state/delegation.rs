@@ -193,15 +193,23 @@ impl ClusterState {
         };
         let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
         let has_room = self.delegations.len() < limits::DELEGATIONS;
+        let is_available = overlapping.is_none() && has_room || is_renewal;
+        // Another node may be about to open the directory that it has just created, or to move it.
+        let is_location_stable = || {
+            self.reservation(&NameKey::of(location)).is_none()
+                && !self.may_have_pending_rename(dir, location)
+        };
+        let is_watched = || {
+            enclosing_directories(location)
+                .any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
+        };
         let is_covered = |item| self.is_covered_by_delegation(item, dir);
+        let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);
         self.is_active(candidate)
-            && (overlapping.is_none() && has_room || is_renewal)
-            // Another node may be about to open the directory that it has just made, or to move it.
-            && self.reservation(&NameKey::of(location)).is_none()
-            && !self.may_have_pending_rename(dir, location)
-            && !enclosing_directories(location).any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
-            && (planted::is(PlantedBug::DelegatedWhileUsed)
-                || self.is_used_only_by(candidate, dir, is_covered))
+            && is_available
+            && is_location_stable()
+            && !is_watched()
+            && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
     }
 
@@ -275,7 +283,7 @@ impl ClusterState {
             }
         });
         let foreign_directory_open =
-            || self.file(dir)?.opens().find(|open| is_foreign(open)).map(|it| it.id);
+            || self.file(dir)?.opens().find(|open| is_foreign(open)).map(|open| open.id);
         foreign_item.or_else(|| foreign_directory_open().map(SubtreeItem::Open))
     }
 
@@ -294,13 +302,14 @@ impl ClusterState {
             // Such a request concerns an open, whose node was checked.
             _ => false,
         };
-        let found = waits.by_ref().take(limits::DELEGATION_SCAN_ITEMS).any(|(_, wait)| {
-            let submitter =
-                NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
-            submitter != incarnation && concerns(&wait.command)
-        });
+        let has_foreign_waiter =
+            waits.by_ref().take(limits::DELEGATION_SCAN_ITEMS).any(|(_, wait)| {
+                let submitter =
+                    NodeIncarnation { node: wait.submit.node, number: wait.submit.incarnation };
+                submitter != incarnation && concerns(&wait.command)
+            });
         let unscanned: Option<(WaitNumber, _)> = waits.next();
-        found || unscanned.is_some()
+        has_foreign_waiter || unscanned.is_some()
     }
 
     /// The volumes with directories that are delegated to a life. It may have files open there that the log does not

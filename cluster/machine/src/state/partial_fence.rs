@@ -28,11 +28,9 @@ pub(crate) struct ScopedProof<'a> {
 impl ScopedProof<'_> {
     /// True if a life of that identity cannot touch the volume any more, or is assumed to be unable to.
     fn covers(&self, state: &ClusterState, identity: &NodeIdentity, volume: VolumeId) -> bool {
-        let is_in_scope = self.volumes.is_empty()
-            || self.volumes.contains(&volume)
-            || planted::is(PlantedBug::ProofForAnotherVolume);
+        let is_in_scope = self.volumes.is_empty() || self.volumes.contains(&volume);
         let requires_command = identity.fence_command_volumes.contains(&volume);
-        is_in_scope
+        (is_in_scope || planted::is(PlantedBug::ProofForAnotherVolume))
             && match self.proof {
                 FenceProof::LeaseExpired => state.is_timed(volume),
                 proof => is_sufficient(proof, identity, requires_command),
@@ -171,10 +169,8 @@ impl ClusterState {
                     record.status
                 ));
             }
-            let open = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
-            if let Some(file) =
-                open.into_iter().find(|file| !record.unfenced_volumes.contains(&file.volume))
-            {
+            let mut files = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
+            if let Some(file) = files.find(|file| !record.unfenced_volumes.contains(&file.volume)) {
                 return Err(violation!(
                     "{incarnation:?} is fenced on volume {} and has {file} open",
                     file.volume.0

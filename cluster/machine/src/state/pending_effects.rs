@@ -107,7 +107,9 @@ impl ClusterState {
                 reads(breaking.target()) && !reads(breaking.final_target())
             });
             let broken = self.broken_lease(id).filter(|_| next_break_takes_read);
-            pending.extend(broken.map(|it| BrokenLease { epoch: it.epoch.wrapping_add(1), ..it }));
+            pending.extend(
+                broken.map(|lease| BrokenLease { epoch: lease.epoch.wrapping_add(1), ..lease }),
+            );
         }
         pending
     }

@@ -87,10 +87,10 @@ impl ClusterState {
         let TransientOpen { terms, file, location, .. } = open;
         // Directories are always decided in the log.
         let is_in_log = open.directory && self.delegates_by_directory();
-        let is_own = |dir| self.delegation(dir).is_some_and(|it| it.holder == incarnation);
-        let is_state_visible = is_in_log
-            || self.delegations_covering(location, Some(file)).all(is_own)
-            || planted::is(PlantedBug::TransientOpenIgnoresHolder);
+        let is_own =
+            |dir| self.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation);
+        let is_state_visible =
+            is_in_log || self.delegations_covering(location, Some(file)).all(is_own);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };
         let reachable = |lease| self.is_lease_reachable(lease);
@@ -101,7 +101,7 @@ impl ClusterState {
                 && state.resolve_open_conflicts(&contender, &reachable, &is_partially_fenced)
                     == ConflictResolution::default()
         };
-        is_state_visible
+        (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
             && self.share(terms.share).is_some()
             && self.name_blocker(location).is_none()
             && self.file(file).is_none_or(has_no_conflict)

@@ -20,7 +20,7 @@ impl StateTransition<'_> {
         }
         // A new cluster goes from the first version straight to the newest. Any other has run an older program.
         if cluster.version > FIRST && cluster.version < COHERENCE && version >= COHERENCE {
-            let with_id_file = cluster.volume_marks.iter().map(|mark| mark.volume);
+            let with_id_file = cluster.volume_marks.iter().map(|record| record.volume);
             let served: BTreeSet<_> = with_id_file.chain(share_volumes).collect();
             cluster.exempt_volumes = served.into_iter().collect();
         }

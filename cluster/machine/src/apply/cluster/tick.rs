@@ -36,10 +36,8 @@ impl StateTransition<'_> {
             match action {
                 DeadlineAction::Open { .. } => {}
                 DeadlineAction::Break { file, lease, epoch } => {
-                    let due = self.state.lease(lease).is_some_and(|(lease_file, open_record)| {
-                        lease_file == file
-                            && open_record.epoch == epoch
-                            && open_record.breaking.is_some()
+                    let due = self.state.lease(lease).is_some_and(|(lease_file, current)| {
+                        lease_file == file && current.epoch == epoch && current.breaking.is_some()
                     });
                     if due {
                         sometimes!("break_is_not_acknowledged_in_time");

@@ -19,7 +19,8 @@ impl StateTransition<'_> {
         if files.len() > limits::RECORDED_FILES {
             return Err(CommandRefusal::InvalidParameter);
         }
-        if self.state.delegates_by_directory() && files.iter().any(|it| self.collides_with_log(it))
+        if self.state.delegates_by_directory()
+            && files.iter().any(|file| self.collides_with_log(file))
         {
             sometimes!("recorded_file_is_in_the_log_already");
             return Err(CommandRefusal::InUse);
@@ -76,6 +77,8 @@ impl StateTransition<'_> {
     fn has_valid_binding(&self, open: &Open) -> bool {
         let OpenBinding::Bound { incarnation, session } = open.binding else { return true };
         let record = self.state.session(session);
-        record.is_some_and(|it| it.incarnation == incarnation && it.client_guid == open.client_guid)
+        record.is_some_and(|record| {
+            record.incarnation == incarnation && record.client_guid == open.client_guid
+        })
     }
 }

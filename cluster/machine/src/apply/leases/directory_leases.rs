@@ -48,9 +48,11 @@ impl StateTransition<'_> {
         let breaks = self.write_set.is_some()
             && self
                 .resolve_listing_conflicts(dir, exempt_lease)
-                .is_some_and(|resolution| resolution != ConflictResolution::default())
-            && !planted::is(PlantedBug::ListingChangedAlone);
-        if let (true, Some(write_set)) = (breaks, &mut self.write_set) {
+                .is_some_and(|resolution| resolution != ConflictResolution::default());
+        if breaks
+            && !planted::is(PlantedBug::ListingChangedAlone)
+            && let Some(write_set) = &mut self.write_set
+        {
             write_set.stale_listings.insert(dir);
         }
     }

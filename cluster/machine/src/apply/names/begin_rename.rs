@@ -253,15 +253,18 @@ impl StateTransition<'_> {
         }
         let mut blocking_files: Vec<FileKey> = target.into_iter().collect();
         blocking_files.retain(|target| Some(*target) != replaced_open_file);
-        let beneath = |state: &ClusterState| -> Vec<SubtreeItem> {
+        let items_beneath = |state: &ClusterState| -> Vec<SubtreeItem> {
             let both = [moved, target].into_iter().flatten();
-            let is_moved = |item: &SubtreeItem| matches!(item, SubtreeItem::Open(id) if moved_opens.contains(id));
+            let is_moved = |item: &SubtreeItem| match item {
+                SubtreeItem::Open(id) => moved_opens.contains(id),
+                SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => false,
+            };
             both.flat_map(|above| state.subtree_items(above))
                 .filter(|item| !is_moved(item))
                 .collect()
         };
-        for beneath in beneath(self.state) {
-            match beneath {
+        for item in items_beneath(self.state) {
+            match item {
                 SubtreeItem::Open(below) => blocking_files.extend(self.state.file_of_open(below)),
                 SubtreeItem::Duty(duty) => return Some(self.decide_for_duty_beneath(duty)),
                 SubtreeItem::Intent(_) => return Some(CommandRefusal::AccessDenied.into()),
@@ -281,7 +284,7 @@ impl StateTransition<'_> {
                 wait = wait.or(Some(CommandDecision::Wait(WaitTarget::File(other))));
             }
         }
-        if wait.is_none() && !beneath(self.state).is_empty() {
+        if wait.is_none() && !items_beneath(self.state).is_empty() {
             return Some(CommandRefusal::AccessDenied.into());
         }
         wait

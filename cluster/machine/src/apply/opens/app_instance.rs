@@ -67,7 +67,7 @@ impl StateTransition<'_> {
     /// because they may close this open.
     pub(in crate::apply) fn wake_app_instance_waiters(&mut self, open: OpenId) {
         let of_application = self.state.open(open).is_some_and(|open| open.app_instance.is_some());
-        if let (true, Some(file)) = (of_application, self.state.file_of_open(open)) {
+        if of_application && let Some(file) = self.state.file_of_open(open) {
             self.mark_dirty(file);
         }
     }

@@ -173,9 +173,9 @@ impl StateTransition<'_> {
             // A break that runs already is not begun again: a file may have thousands of leases, and each break that
             // ends causes another check of all.
             let needed = lease.break_target(to);
-            let is_running = self.state.lease(lease).and_then(|(_, lease)| lease.breaking);
+            let running_break = self.state.lease(lease).and_then(|(_, lease)| lease.breaking);
             let is_running =
-                is_running.is_some_and(|breaking| needed.contains(breaking.final_target()));
+                running_break.is_some_and(|breaking| needed.contains(breaking.final_target()));
             if !is_running {
                 self.begin_break(file, lease, to);
             }

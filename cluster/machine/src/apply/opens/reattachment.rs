@@ -63,8 +63,8 @@ impl StateTransition<'_> {
         if let (Some(previous_lease), Some(lease), Some(file)) = (previous_lease, lease, file) {
             self.rename_lease(file, previous_lease, lease);
         }
-        if let (true, Some(lease), Some(file)) =
-            (planted::is(PlantedBug::EpochPerNode), lease, file)
+        if planted::is(PlantedBug::EpochPerNode)
+            && let Some((lease, file)) = lease.zip(file)
         {
             self.update_lease(file, lease, |state| {
                 if let Some(lease) = state.lease_mut(lease) {

@@ -49,8 +49,8 @@ impl StateTransition<'_> {
         terms: &OpenTerms,
         number: WaitNumber,
     ) -> Option<CommandDecision> {
-        let is_later = |own: &WaitNumber| *own <= number;
-        if self.state.indexes.waits.get(&submit_id).is_some_and(is_later) {
+        let is_not_later = |own: &WaitNumber| *own <= number;
+        if self.state.indexes.waits.get(&submit_id).is_some_and(is_not_later) {
             return None;
         }
         let session = self.state.waits.get(&number)?.terms()?.session;

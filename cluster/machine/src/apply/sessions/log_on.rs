@@ -75,6 +75,7 @@ impl StateTransition<'_> {
         }
         Ok(Outcome::Done)
     }
+
     /// A user of the cluster must exist. A user of the domain must have a name, and the cluster must be a member.
     fn check_user(&self, user: &str, domain_sid: Option<&Sid>) -> Result<(), CommandRefusal> {
         match domain_sid {
