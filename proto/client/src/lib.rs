@@ -1,8 +1,8 @@
-//! The SMB client of `holdfast bench` and of the runners, and what the simulator's clients share with it. It knows
-//! wire formats alone, so that all of them can disagree with the server.
+//! The SMB client of `holdfast bench` and of the test runners, and the parts that the simulator's clients share with
+//! it. It depends only on the wire formats, so that it can detect mistakes of the server.
 //!
-//! [`connection::Connection`] is a connection over a socket. The simulator's caching clients have their own.
-//! [`LogonAttempt`] brings either to a share.
+//! [`connection::ClientConnection`] is a connection over a socket. The simulator's caching clients have their own.
+//! [`LogonAttempt`] connects either to a share.
 
 pub mod connection;
 mod logon;
@@ -33,17 +33,17 @@ pub struct RawResponse {
 #[derive(Clone, Copy, Debug)]
 pub struct NoResponse;
 
-/// Time limits for a response.
+/// Timeouts for a response.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseTimeouts {
     pub response: Duration,
-    /// Time limit after an interim response.
+    /// Timeout after an interim response.
     pub after_interim: Duration,
-    /// If an operation is pending when the time is over, cancel it by CANCEL before giving up.
+    /// If the timeout expires after an interim response, send CANCEL and wait once more.
     pub cancel_on_timeout: bool,
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Debug)]
 pub struct SentRequest {
     /// Its message id.
@@ -67,7 +67,7 @@ pub trait SmbConnection: Sync {
     /// Asks the server to cancel a request. `async_id` is that of its interim response.
     fn cancel(&self, message_id: u64, async_id: Option<u64>, envelope: Envelope);
 
-    /// Ignores the response to a request, should it still come.
+    /// Stops waiting for a request. A late response is ignored.
     fn abandon(&self, message_id: u64);
 
     /// Closes the connection. Waiting requests get no response.
@@ -84,7 +84,7 @@ pub trait SmbConnection: Sync {
     /// Sets the tree connect for acknowledgements of lease breaks.
     fn set_acknowledgment_tree(&self, tree: u32);
 
-    /// Reports a response that no server may send.
+    /// Reports a protocol violation by the server.
     fn report_violation(&self, description: String);
 
     /// Sends a request once there is a credit for it, which must come within `limit`.

@@ -60,13 +60,13 @@ pub struct ShareSession {
 /// Why a logon failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogonError {
-    /// The connection ended, no response arrived in time, or it was none that a server may send.
+    /// The connection ended, no response arrived in time, or the response violated the protocol.
     NoResponse,
     /// The server has refused a step.
     Refused(LogonStep, NtStatus),
-    /// The server knows no such user, and lets everybody in as a guest.
+    /// The server has mapped the user to a guest or anonymous session.
     Guest,
-    /// The client wants to encrypt, and the server cannot.
+    /// The client requires encryption, and the server does not support it.
     NoCipher,
 }
 
@@ -120,10 +120,9 @@ pub struct LogonAttempt<'a> {
     pub prefers_gmac: bool,
     /// Time in the client's NTLM message. The server sends its own with the challenge.
     pub time: FileTime,
-    /// Time limit for the response to NEGOTIATE. A host accepts connections even if its server process is
-    /// stopped.
+    /// Timeout for the response to NEGOTIATE. A host accepts connections even if its server process is stopped.
     pub negotiate_timeout: Duration,
-    /// Time limit for each later response.
+    /// Timeout for each later response.
     pub response_timeout: Duration,
 }
 
@@ -339,7 +338,7 @@ impl LogonAttempt<'_> {
     }
 }
 
-/// What the server has chosen of this offer.
+/// The parameters that the server has chosen from the offer.
 fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> NegotiatedParameters {
     let contexts = &response.contexts;
     let signing = contexts.signing.as_ref().and_then(|signing| signing.signing_algorithms.first());
@@ -364,7 +363,7 @@ fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> NegotiatedPar
     }
 }
 
-/// The refusal of a step. Reports it, unless a missing leader can be the reason.
+/// The error for a refused step. Also reports a violation, unless a missing leader can be the reason.
 fn refusal_error(
     connection: &impl SmbConnection,
     step: LogonStep,

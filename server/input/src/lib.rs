@@ -1,7 +1,7 @@
 //! Bounded reading of what people supply: files that they save, and lines on standard input.
 //!
 //! Text is UTF-8, or UTF-16 with a byte order mark. Callers get it without the mark and with `\n` as the only line end,
-//! so that the editor makes no difference. Other encodings cannot be told apart reliably, and are refused.
+//! so that the editor makes no difference. Other encodings cannot be distinguished reliably, and are refused.
 
 mod decoding;
 mod duration;

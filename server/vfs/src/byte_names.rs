@@ -1,20 +1,20 @@
-//! Text for names that are not UTF-8. Tools with another character set leave such names on the
-//! storage, for example `Gesch\xe4ft` in Latin-1.
+//! Text for names that are not UTF-8. Tools with another character set leave such names on the storage, for example
+//! `Gesch\xe4ft` in Latin-1.
 //!
-//! The server handles all names as text. Each byte that is not part of valid UTF-8 becomes one
-//! character of Unicode's private area, U+EF80 to U+EFFF. The byte can be restored from that
-//! character. Clients can therefore open, rename and delete such a file by the name that they see.
+//! The server handles all names as text. Each byte that is not part of valid UTF-8 becomes one character of Unicode's
+//! Private Use Area, U+EF80 to U+EFFF. The byte can be restored from that character. Clients can therefore open, rename
+//! and delete such a file by the name that they see.
 //!
-//! Each name of the storage has one text, and each text stands for at most one name. If the name of
-//! a file really contains one of these characters, its three bytes are replaced in the same way.
+//! Each name of the storage has one text, and each text stands for at most one name. If the name of a file really
+//! contains one of these characters, its three bytes are replaced in the same way.
 //!
 //! A colon at the beginning of a name is replaced, too, because the server recognizes the names of streams by it.
 
 use std::borrow::Cow;
 
-/// Code of the character that stands for the byte 0. The character for another byte has this code plus the byte.
+/// Code point of the escape for byte 0. The escape for any other byte is this plus the byte.
 const ESCAPE_BASE: u32 = 0xEF00;
-/// First byte, in UTF-8, of every character that stands for a byte.
+/// First UTF-8 byte of every escape.
 const ESCAPE_LEAD_BYTE: u8 = 0xEE;
 
 /// Converts a name of the storage to the text that the server uses for it.
@@ -60,8 +60,7 @@ pub fn encode_name(text: &str) -> Cow<'_, [u8]> {
     Cow::Owned(bytes)
 }
 
-/// True if a name of the storage has this text. False if characters that stand for bytes make up
-/// valid UTF-8, because such a name has plain characters as its text.
+/// True if [`decode_name`] can return this text. False if its escapes form valid UTF-8, which is never escaped.
 pub fn is_canonical_name(text: &str) -> bool {
     !contains_escapes(text) || decode_name(&encode_name(text)) == text
 }

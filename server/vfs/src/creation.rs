@@ -1,10 +1,9 @@
 //! Creation of files and directories.
 //!
-//! A create that another node may have to repeat is *staged*. The object is completed in a hidden
-//! directory of the volume, and carries a mark that names the intent. It gets its name by a step that
-//! never replaces another object. A node that finds the mark under the name can tell which intent
-//! made the object. Creates that no node can be asked to repeat use
-//! [`Vfs::create_exclusive`](super::Vfs).
+//! A create that another node may have to repeat is *staged*. The object is completed in a hidden directory of the
+//! volume, and carries a marker that identifies the intent. It gets its name by a step that never replaces another
+//! object. From the marker, a node that finds the name can determine which intent created the object. Creates that no
+//! node has to repeat use [`Vfs::create_exclusive`](super::Vfs).
 
 use core::fmt;
 use std::sync::Arc;
@@ -14,8 +13,8 @@ use holdfast_proto::types::{FileAttributes, FileKey, FileTime};
 
 use super::{FileKind, VfsFile};
 
-/// Names the intent that made a file. The storage keeps the mark with the file until the grant is in the
-/// log. The mark is bound to the file's id, so that copies of the file do not have it. Clients never see it.
+/// Identifies the intent that created a file. The marker is stored with the file until the grant is in the log. It is
+/// bound to the file's id, so that it is invalid on copies of the file. Clients never see it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IntentMarker(pub u128);
 
@@ -25,7 +24,7 @@ impl fmt::Debug for IntentMarker {
     }
 }
 
-/// Properties of a new file or directory.
+/// Parameters for creating a file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateParams {
     /// File or directory; anything else is refused.
@@ -38,15 +37,15 @@ pub struct CreateParams {
     pub allocation: u64,
     /// Self-relative security descriptor. `None`: none is stored with the file.
     pub security: Option<Bytes>,
-    /// Mode on the host, which a default ACL of the directory limits. `None`: what that ACL gives, and without one
-    /// access for the owner alone. It has no meaning for clients if `security` is given.
+    /// Unix mode, limited by a default ACL of the directory. `None`: the mode from that ACL, or owner-only access
+    /// without one. Irrelevant to clients if `security` is given.
     pub mode: Option<u32>,
     /// Extended attributes: names and values.
     pub extended_attributes: Vec<(String, Bytes)>,
     /// True if the object must be stable no later than its name, which becomes stable with
     /// [`Vfs::sync_dir`](super::Vfs::sync_dir).
     pub stable: bool,
-    /// True if no other node works in the object's directory. Only speed depends on this.
+    /// True if no other node uses the object's directory. This is only a performance hint.
     pub in_own_directory: bool,
 }
 
@@ -72,7 +71,7 @@ impl CreateParams {
 pub struct CreatedFile {
     /// The object's key.
     pub key: FileKey,
-    /// The object, open for reading and writing, if it was open anyway.
+    /// The object, open for reading and writing, if creating it left a descriptor.
     pub opened: Option<Arc<dyn VfsFile>>,
 }
 
@@ -90,7 +89,7 @@ impl CreatedFile {
 pub struct StagedObject {
     /// The intent.
     pub marker: IntentMarker,
-    /// The object's key, which it keeps when it is put in place.
+    /// The object's key, which does not change when it is published.
     pub key: FileKey,
     /// File or directory.
     pub kind: FileKind,
@@ -100,10 +99,10 @@ pub struct StagedObject {
     pub stable: bool,
 }
 
-/// An object that carries a mark.
+/// An object that carries an intent marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MarkedObject {
-    /// The intent that made the object.
+    /// The intent that created the object.
     pub marker: IntentMarker,
     /// The object.
     pub key: FileKey,

@@ -77,8 +77,8 @@ pub struct FileStat {
 }
 
 impl FileStat {
-    /// IndexNumber ([MS-FSCC] 2.4.26): the 64 bits by which clients tell files apart. All streams
-    /// of a file have the number of the file.
+    /// IndexNumber ([MS-FSCC] 2.4.26): the 64 bits by which clients distinguish files. All streams of a file have the
+    /// number of the file.
     pub fn index_number(&self) -> u64 {
         index_number(self.file_key)
     }
@@ -89,10 +89,9 @@ impl FileStat {
     }
 }
 
-/// A number that no other file gets, even after this one is removed. File systems use inodes again,
-/// and a client that remembers an inode's number would take the new file for the old one. 0 and the
-/// largest number mean that there is no number. Clients keep these numbers across updates of the
-/// server: the function must never change.
+/// A number that no other file gets, even after this one is removed. File systems reuse inode numbers, and a client
+/// that remembers one would confuse the new file with the old one. 0 and `u64::MAX` mean that there is no number.
+/// Clients keep these numbers across upgrades of the server: the function must never change.
 fn index_number(file: FileKey) -> u64 {
     // The finalizer of SplitMix64 spreads every bit over all others.
     let mix = |mut bits: u64| {
@@ -144,10 +143,10 @@ pub struct DirListing {
     pub is_at_end: bool,
 }
 
-/// Sizes of a volume.
+/// Capacity, free space and limits of a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VolumeStatistics {
-    /// All bytes.
+    /// Capacity in bytes.
     pub total: u64,
     /// Free bytes, including those that only root may use.
     pub free: u64,
@@ -171,7 +170,7 @@ pub const SETTABLE_ATTRIBUTES: FileAttributes = FileAttributes(
         | FileAttributes::NOT_CONTENT_INDEXED.0,
 );
 
-/// Stored attributes that clients set by other requests than the rest of the attributes.
+/// Stored attributes that clients set by an FSCTL, not by SET_INFO.
 pub const FSCTL_ATTRIBUTES: FileAttributes =
     FileAttributes(FileAttributes::SPARSE_FILE.0 | FileAttributes::REPARSE_POINT.0);
 

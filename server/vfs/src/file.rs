@@ -68,8 +68,8 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// file if it is longer than `size`. A volume that cannot allocate space in advance only truncates.
     async fn allocate(&self, size: u64) -> VfsResult<()>;
 
-    /// Marks the file as sparse, whichever of its streams is open. From then on, space that contains only
-    /// zeros may be released. With `sparse` false, removes the mark and allocates space for the whole file.
+    /// Sets the SPARSE_FILE attribute of the file, whichever of its streams is open. From then on, space that contains
+    /// only zeros may be released. With `sparse` false, clears the attribute and allocates space for the whole file.
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()>;
 
     /// Makes `range` read as zeros, up to the end of the file. The size of the file does not change.
@@ -121,14 +121,14 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// The extended attributes that clients may see, in order of name.
     async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>>;
 
-    /// Value of one extended attribute. Its name is matched without case.
+    /// Value of one extended attribute. Its name is matched case-insensitively.
     async fn extended_attribute(&self, name: &str) -> VfsResult<Bytes>;
 
     /// Sets one extended attribute. An empty value removes it ([MS-FSCC] 2.4.16).
     async fn set_extended_attribute(&self, name: &str, value: Bytes) -> VfsResult<()>;
 
-    /// All streams of the file, whichever of them is open. The file's own data comes first, which a
-    /// directory does not have. The named streams follow in order.
+    /// All streams of the file, whichever of them is open. The default stream comes first; a directory has none. The
+    /// named streams follow in order.
     async fn streams(&self) -> VfsResult<Vec<StreamInfo>>;
 
     /// Lists entries of a directory in a stable order: by folded name, then by exact name. Returns
@@ -164,6 +164,6 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
         Err(VfsError::NotSupported)
     }
 
-    /// True for a directory that can be removed: it has no entries, not even some that are hidden from clients.
+    /// True for a directory that can be removed: it has no entries, including hidden ones.
     async fn is_empty(&self) -> VfsResult<bool>;
 }

@@ -1,27 +1,28 @@
 //! The storage port: one volume ([`Vfs`]) and one open file or directory ([`VfsFile`]).
 //!
-//! There are two back ends. [`local`] is a POSIX tree, through Linux. [`memory`] serves unit tests and the
-//! simulator; its operations in flight outlive their node. The test suite `conformance` runs against both.
+//! There are two back ends. [`local`] is a POSIX tree, through Linux. [`memory`] serves unit tests and the simulator;
+//! its operations in flight outlive their node. The test suite `conformance` runs against both.
 //!
-//! The storage does not know requests, contexts, leases, share modes, statuses or clients. It makes
-//! no decision that another node would have to know of: permissions were checked before.
+//! This layer is independent of requests, create contexts, leases, share modes, statuses and clients. It makes no
+//! decision that affects another node; the caller checks permissions. "Stable" means on stable storage: the change
+//! survives a power cut.
 //!
 //! Invariants:
-//! - No operation leaves the volume, and none below a share's root leaves the share. Paths only
-//!   lead down, and symbolic links are never followed.
-//! - An operation names its object by [`FileKey`]. If the path leads to another object by now, the
-//!   operation fails with [`VfsError::Replaced`] and changes nothing.
-//! - A step that gives an object its name never replaces another object. The exceptions are
-//!   [`Vfs::rename`] and [`Vfs::link`] when the caller gives the key of the object to replace.
+//! - No operation leaves the volume, and none below a share's root leaves the share. Paths only lead down, and symbolic
+//!   links are never followed.
+//! - An operation names its object by [`FileKey`]. If the path leads to another object by now, the operation fails with
+//!   [`VfsError::Replaced`] and changes nothing.
+//! - A step that gives an object its name never replaces another object. The exceptions are [`Vfs::rename`] and
+//!   [`Vfs::link`] when the caller gives the key of the object to replace.
 //! - A failed sync is reported, and never repeated on the same descriptor.
 //!
-//! A named stream is an object of its own, with its own key. It belongs to its file as a name
-//! belongs to a directory, and its name begins with a colon: `folder/file/:stream`. Operations on
-//! names therefore work on streams, too, with the file as the directory. Times, attributes, the
-//! security descriptor and the extended attributes belong to the file, whichever stream is open.
+//! A named stream is an object of its own, with its own key. It belongs to its file as a name belongs to a directory,
+//! and its name begins with a colon: `directory/file/:stream`. Operations on names therefore work on streams, too, with
+//! the file as the directory. Times, attributes, the security descriptor and the extended attributes belong to the
+//! file, whichever stream is open.
 //!
-//! Dropping a future does not undo its operation, which may still be carried out at once or later.
-//! A caller that counts operations in flight must hold the count until the future is ready.
+//! Dropping a future does not undo its operation, which may still be carried out at once or later. A caller that counts
+//! operations in flight must hold the count until the future is ready.
 
 mod apple_double;
 pub mod byte_names;
@@ -85,7 +86,8 @@ pub struct NameChange {
     pub exists: bool,
 }
 
-/// The access for which an object is opened. Without either, the descriptor serves metadata and listing.
+/// The access for which an object is opened. With neither flag, the descriptor allows only metadata operations and
+/// listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OpenAccess {
     /// Data will be read.
@@ -133,8 +135,8 @@ pub enum LinkTarget {
 /// and POSIX ACL ([`unix_rights`]). `None` where the storage has neither.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PathSecurity {
-    /// Descriptors of directories from the share's root to the parent. Only directories that not
-    /// every user may pass through are included.
+    /// Descriptors for the traverse check: those of the directories from the share's root to the parent that deny
+    /// traversal to some users.
     pub traversed: Vec<Bytes>,
     /// Descriptor of the parent directory.
     pub parent: Option<Bytes>,
@@ -169,7 +171,7 @@ pub enum RenameMode {
     Replace(FileKey),
 }
 
-/// How a rename ended.
+/// Result of a successful rename.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RenameResult {
     /// The object has its new name.
@@ -178,7 +180,7 @@ pub enum RenameResult {
     AlreadyMoved,
 }
 
-/// How a removal ended.
+/// Result of a successful removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RemoveResult {
     /// The name is gone.
@@ -205,10 +207,10 @@ pub struct OverwriteParams {
     pub stable: bool,
 }
 
-/// What a probe asks of the storage.
+/// How thoroughly [`Vfs::probe`] tests the storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProbeDepth {
-    /// Any answer, which may come from a cache.
+    /// Any reply suffices, even one from a cache.
     Read,
     /// A stable write to a file that only this node uses.
     Write,
@@ -216,16 +218,15 @@ pub enum ProbeDepth {
 
 /// One volume of the shared storage, as one node sees it.
 ///
-/// Each `name` argument is one component. A new name is checked against the name rules
-/// ([`VfsError::InvalidName`]) and stored as it is spelt. The storage does not prevent two names
-/// that differ by case alone. Callers do: they reserve the name in the cluster, and then search
-/// with [`Vfs::resolve`] or [`Vfs::lookup`].
+/// Each `name` argument is one component. A new name is checked against the name rules ([`VfsError::InvalidName`]) and
+/// stored as it is spelt. The storage does not prevent two names that differ only in case. Callers do: they reserve the
+/// name in the cluster, and then search with [`Vfs::resolve`] or [`Vfs::lookup`].
 #[async_trait]
 pub trait Vfs: Send + Sync + fmt::Debug {
     /// The id that the volume has in the cluster.
     fn volume(&self) -> VolumeId;
 
-    /// True if a file that loses its name while this host has it open keeps a hidden one in its directory until it is
+    /// True if a file that is unlinked while this host has it open keeps a hidden name in its directory until it is
     /// closed: the "silly rename" of NFS. That name counts as a link, and prevents the removal of the directory.
     fn has_silly_rename(&self) -> bool {
         false
@@ -235,13 +236,11 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// the storage's spelling.
     async fn share_root(&self, issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef>;
 
-    /// Walks `components` down from `share_root`. Each of them is matched exactly first, then without
-    /// case, and then as the short name of a file ([`short_names`]). At least one component is
-    /// needed; callers handle the root itself.
+    /// Walks `components` down from `root`. Each of them is matched exactly first, then case-insensitively, and then as
+    /// the short name of a file ([`short_names`]). At least one component is needed; callers handle the root itself.
     ///
-    /// If a directory on the path is missing or unsuitable, the result is
-    /// [`VfsError::PathNotFound`]. A reparse point on the path is [`VfsError::ReparsePointInPath`].
-    /// As the last component, it is returned like any other entry.
+    /// If a directory on the path is missing or unsuitable, the result is [`VfsError::PathNotFound`]. A reparse point
+    /// on the path is [`VfsError::ReparsePointInPath`]. As the last component, it is returned like any other entry.
     async fn resolve(
         &self,
         issuer: IoIssuer,
@@ -259,8 +258,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         self.resolve(issuer, root, components).await
     }
 
-    /// Resolves a path whose last component the caller will create if it is missing. A missing name
-    /// need not be certain: the caller reserves it and looks it up again.
+    /// Resolves a path whose last component the caller will create if it is missing. A miss may be stale: the caller
+    /// reserves the name and looks it up again.
     async fn resolve_for_create(
         &self,
         issuer: IoIssuer,
@@ -270,8 +269,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         self.resolve(issuer, root, components).await
     }
 
-    /// Resolves the path that a file is to get by [`Vfs::rename`] or [`Vfs::link`]. A name that exists only in
-    /// another spelling may be missed: those calls find it once the caller has reserved the name.
+    /// Resolves the destination of a [`Vfs::rename`] or [`Vfs::link`]. A name that exists only in another spelling may
+    /// be missed: those calls find it once the caller has reserved the name.
     async fn resolve_rename_target(
         &self,
         issuer: IoIssuer,
@@ -281,14 +280,14 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         self.resolve(issuer, root, components).await
     }
 
-    /// Called when a node of the cluster has changed a name. Must not wait.
+    /// Updates cached names after a node of the cluster has added or removed one. Must not block.
     fn notify_name_change(&self, _change: &NameChange) {}
 
-    /// Called when names in these directories may have changed; `None` stands for all directories. Must not wait.
+    /// Drops the cached names of these directories, or of all for `None`. Must not block.
     fn invalidate_names(&self, _dirs: Option<&[FileKey]>) {}
 
-    /// Sets where an operation asks for the holder of a file's lock while it waits for that lock.
-    /// Otherwise operations wait for some seconds.
+    /// Sets the source that an operation queries for the holder of a file lock while it waits for that lock. Without
+    /// one, the wait times out after a few seconds.
     fn set_lock_holder_source(&self, _source: Arc<dyn LockHolderSource>) {}
 
     /// True if the storage reports changes that programs of this host make to watched directories.
@@ -301,12 +300,12 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         WatchScope::AllHosts
     }
 
-    /// Begins to report changes that programs of this host make to a directory.
+    /// Starts to report changes that programs on this host make to a directory.
     async fn watch_host(&self, _issuer: IoIssuer, _dir: &DirRef) -> VfsResult<WatchScope> {
         Err(VfsError::NotSupported)
     }
 
-    /// Ends the reports of changes to a directory.
+    /// Stops reporting changes to a directory.
     async fn unwatch_host(&self, _dir: FileKey) {}
 
     /// The changes in watched directories since the last call.
@@ -314,8 +313,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         Ok(Vec::new())
     }
 
-    /// Finds the entry that `name` denotes in `dir`, matched as in [`Vfs::resolve`]. `None` is reliable
-    /// only if the caller has reserved the name. Otherwise there may be a name that differs by case alone.
+    /// Finds the entry that `name` denotes in `dir`, matched as in [`Vfs::resolve`]. `None` is reliable only if the
+    /// caller has reserved the name. Otherwise there may be a name that differs only in case.
     async fn lookup(
         &self,
         issuer: IoIssuer,
@@ -336,17 +335,16 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Metadata of the object at `location`, if it still has the key of `location`.
     async fn stat(&self, issuer: IoIssuer, location: &FileRef) -> VfsResult<FileStat>;
 
-    /// Target of the symbolic link at `file_ref`.
+    /// Target of the symbolic link at `location`.
     async fn read_link(&self, _issuer: IoIssuer, _location: &FileRef) -> VfsResult<LinkTarget> {
         Ok(LinkTarget::OutsideVolume)
     }
 
-    /// Creates an object under `name`, or fails with [`VfsError::AlreadyExists`]. The object is complete
-    /// when it gets its name. There is one exception: where nothing can be moved to, in a subvolume or below
-    /// a quota of its own. There the object may be visible before, and lack its attributes after a crash.
+    /// Creates an object under `name`, or fails with [`VfsError::AlreadyExists`]. The object is complete when it gets
+    /// its name. The exception is a directory that no rename can enter, such as a subvolume or one with its own quota:
+    /// there the object may be visible earlier, and lack its attributes after a crash.
     ///
-    /// Nothing records which create made the object. Use this only for creates that no other node
-    /// can be asked to repeat.
+    /// The object gets no intent marker. Use this only for creates that no other node may have to repeat.
     async fn create_exclusive(
         &self,
         issuer: IoIssuer,
@@ -372,8 +370,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         }
     }
 
-    /// Creates an empty stream of a file, or fails with [`VfsError::AlreadyExists`]. If a mark is given,
-    /// the stream has it from its first moment. The stream is stable after [`Vfs::sync_dir`] of its file.
+    /// Creates an empty stream of a file, or fails with [`VfsError::AlreadyExists`]. If a marker is given, the stream
+    /// never exists without it. The stream is stable after [`Vfs::sync_dir`] of its file.
     async fn create_stream(
         &self,
         issuer: IoIssuer,
@@ -382,8 +380,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey>;
 
-    /// Creates a complete object in the staging directory, marked with its intent. Replaces what an
-    /// earlier attempt of the same intent left there.
+    /// Creates a complete object with an intent marker in the staging directory. Replaces what an earlier attempt of
+    /// the same intent left there.
     async fn stage(
         &self,
         issuer: IoIssuer,
@@ -391,8 +389,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         params: &CreateParams,
     ) -> VfsResult<StagedObject>;
 
-    /// Gives a staged object its name and removes it from the staging directory, in one step that
-    /// never replaces another object. On [`VfsError::AlreadyExists`] the object stays staged.
+    /// Moves a staged object to `name` in `dir`, in one step that never replaces another object. On
+    /// [`VfsError::AlreadyExists`] the object stays staged.
     async fn publish_staged(
         &self,
         issuer: IoIssuer,
@@ -401,8 +399,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         name: &str,
     ) -> VfsResult<FileKey>;
 
-    /// The mark of the object that `name`, in exactly this spelling, denotes in `dir`. `None` if
-    /// there is no object, or one without a mark.
+    /// The marker of the object that `name`, in exactly this spelling, denotes in `dir`. `None` if there is no object,
+    /// or one without a marker.
     async fn find_marker(
         &self,
         issuer: IoIssuer,
@@ -410,14 +408,14 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         name: &str,
     ) -> VfsResult<Option<MarkedObject>>;
 
-    /// The mark of the object at `location`, of whichever intent.
+    /// The marker of the object at `location`, of whichever intent.
     async fn find_marker_by_key(
         &self,
         issuer: IoIssuer,
         location: &FileRef,
     ) -> VfsResult<Option<IntentMarker>>;
 
-    /// Removes `marker` from the object at `location`. Repeats succeed. The mark of another intent stays.
+    /// Removes `marker` from the object at `location`. Idempotent. The marker of another intent stays.
     async fn clear_marker(
         &self,
         issuer: IoIssuer,
@@ -431,8 +429,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// The intents that have an object in the staging directory, in order, at most `limit`.
     async fn staged_markers(&self, issuer: IoIssuer, limit: usize) -> VfsResult<Vec<IntentMarker>>;
 
-    /// Moves `from` to `name` in `dir`. Repeats succeed: if `from` does not exist any more and the new name denotes
-    /// its key, the result is [`RenameResult::AlreadyMoved`]. If both names denote the same file, `from` is removed.
+    /// Moves `from` to `name` in `dir`. Idempotent: if `from` does not exist any more and the new name denotes its key,
+    /// the result is [`RenameResult::AlreadyMoved`]. If both names denote the same file, `from` is removed.
     ///
     /// A new name that denotes another entry in another spelling is [`VfsError::AlreadyExists`], here and in
     /// [`Vfs::link`]. The caller has reserved the name.
@@ -445,7 +443,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         mode: RenameMode,
     ) -> VfsResult<RenameResult>;
 
-    /// Gives a file a further name. Repeats succeed. A directory can have only one name: [`VfsError::IsADirectory`].
+    /// Adds a hard link to a file. Idempotent. A directory can have only one name: [`VfsError::IsADirectory`].
     async fn link(
         &self,
         issuer: IoIssuer,
@@ -455,16 +453,16 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         mode: RenameMode,
     ) -> VfsResult<()>;
 
-    /// The directory for files that lose their name while clients have them open. Clients neither see
-    /// nor reach it. Every node can open the files there again.
+    /// The directory for orphans: files that were unlinked while clients have them open. Clients can neither see nor
+    /// access it. Every node can reopen the files there.
     async fn orphan_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 
     /// Removes a file or an empty directory. A name that denotes another object by now is
     /// [`VfsError::Replaced`] and stays.
     async fn remove(&self, issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult>;
 
-    /// Checks whether [`Vfs::remove`] would fail, as far as the storage can tell beforehand: a read-only
-    /// volume, a directory that the server must not write to, a file that is marked as immutable.
+    /// Checks whether [`Vfs::remove`] would fail, as far as that is predictable: a read-only volume, a directory that
+    /// the server may not write to, an immutable file.
     async fn check_removable(&self, _issuer: IoIssuer, _entry: EntryRef<'_>) -> VfsResult<()> {
         Ok(())
     }
@@ -472,18 +470,17 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Makes the current names in `dir` stable. One sync serves all callers that wait.
     async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()>;
 
-    /// The directory in which nodes test what the storage can do. It is created if it is missing.
-    /// Clients neither see nor reach it.
+    /// The directory for the storage tests of `holdfast doctor`, created if it is missing. Clients can neither see nor
+    /// access it.
     async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
 
-    /// Compares this host's mount with what several hosts need to see the volume alike.
+    /// Checks whether this host's mount options keep the volume coherent between hosts.
     async fn inspect_mount(&self, _issuer: IoIssuer) -> VfsResult<MountReport> {
         Ok(MountReport::default())
     }
 
-    /// Takes the lock that keeps other nodes away while a node changes a file or directory in
-    /// several steps. Only tests of the storage call this. Fails with [`VfsError::Locked`] if
-    /// another process holds the lock.
+    /// Takes the lock that excludes other nodes while a node changes a file or directory in several steps. Only storage
+    /// tests call this. Fails with [`VfsError::Locked`] if another process holds the lock.
     async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock>;
 
     /// Creation times of the snapshots of the volume, the newest first.
@@ -491,8 +488,8 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         Ok(Vec::new())
     }
 
-    /// The directory that a share exports, as it was in the snapshot of the time `at`. Its tree is
-    /// read-only. Objects in it have keys of their own, so that they are never taken for the current ones.
+    /// The directory that a share exports, in the snapshot taken at the given time. Its tree is read-only. Its objects
+    /// have their own keys, so that they are never confused with the current ones.
     async fn snapshot_share_root(
         &self,
         _issuer: IoIssuer,
@@ -502,21 +499,24 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         Err(VfsError::PathNotFound)
     }
 
-    /// True if files can share blocks. [`VfsFile::copy_from`] then copies no data for whole blocks.
+    /// True if the file system supports reflinks. [`VfsFile::copy_from`] then clones whole blocks instead of copying
+    /// them.
     fn supports_block_cloning(&self) -> bool {
         false
     }
 
-    /// Tests whether this node reaches the storage. [`VfsError::Unavailable`] means that it has not answered. Any other
-    /// error means that the mount is dead: all other calls then fail with [`VfsError::Unavailable`], for good.
+    /// Tests whether this node can reach the storage. [`VfsError::Unavailable`] means that the storage has not replied.
+    /// Any other error means that the mount is dead: all other calls then fail permanently with
+    /// [`VfsError::Unavailable`].
     async fn probe(&self, issuer: IoIssuer, _depth: ProbeDepth) -> VfsResult<()> {
         self.statistics(issuer).await.map(drop)
     }
 
-    /// Sizes of the volume.
+    /// Capacity and free space of the volume.
     async fn statistics(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics>;
 
-    /// Sizes of the file system that contains the directory `path`. Another file system may be mounted there.
+    /// Capacity and free space of the file system that contains the directory `path`. Another file system may be
+    /// mounted there.
     async fn statistics_at(
         &self,
         issuer: IoIssuer,

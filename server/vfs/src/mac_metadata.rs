@@ -39,8 +39,8 @@ pub struct MacMetadataReport {
     pub failed: Vec<(VolumePath, VfsError)>,
 }
 
-/// Examines everything in a directory and below it, but at most `entries_max` files and directories. With
-/// `convert`, converts the metadata that it finds.
+/// Examines a directory tree, but at most `entries_max` files and directories. With `convert`, converts the metadata
+/// that it finds.
 pub async fn scan(
     vfs: &dyn Vfs,
     issuer: IoIssuer,
@@ -176,8 +176,8 @@ impl MetadataConverter<'_> {
         Ok(true)
     }
 
-    /// Writes `content` to a stream, unless the stream has content already. Returns true if it was
-    /// written. Without `convert`, nothing is written, and the result tells whether the stream is missing.
+    /// Writes `content` to a stream, unless the stream has content already. Returns true if it was written. Without
+    /// `convert`, nothing is written, and the result is whether the stream is missing.
     async fn write_stream_if_empty(
         &self,
         owner: &DirRef,

@@ -24,7 +24,7 @@ impl MountInfo {
     }
 }
 
-/// Whether a host's mount of a volume lets several hosts serve it.
+/// Whether a host's mount of a volume is coherent with those of other hosts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MountReport {
     /// Settings with which this host would miss changes of other hosts.

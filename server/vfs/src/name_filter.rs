@@ -13,7 +13,7 @@ use crate::name_translation;
 /// The wildcards of [MS-FSA] 2.1.4.4.
 const WILDCARDS: [char; 5] = ['*', '?', '<', '>', '"'];
 
-/// What every name has that matches a pattern. The default accepts all names.
+/// Necessary conditions for a name to match a pattern. The default accepts all names.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NameFilter {
     /// The folded text before the first wildcard.
@@ -22,7 +22,7 @@ pub struct NameFilter {
     infixes: Vec<String>,
     /// The folded text after the last wildcard.
     suffix: String,
-    /// The most characters of a name. None if the pattern has a star.
+    /// Maximum number of characters of a name. None if the pattern has a star.
     length_max: Option<usize>,
     /// The pattern may also match the short name.
     includes_short_names: bool,

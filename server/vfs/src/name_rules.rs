@@ -19,12 +19,12 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// is hidden, and cannot be reached by name.
 pub const STAGING_DIRECTORY: &str = ".holdfast";
 
-/// Prefix of files in the staging directory that lost their own name while clients have them open. The
-/// number of the step that removed the name completes each.
+/// Prefix of orphans in the staging directory: files that were unlinked while clients have them open. The number of the
+/// step that removed the name follows.
 pub const ORPHAN_PREFIX: &str = "nameless-";
 
-/// The directory at the root of a volume in which nodes test what the storage can do. It is hidden,
-/// and cannot be reached by name.
+/// The directory at the root of a volume for the storage tests of `holdfast doctor`. It is hidden, and cannot be
+/// reached by name.
 pub const DOCTOR_DIRECTORY: &str = ".holdfast-doctor";
 
 /// The directory at the root of a volume for streams that are too large for an attribute of their
@@ -54,7 +54,7 @@ pub enum NameError {
     /// ([`super::byte_names`]).
     #[error("it holds a reserved character")]
     ReservedCharacter,
-    /// The server keeps this name for itself.
+    /// The name is reserved for the server's own use.
     #[error("the server reserves this name")]
     Reserved,
 }

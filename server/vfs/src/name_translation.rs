@@ -1,12 +1,12 @@
-//! Replacements for characters that names on the storage have and [MS-FSCC] 2.1.5.2 forbids, such
-//! as the colon in `a:b`.
+//! Replacements for characters that names on the storage have and [MS-FSCC] 2.1.5.2 forbids, such as the colon in
+//! `a:b`.
 //!
-//! Clients see characters of Unicode's private area instead. macOS and Linux turn them back into the original
-//! ones, because they use the same replacements for names of their own. Windows shows a strange character,
-//! and can open, rename and delete the file. Names that clients create are stored as the clients spell them.
+//! Clients see characters of Unicode's Private Use Area instead. macOS and Linux turn them back into the original ones,
+//! because they use the same replacements for names of their own. Windows shows a strange character, and can open,
+//! rename and delete the file. Names that clients create are stored as the clients spell them.
 //!
-//! A dot or a space at the end of a name is valid, so clients see it unchanged. macOS and Linux replace it
-//! in their requests all the same, and those find the name, too.
+//! A dot or a space at the end of a name is valid, so clients see it unchanged. macOS and Linux replace it in their
+//! requests nevertheless, and those find the name, too.
 
 use std::borrow::Cow;
 

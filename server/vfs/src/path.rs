@@ -1,7 +1,7 @@
 //! Paths inside a volume, and references to the files and directories at them.
 //!
-//! Invariant: a [`VolumePath`] contains no empty component, no `.` and no `..`, so that it can only lead down.
-//! A path spells names as the storage does. Names are matched without case only when a client's path is resolved.
+//! Invariant: a [`VolumePath`] contains no empty component, no `.` and no `..`, so that it can only lead down. A path
+//! spells names as the storage does. Names are matched case-insensitively only when a client's path is resolved.
 
 use core::fmt;
 
@@ -10,8 +10,8 @@ use holdfast_proto::types::FileKey;
 use super::name_rules::is_stream;
 use super::{VfsError, VfsResult};
 
-/// The deepest path in a volume that the server uses, in components from the root. The cluster's
-/// state has the directories above each open, so this limits the size of an open there.
+/// Maximum depth of a path, in components from the root of the volume. The replicated state stores the ancestors of
+/// each open, so this bounds the size of an open there.
 pub const MAX_DEPTH: usize = 255;
 
 /// A path from the root of a volume, in the storage's own spelling, its components joined by `/`.

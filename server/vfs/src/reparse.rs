@@ -1,4 +1,4 @@
-//! Conversion of the storage's symbolic links to reparse points, the form of links that clients know.
+//! Conversion of symbolic links on the storage to reparse points, by which SMB represents links.
 
 use holdfast_proto::fsctl::{ReparsePoint, SymbolicLink};
 

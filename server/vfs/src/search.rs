@@ -1,4 +1,4 @@
-//! Search among all names of a directory for the one that a client means, if no name matches exactly.
+//! Fallback search of a directory for a requested name that has no exact match.
 
 use holdfast_proto::types::FoldedName;
 
@@ -6,21 +6,21 @@ use super::is_stream;
 use super::short_names::{is_short_name_of, may_be_short_name};
 use crate::name_translation;
 
-/// True if a client that asks for `requested` may mean the storage's `name`.
+/// True if `requested` matches the stored `name`: case-insensitively, after translation, or as its short name.
 pub fn name_matches(requested: &str, name: &str) -> bool {
     let mut search = NameSearch::new(requested);
     search.consider(name);
     search.into_match().is_some()
 }
 
-/// A search for one name. It is given every name of the directory. Its result does not depend on their order.
+/// A search for one name. The caller passes it every name of the directory; the result does not depend on their order.
 #[derive(Debug)]
 pub(super) struct NameSearch<'a> {
     requested: &'a str,
     is_ascii: bool,
-    /// The name without case.
+    /// `requested`, case-folded.
     folded: FoldedName,
-    /// The folded name of the storage for which `requested` may stand ([`foreign_names`]).
+    /// `requested`, translated to a name of the storage ([`name_translation`]) and case-folded.
     folded_storage_name: Option<FoldedName>,
     may_be_short: bool,
     case_match: Option<String>,
@@ -51,7 +51,8 @@ impl<'a> NameSearch<'a> {
         [Some(&self.folded), self.folded_storage_name.as_ref()].into_iter().flatten()
     }
 
-    /// True if `requested` may be a short name. Only all names of the directory can then show that none matches.
+    /// True if `requested` may be a short name. A miss is then certain only after all names of the directory were
+    /// compared.
     pub(super) fn may_be_short(&self) -> bool {
         self.may_be_short
     }
@@ -77,16 +78,16 @@ impl<'a> NameSearch<'a> {
         }
     }
 
-    /// The name that matches. A name that differs by case alone comes first, then one with replaced
-    /// characters, then one with this short name.
+    /// The name that matches. A name that differs only in case comes first, then one with replaced characters, then one
+    /// with this short name.
     pub(super) fn into_match(self) -> Option<String> {
         let short = self.short_name_match.filter(|_| !self.is_ambiguous);
         self.case_match.or(self.translated_match).or(short)
     }
 }
 
-/// Of several names that differ by case alone, keeps the first in order, so that all nodes choose
-/// the same. Only programs other than Holdfast can create such names.
+/// Of several names that differ only in case, keeps the first in order, so that all nodes choose the same. Only
+/// programs other than Holdfast can create such names.
 fn keep_smallest(found: &mut Option<String>, name: &str) {
     if found.as_deref().is_none_or(|other| name < other) {
         *found = Some(name.to_owned());

@@ -7,7 +7,7 @@ use holdfast_proto::types::fold_char;
 
 /// Position of the tilde in every short name.
 const TILDE_INDEX: usize = 6;
-/// Number of digits that tell names apart: five before the tilde and one after it.
+/// Number of base-36 digits of the hash: five before the tilde and one after it.
 const HASH_DIGITS: usize = 6;
 /// Longest extension, in characters.
 const EXTENSION_MAX: usize = 3;

@@ -24,7 +24,7 @@ enum PatternPart {
     Field(char),
 }
 
-/// Reason why a text is no valid pattern.
+/// Reason why a snapshot pattern is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum SnapshotPatternError {
     /// The text is no path below the root, or does not begin with a directory for snapshots alone.

@@ -24,8 +24,8 @@ pub const EXECUTE: u8 = 1;
 const STICKY: u32 = 0o1000;
 /// Control bit of a descriptor that follows from the rights of a Unix user or group.
 const DERIVED: SecurityControl = SecurityControl::DACL_DEFAULTED;
-/// Control bits of a descriptor that grants access to administrators alone, because the server's
-/// own account has closed the file.
+/// Control bits of a descriptor that grants access only to administrators, because the file is private to the server's
+/// account.
 const PRIVATE_TO_SERVER: SecurityControl =
     SecurityControl(DERIVED.0 | SecurityControl::OWNER_DEFAULTED.0);
 /// Control bit of a directory of the server's own account in which, by its mode, only that account may delete.
@@ -269,7 +269,7 @@ fn full_access_descriptor(
     administrators_descriptor(SecurityControl::DACL_AUTO_INHERITED | protection, vec![everybody])
 }
 
-/// Grants access to administrators, and to users of the host who are the server's own account.
+/// Grants access to administrators, and to users who map to the server's Unix account.
 fn private_descriptor(rights: &UnixRights) -> SecurityDescriptor {
     administrators_descriptor(
         SecurityControl::DACL_AUTO_INHERITED | PRIVATE_TO_SERVER,
@@ -287,8 +287,8 @@ fn administrators_descriptor(control: SecurityControl, aces: Vec<Ace>) -> Securi
     }
 }
 
-/// The descriptor that applies to the directory that a share exports. `found` is the directory's own
-/// one. Sharing a directory of the server's own account opens it, even if it was made with a strict umask.
+/// The descriptor that applies to the directory that a share exports. `found` is the directory's own one. A directory
+/// that is private to the server's account, as after a strict umask, becomes accessible to everybody by being shared.
 pub fn share_root_descriptor(found: Option<Bytes>) -> Option<Bytes> {
     match found {
         Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => {

@@ -29,32 +29,32 @@ use super::{NoResponse, RawResponse, SentRequest, SmbConnection};
 pub use leases::{CachedBlock, LeaseCache};
 use protection::{MessageProtection, SessionEncryption};
 
-/// Credits that a request asks for if it costs one. Others ask for as many more as they cost.
+/// Credits requested with a request that costs one. Each further credit of the charge adds one.
 const CREDITS_REQUESTED: u16 = 64;
 /// Longest frame that the server may send, in bytes.
 const FRAME_MAX: usize = 9 << 20;
-/// How long a node gets no notice that a client has silently left its connection.
+/// How long [`CloseMode::Silent`] keeps the socket open.
 const SILENT_CLOSE_DURATION: Duration = Duration::from_secs(30);
-/// Smallest free part of the buffer before a read from the socket.
+/// Minimum free space in the buffer before a read from the socket.
 const READ_MIN: usize = 64 << 10;
 /// Bytes that one credit pays for ([MS-SMB2] 3.1.5.2).
 const BYTES_PER_CREDIT: u32 = 64 << 10;
 
-/// Receives reports of what a server must not do.
+/// Receives reports of the server's protocol violations.
 pub trait ConnectionMonitor: Send + Sync {
-    /// The server sent a response that no server may send.
+    /// The server sent a message that violates the protocol.
     fn protocol_violation(&self, description: String);
 
-    /// Bytes arrived after the client had silently left the connection.
+    /// Bytes arrived after a [`CloseMode::Silent`] close.
     fn received_after_close(&self, bytes: usize);
 }
 
 /// How a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CloseMode {
-    /// The socket is closed, and the node is notified of it.
+    /// The socket is closed immediately.
     Normal,
-    /// As if the network path were lost: the node gets no notice for [`SILENT_CLOSE_DURATION`].
+    /// Simulates a lost network path: the socket stays open for [`SILENT_CLOSE_DURATION`].
     Silent,
 }
 
@@ -90,7 +90,7 @@ struct SharedConnection {
     break_handler: BreakHandler,
     state: Mutex<ConnectionState>,
     frames: mpsc::UnboundedSender<Bytes>,
-    /// Whether the connection is open, or how it ended. The first caller that ends it decides.
+    /// How the connection was closed; unset while it is open. The first close wins.
     ended: AtomicU8,
     closing: Notify,
     credits_granted: Notify,
@@ -117,7 +117,7 @@ impl ClientConnection {
         ClientConnection(inner)
     }
 
-    /// Ends the connection in the given way.
+    /// Closes the connection in the given mode.
     pub fn close_with(&self, mode: CloseMode) {
         self.0.end(match mode {
             CloseMode::Normal => ENDED,
@@ -273,8 +273,7 @@ impl SharedConnection {
         charge: u32,
     ) -> Result<Option<Vec<SentRequest>>, NoResponse> {
         let mut state = self.state.lock();
-        // Checked under the lock: `end` first marks the connection as ended and then clears the waiting
-        // requests.
+        // Checked under the lock: `close_with` first sets `close_mode` and then clears the pending requests.
         if self.is_closed() {
             return Err(NoResponse);
         }
@@ -371,7 +370,7 @@ impl SharedConnection {
         }
     }
 
-    /// Keeps the socket open without notice to the node, and reports how many bytes the node still sends.
+    /// Keeps the socket open, so that the node notices no close, and reports how many bytes the node still sends.
     async fn drain_after_silent_close(&self, reader: &mut (impl AsyncRead + Unpin)) {
         let deadline = Instant::now() + SILENT_CLOSE_DURATION;
         let mut buffer = BytesMut::new();
@@ -429,7 +428,7 @@ fn encode_request(
     request.to_message(&header)
 }
 
-/// Number of bytes that have not arrived of the first frame.
+/// Number of bytes of the first frame that have not arrived yet.
 fn missing_frame_bytes(buffer: &[u8]) -> usize {
     let length = buffer.first_chunk().and_then(|prefix| decode_prefix(*prefix, FRAME_MAX).ok());
     length.map_or(0, |length| (PREFIX_SIZE + length).saturating_sub(buffer.len()))

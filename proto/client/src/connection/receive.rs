@@ -52,7 +52,7 @@ impl SharedConnection {
         let mut state = self.state.lock();
         state.credits += u32::from(header.credits);
         let protection = state.protection.clone();
-        // A request that its sender gave up may still be answered. The server is not to blame.
+        // A response to an abandoned request is not a violation.
         let command = state.pending.get(&header.message_id).map(|pending| pending.command);
         let responses = match is_interim {
             true => state.pending.get(&header.message_id).map(|pending| pending.responses.clone()),
@@ -132,7 +132,7 @@ impl SharedConnection {
             state.next_message_id,
             CREDITS_REQUESTED,
         );
-        // This may exceed the credits, but only by those that responses under way will grant.
+        // This may exceed the credits, but only by those that responses in flight will grant.
         state.credits = state.credits.saturating_sub(1);
         state.next_message_id += 1;
         let (responses, _) = mpsc::unbounded_channel();

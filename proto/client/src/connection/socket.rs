@@ -1,6 +1,6 @@
-//! Sets up TCP connections as clients of a file server do. Small messages are sent at once, and a lost path is
-//! noticed after about two seconds. A patient connection leaves that to the system, which takes minutes unless
-//! the other side resets the connection.
+//! Sets up TCP connections as clients of a file server do. Small messages are sent immediately, and a lost path is
+//! noticed after about two seconds. With the system's timeouts, that takes minutes unless the other side resets the
+//! connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,8 +23,8 @@ const TCP_USER_TIMEOUT_MS: u32 = 1_000;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ClientConnection {
-    /// Connects to a node within `limit`. Leases are recorded in `leases`, and their breaks are acknowledged at once. A
-    /// `use_system_timeouts` connection does not check by itself whether the path is lost.
+    /// Connects to a node within `limit`. Leases are recorded in `leases`, and their breaks are acknowledged
+    /// immediately. With `use_system_timeouts`, neither keepalive nor `TCP_USER_TIMEOUT` is set.
     pub async fn open(
         address: SocketAddr,
         limit: Duration,
@@ -38,7 +38,7 @@ impl ClientConnection {
         let writing = inner.clone();
         tokio::spawn(async move {
             writing.write_frames(&mut writer, frames).await;
-            // The reader closes the socket, which a silent parting delays.
+            // The reader closes the socket, which [`CloseMode::Silent`] delays.
             writer.forget();
         });
         tokio::spawn(inner.clone().read(reader));

@@ -123,7 +123,7 @@ pub(crate) async fn sparse_files(vfs: Arc<dyn Vfs>) {
     let one = async |range| ranges(range).await.into_iter().next().unwrap();
     assert_eq!((one(0..1 << 40).await, one(5..9).await), (all.clone(), 5..9));
     assert_eq!(ranges(all.end..all.end + 1).await, []);
-    // A descriptor for metadata is enough to mark the file. Setting other attributes does not remove the mark.
+    // A descriptor for metadata is enough to make the file sparse. Setting other attributes does not undo that.
     let metadata = fixture.vfs.open(ISSUER, &location, OpenAccess::METADATA).await.unwrap();
     metadata.set_sparse(true).await.unwrap();
     file.set_attributes(FileAttributes::HIDDEN).await.unwrap();

@@ -13,7 +13,7 @@ use crate::{
     VfsResult,
 };
 
-/// Names that are equal without case, some with letters that are difficult to fold.
+/// Names that are equal except for case, some with letters that are difficult to fold.
 const NAMES: [&str; 9] = ["a", "A", "b", "straße", "STRASSE", "ü", "Ü", "ı", "I"];
 
 /// One volume, with all objects that were created in it. An index denotes the same object in every volume under test.
@@ -196,7 +196,7 @@ impl VolumeUnderTest {
         self.describe(renamed)
     }
 
-    /// Opens the object at a place, changes it, and describes its new state.
+    /// Opens the object at `location`, changes it, and describes its new state.
     async fn change(&self, location: &FileRef, step: &TestStep) -> String {
         let file = match self.fixture.vfs.open(ISSUER, location, OpenAccess::READ_WRITE).await {
             Ok(file) => file,

@@ -85,7 +85,7 @@ impl TestVolume {
         TestVolume { vfs, root }
     }
 
-    /// Makes a file that holds `data`.
+    /// Creates a file that holds `data`.
     pub(super) async fn create_file(&self, dir: &DirRef, name: &str, data: &str) -> FileKey {
         let new = CreateParams::new(FileKind::File, FileAttributes::ARCHIVE);
         let key = self.vfs.create_exclusive(ISSUER, dir, name, &new).await.unwrap();
@@ -94,7 +94,7 @@ impl TestVolume {
         key
     }
 
-    /// Makes a directory.
+    /// Creates a directory.
     pub(super) async fn create_dir(&self, dir: &DirRef, name: &str) -> DirRef {
         let new = CreateParams::new(FileKind::Directory, FileAttributes::NONE);
         let key = self.vfs.create_exclusive(ISSUER, dir, name, &new).await.unwrap();

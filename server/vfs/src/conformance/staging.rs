@@ -1,4 +1,4 @@
-//! Staged creates, and the marks that name their intents.
+//! Staged creates and their intent markers.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! AllocationSize on file systems whose `st_blocks` only follows the size of a file, such as CephFS.
 //!
-//! Clients expect to read back at least what they have asked for ([MS-FSA] 2.1.5.15.1). The request is therefore stored
-//! with the DOS attributes, which every stat reads anyway. As on ext4, it lasts until the file is truncated.
+//! Clients expect to read back at least the size that they requested ([MS-FSA] 2.1.5.15.1). That size is therefore
+//! stored with the DOS attributes, which every stat reads anyway. As on ext4, it lasts until the file is truncated.
 
 use super::errno::os_error;
 use super::fs_object::FsObject;
@@ -12,7 +12,8 @@ use crate::VfsResult;
 const ALLOCATION_UNIT: u64 = 4096;
 
 impl VolumeState {
-    /// What has to be stored with a file for which a client allocates `size` bytes; 0 for nothing.
+    /// The allocation size to store with a file for which a client allocates `size` bytes; 0 if the file system counts
+    /// it.
     pub(super) fn uncounted_allocation(&self, size: u64) -> u64 {
         match self.profile.counts_preallocation() {
             true => 0,

@@ -1,7 +1,6 @@
 //! Appending to files.
 //!
-//! A lock on the file keeps appending writers apart, on whichever descriptor or node. The lock ends
-//! with the process that holds it.
+//! A lock on the file serializes appends across descriptors and nodes. It is released when its process exits.
 
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
@@ -23,7 +22,7 @@ pub(super) fn append_at(
     offset: u64,
     data: &[u8],
 ) -> VfsResult<u64> {
-    // The file's lock belongs to the descriptor. The mutex keeps the descriptor's own users apart.
+    // `flock` belongs to the descriptor, so it does not exclude other users of the same descriptor. The mutex does.
     let _guard = append_mutex.lock();
     try_lock_file(file)?;
     let appended = match rustix::fs::fstat(file) {

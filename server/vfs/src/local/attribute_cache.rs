@@ -1,9 +1,9 @@
-//! What was read from the extended attributes of files, for as long as the files do not change.
+//! A cache of values read from extended attributes, valid until the file changes.
 //!
-//! File systems advance the change time (ctime) of a file whenever its attributes, its mode or its owner change.
-//! Many advance their clocks in steps of some milliseconds. A value is then cached only if the file had not changed for a
-//! while when it was read: any later change has another time. Since Linux 6.13, local file systems give a change another
-//! time if somebody has looked at the last one (multigrain timestamps). Values are then cached at once.
+//! File systems advance the change time (ctime) of a file whenever its attributes, its mode or its owner change. Many
+//! have a granularity of some milliseconds. A value is then cached only if the ctime was older than that when it was
+//! read, so that any later change has a different ctime. Since Linux 6.13, local file systems give a change a distinct
+//! ctime if the previous one was queried (multigrain timestamps). Values are then cached immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,15 @@ use super::metadata::now;
 use super::volume::last_change;
 use crate::VfsResult;
 
-/// The most files whose values are cached, in each of two generations.
+/// Maximum number of files whose values are cached, in each of two generations.
 const FILES_MAX: usize = 1 << 14;
-/// Longer than the steps in which file systems advance their clocks, in units of 100 ns.
+/// Upper bound for the timestamp granularity of file systems, in units of 100 ns.
 const CLOCK_TICK_MAX: u64 = 100 * 10_000;
 
 /// Device and inode number.
 type InodeKey = (u32, u32, u64);
 
-/// A value for each file that was used lately.
+/// One value for each recently used file.
 #[derive(Debug)]
 pub(super) struct AttributeCache<T> {
     generations: Mutex<CacheGenerations<T>>,
@@ -32,7 +32,8 @@ pub(super) struct AttributeCache<T> {
     has_multigrain_timestamps: bool,
 }
 
-/// Values that were used lately, and those that were used before. The latter are dropped when there are too many.
+/// An approximation of LRU: when `current` is full, it replaces `previous`. A hit in `previous` moves the entry to
+/// `current`.
 #[derive(Debug)]
 struct CacheGenerations<T> {
     current: BTreeMap<InodeKey, CacheEntry<T>>,
@@ -72,7 +73,8 @@ impl<T: Clone> AttributeCache<T> {
         Some(value)
     }
 
-    /// The value of a file, which `read` reads from its attributes if it is not cached. `statx` must be older than that.
+    /// The value of a file, which `read` reads from its attributes on a miss. `statx` must have been taken before this
+    /// call.
     pub(super) fn get_or_read(
         &self,
         statx: &Statx,
@@ -102,7 +104,7 @@ impl<T> CacheGenerations<T> {
     }
 }
 
-/// Changes an attribute of `target` many times within one step of the clock. True if each change has a time of its own.
+/// Changes an attribute of `target` many times within one clock tick. True if each change has a distinct ctime.
 pub(super) fn has_multigrain_timestamps(target: &FsObject<'_>, attribute: &str) -> bool {
     const CHANGES: u8 = 32;
     let mut seen = BTreeSet::new();

@@ -22,9 +22,9 @@ use super::pool::run_blocking;
 use super::thread_role;
 use crate::VfsResult;
 
-/// The most descriptors of one file system that are closed at the same time.
+/// Maximum number of descriptors of one file system that are closed at the same time.
 const THREADS_MAX: usize = 64;
-/// Number of pending closes from which on new opens wait, so that descriptors do not run out.
+/// Number of pending closes above which new opens wait, so that descriptors do not run out.
 const BACKLOG_MAX: usize = 2 * THREADS_MAX;
 
 /// Prefixes of the names that NFS and libfuse give a file that is removed while it is open.
@@ -81,15 +81,15 @@ impl CloseQueues {
         StorageFd { fd: Some(fd), queue }
     }
 
-    /// Blocks until the files are closed that were dropped on the file system of `dir` before this call. Until then, a
-    /// removed file may have a temporary name, which keeps its directory from being empty.
+    /// Blocks until all descriptors are closed that were dropped on the file system of `dir` before this call. Until
+    /// then, a removed file may have a temporary name, which keeps its directory from being empty.
     pub(super) fn wait_for_closes(&self, dir: BorrowedFd<'_>) -> VfsResult<()> {
         let statx = FsObject::Handle(dir).statx().map_err(os_error("statx"))?;
         self.wait_if_more_than(0, &statx);
         Ok(())
     }
 
-    /// Blocks if the file system of the object with this stat data is far behind with its closes.
+    /// Blocks if the file system of the object with this stat data has more than [`BACKLOG_MAX`] pending closes.
     pub(super) fn wait_if_backlogged(&self, statx: &Statx) {
         self.wait_if_more_than(BACKLOG_MAX, statx);
     }
@@ -170,8 +170,8 @@ impl Drop for PendingClose {
     }
 }
 
-/// Descriptors with a lock that a background task holds between jobs. The lock must be free when the drop returns, because
-/// another node may be asked to take it next. The runtime moves the thread's other tasks away meanwhile.
+/// Descriptors with a lock that a background task holds between jobs. The lock must be free when the drop returns,
+/// because another node may take it next. The runtime moves the thread's other tasks away meanwhile.
 #[derive(Debug)]
 pub(super) struct LockedFds(pub(super) Vec<OwnedFd>);
 

@@ -1,9 +1,8 @@
 //! Creation of objects that belong to no intent. Each is complete before it has a name.
 //!
-//! A file without a security descriptor is open to everybody, and would stay so if its node failed at that
-//! moment. Files are therefore created without a name, and get one once they are complete. Directories are
-//! created in the node's staging directory ([`super::node_staging`]), and so are files where the file system has no
-//! nameless ones.
+//! A file without a security descriptor is open to everybody, and would stay so if its node failed at that moment.
+//! Files are therefore created with `O_TMPFILE`, and linked once they are complete. Directories are created in the
+//! node's staging directory ([`super::node_staging`]), and so are files where the file system lacks `O_TMPFILE`.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -22,7 +21,7 @@ use crate::byte_names::encode_name;
 use crate::name_rules::ORPHAN_PREFIX;
 use crate::{CreateParams, DirRef, FileKind, VfsError, VfsResult};
 
-/// Prefix of such objects while they are staged. The names of intents never begin with it.
+/// Prefix of temporary names in a staging directory. The names of intents never begin with it.
 pub(super) const TEMPORARY_PREFIX: &str = "new-";
 
 impl VolumeState {
@@ -40,8 +39,9 @@ impl VolumeState {
             .map(|(key, _)| key)
     }
 
-    /// Creates an object like [`VolumeState::create_exclusive`], unless another name in the directory is meant by `name`. The
-    /// name must be reserved. The object is returned open for reading and writing, if it is open anyway.
+    /// Creates an object like [`VolumeState::create_exclusive`], unless `name` matches an existing one in another
+    /// spelling. The name must be reserved. Also returns a descriptor for reading and writing, if creating the object
+    /// left one.
     pub(super) fn create_new(
         &self,
         node: NodeId,
@@ -73,10 +73,10 @@ impl VolumeState {
         name: &str,
         new: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
-        // On btrfs, syncing a file without a name may do nothing.
+        // On btrfs, syncing an unlinked file may do nothing.
         if new.kind == FileKind::File && self.supports_tmpfile && !new.stable {
             match create_tmpfile(parent.fd) {
-                // Another file system without nameless files may be mounted there.
+                // Another file system without `O_TMPFILE` may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
                 file => {
                     let file = file.map_err(os_error("create a file"))?;
@@ -121,7 +121,7 @@ impl VolumeState {
         Ok((key, fd))
     }
 
-    /// Creates an object in the directory where it stays. If that fails, its remains are removed.
+    /// Creates an object directly in its final directory. On failure, the incomplete object is removed.
     pub(super) fn create_in_place(
         &self,
         parent: ParentDirectory<'_>,
@@ -183,8 +183,7 @@ pub(super) fn create_empty(dir: BorrowedFd<'_>, name: &str, kind: FileKind) -> V
     }
 }
 
-/// Removes the remains of a failed create. If they cannot be removed, that is only logged: the
-/// create has failed in any case.
+/// Removes what a failed create left behind. An error is only logged: the create has failed in any case.
 pub(super) fn remove_leftover(dir: BorrowedFd<'_>, name: &str, kind: FileKind) {
     let flags = match kind {
         FileKind::Directory => AtFlags::REMOVEDIR,
@@ -195,7 +194,7 @@ pub(super) fn remove_leftover(dir: BorrowedFd<'_>, name: &str, kind: FileKind) {
     }
 }
 
-/// Creates an empty file without a name. It disappears when it is closed, unless it gets a name.
+/// Creates an empty file with `O_TMPFILE`. It disappears when it is closed, unless it is linked.
 fn create_tmpfile(dir: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     open_beneath(dir, ".", OFlags::TMPFILE | OFlags::RDWR, FILE_MODE)
 }
@@ -206,7 +205,7 @@ pub(super) fn new_temporary_name() -> Result<String, Errno> {
     Ok(format!("{TEMPORARY_PREFIX}{unique:016x}"))
 }
 
-/// Tests whether a file can be created without a name and get one later.
+/// Tests whether a file can be created with `O_TMPFILE` and linked later.
 pub(super) fn supports_tmpfile(staging: BorrowedFd<'_>) -> bool {
     let probe = || -> Result<(), Errno> {
         let file = create_tmpfile(staging)?;
@@ -217,9 +216,9 @@ pub(super) fn supports_tmpfile(staging: BorrowedFd<'_>) -> bool {
     probe().is_ok()
 }
 
-/// Removes files that lost their names while clients of an earlier cluster had them open. No client
-/// can ask for them any more. On storage without hard links, such a file may be the only copy of
-/// one that was about to be replaced. It then stays.
+/// Removes orphans: files that were unlinked while clients of an earlier cluster had them open. No client can reclaim
+/// them any more. On storage without hard links, an orphan may be the only copy of a file that was about to be
+/// replaced. It then stays.
 pub(super) fn remove_orphans(staging: BorrowedFd<'_>) {
     let mut orphans = Vec::new();
     let listed = for_each_name(staging, |name| {

@@ -1,5 +1,5 @@
-//! Locks of directories that reach every node. On NFS, GlusterFS and Lustre, `flock` on a directory
-//! works only within one host. A file of the volume is therefore locked as well.
+//! Cluster-wide locks of directories. On NFS, GlusterFS and Lustre, `flock` on a directory works only within one host.
+//! A lock file on the volume is therefore locked as well.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -18,8 +18,8 @@ use crate::VfsResult;
 const LOCK_FILE_COUNT: u128 = 64;
 
 impl VolumeState {
-    /// Takes the lock of a directory. Closing the returned descriptor releases it. Callers run by
-    /// [`Pool::run_locking`](super::pool::Pool::run_locking) and hold one such lock at a time.
+    /// Takes the lock of a directory. Closing the returned descriptor releases it. Callers run through
+    /// [`BlockingPool::run_locking`](super::pool::BlockingPool::run_locking) and hold one such lock at a time.
     pub(super) fn lock_directory(&self, directory: FileKey) -> VfsResult<OwnedFd> {
         let file =
             self.open_lock_file(directory).map_err(os_error("open the lock of a directory"))?;

@@ -1,5 +1,5 @@
-//! DOS attributes and creation time, stored with a file in `user.DOSATTRIB` as Samba stores them. A
-//! tree can therefore change from one server to the other.
+//! DOS attributes and creation time, stored with a file in `user.DOSATTRIB` as Samba stores them. A tree can therefore
+//! be migrated between the two servers.
 //!
 //! The value is NDR, little-endian:
 //!
@@ -9,8 +9,8 @@
 //!
 //! Versions 1 to 5 are read, version 5 is written. An invalid value counts as absent.
 //!
-//! ChangeTime follows the fields of version 5, where Samba ignores it. It is stored here because
-//! file systems do not let anybody set their own. The size of [`super::allocation_size`] comes last, if there is one.
+//! ChangeTime follows the fields of version 5, where Samba ignores it. It is stored here because ctime cannot be set.
+//! The size of [`super::allocation_size`] comes last, if there is one.
 
 use holdfast_proto::types::{FileAttributes, FileTime};
 
@@ -33,7 +33,7 @@ pub(super) struct DosAttributes {
     pub allocation: u64,
 }
 
-/// ChangeTime, with the means to detect later writes. Those do not update it.
+/// ChangeTime, with the LastWriteTime by which later writes are detected. Writes do not update this value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct StoredChangeTime {
     /// Time of the change, or the value that a client has set.

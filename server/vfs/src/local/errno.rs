@@ -15,7 +15,7 @@ pub(super) fn errno_to_vfs_error(operation: &'static str, errno: Errno) -> VfsEr
         Errno::NOTDIR => VfsError::NotADirectory,
         Errno::ISDIR => VfsError::IsADirectory,
         Errno::NOTEMPTY => VfsError::DirectoryNotEmpty,
-        // Programs handle a full disk; a file that the storage cannot keep is one to them.
+        // Applications handle a full disk, so a file that exceeds the storage's size limit is reported as one.
         Errno::NOSPC | Errno::FBIG => VfsError::NoSpace,
         Errno::DQUOT => VfsError::QuotaExceeded,
         Errno::ROFS => VfsError::ReadOnly,
@@ -27,7 +27,7 @@ pub(super) fn errno_to_vfs_error(operation: &'static str, errno: Errno) -> VfsEr
         Errno::BUSY | Errno::TXTBSY => VfsError::Busy,
         Errno::OPNOTSUPP | Errno::NOSYS => VfsError::NotSupported,
         Errno::NODATA => VfsError::NoSuchAttribute,
-        // A file system on the network has given a request up, which its server may have carried out.
+        // A network file system has abandoned a request, which its server may have carried out.
         Errno::TIMEDOUT | Errno::HOSTDOWN | Errno::HOSTUNREACH | Errno::NOTCONN => {
             VfsError::Unavailable
         }

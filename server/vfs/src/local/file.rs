@@ -1,8 +1,8 @@
 //! An open file or directory.
 //!
-//! On a local file system, reads are tried without blocking first, which succeeds if the page cache has the data. What is
-//! stored with the file is read at once if the file system keeps it in memory. Everything else runs on the blocking pool.
-//! The descriptor is closed after the last operation on it has ended ([`super::closing`]).
+//! On a local file system, reads are first tried without blocking, which succeeds if the page cache has the data.
+//! Metadata is read on the calling thread if the file system has it in memory. Everything else runs on the blocking
+//! pool. The descriptor is closed after the last operation on it has ended ([`super::closing`]).
 
 use std::any::Any;
 use std::ops::Range;
@@ -59,7 +59,7 @@ pub(super) fn open(
         volume.close_queues.wait_if_backlogged(&statx);
     }
     let fd = match kind {
-        // Links and devices can only be named. Opening a pipe would wait for a process that writes to it.
+        // Links and special files keep their `O_PATH` handle. Opening a pipe would wait for a writer.
         kind if kind.is_link_or_special() => handle,
         _ => reopen(handle.as_fd(), kind, access.write).map_err(os_error("open"))?,
     };
@@ -135,7 +135,8 @@ impl LocalFile {
         self.0.volume.pool.run(move || work(&opened)).await
     }
 
-    /// Runs `work`, which only reads what is stored with the file: at once if that is in memory.
+    /// Runs `work`, which only reads the file's metadata: on this thread if that is in memory, else on the blocking
+    /// pool.
     async fn run_read_only<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
@@ -420,7 +421,8 @@ impl VfsFile for LocalFile {
         self.run_read_only(|opened| {
             let target = opened.target();
             if !opened.is_local {
-                // No cache can tell that there are none.
+                // The cache of EaSize, which shows that a file has no extended attributes, is valid only on local file
+                // systems.
                 return metadata::extended_attributes(&target);
             }
             let statx = target.statx().map_err(os_error("statx"))?;

@@ -26,7 +26,7 @@ use crate::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
 const MOUNTINFO_PATH: &str = "/proc/self/mountinfo";
 const DISK_UUID_DIRECTORY: &str = "/dev/disk/by-uuid";
 
-/// The file systems that this process has mounted, as far as their ids were needed.
+/// Ids and types of mounted file systems, valid until the mount table changes.
 static MOUNT_CACHE: Mutex<MountCache> =
     Mutex::new(MountCache { table: None, ids: BTreeMap::new(), types: BTreeMap::new() });
 
@@ -119,7 +119,7 @@ fn mount_source_in_line(line: &str, device: u64) -> Option<&str> {
     Some(rest.rsplit_once(' ').map_or(rest, |(source, _)| source))
 }
 
-/// The UUID of the disk's file system, if the host knows it.
+/// The UUID of the disk's file system, if it is listed in [`DISK_UUID_DIRECTORY`].
 fn uuid_of(device: u64) -> Option<String> {
     let entries = std::fs::read_dir(Path::new(DISK_UUID_DIRECTORY)).ok()?;
     let found = entries.flatten().find(|entry| {
@@ -194,7 +194,7 @@ impl VolumeState {
         Ok(clamp(self.profile_of(object, &statx).map_err(os_error("statfs"))?))
     }
 
-    /// Compares the mount of the volume's root with what its profile needs.
+    /// Checks the mount of the volume's root against the requirements of its profile.
     pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
         const OPERATION: &str = "read the mount table";
         let root = rustix::fs::readlink(FsObject::Open(self.root()).proc_path(), Vec::new());
@@ -213,7 +213,7 @@ impl VolumeState {
             && cached_stat().is_ok_and(|statx| self.subvolume.contains(&statx))
     }
 
-    /// Sizes of the file system that contains the object at `path`.
+    /// Capacity and free space of the file system that contains the object at `path`.
     pub(super) fn statistics(&self, path: &VolumePath) -> VfsResult<VolumeStatistics> {
         const OPERATION: &str = "statvfs";
         let handle =

@@ -35,7 +35,7 @@ impl FsObject<'_> {
         self.statx_with(AtFlags::STATX_SYNC_AS_STAT)
     }
 
-    /// Like [`FsObject::statx`]. `sync` says whether a network file system asks its server.
+    /// Like [`FsObject::statx`]. `sync` selects whether a network file system queries its server.
     pub(super) fn statx_with(&self, sync: AtFlags) -> Result<Statx, Errno> {
         debug_assert_may_call_storage();
         let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | sync;
@@ -70,11 +70,11 @@ impl FsObject<'_> {
         path
     }
 
-    /// Gives an open file without a name a new one. Fails if the name exists.
+    /// Links an open file under a new name. Fails if the name exists.
     pub(super) fn link_as(&self, dir: BorrowedFd<'_>, name: &str) -> Result<(), Errno> {
         let name = &*encode_name(name);
         if let FsObject::Open(fd) = self {
-            // Takes less time than by a path in `/proc`, but before Linux 6.10 only some processes may do it.
+            // Faster than a path in `/proc`, but before Linux 6.10 it requires a capability.
             match rustix::fs::linkat(fd, c"", dir, name, AtFlags::EMPTY_PATH) {
                 Err(Errno::NOENT) => {}
                 named => return named,
@@ -83,8 +83,8 @@ impl FsObject<'_> {
         rustix::fs::linkat(CWD, self.proc_path(), dir, name, AtFlags::SYMLINK_FOLLOW)
     }
 
-    /// Reads extended attributes of a directory. Through a handle, each of them takes a search in `/proc`. The directory is
-    /// therefore opened for reading, if that is allowed.
+    /// Reads extended attributes of a directory. Through an `O_PATH` handle, each read costs a path lookup in `/proc`.
+    /// The directory is therefore opened for reading, if that is allowed.
     pub(super) fn read_as_directory<T>(&self, read: impl FnOnce(&FsObject<'_>) -> T) -> T {
         let FsObject::Handle(handle) = *self else { return read(self) };
         match open_beneath(handle, ".", OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty()) {
@@ -149,7 +149,7 @@ impl FsObject<'_> {
                     return Ok(Some(value));
                 }
                 Err(Errno::NODATA) => return Ok(None),
-                // Linux keeps no value beyond 64 KiB.
+                // Linux limits a value to 64 KiB.
                 Err(Errno::RANGE) if size < 1 << 16 => size = 1 << 16,
                 Err(errno) => return Err(errno),
             }
@@ -164,7 +164,7 @@ impl FsObject<'_> {
         flags: XattrFlags,
     ) -> Result<(), Errno> {
         debug_assert_may_call_storage();
-        // A lookup stores the id of a file that has none. That waits while the file system is frozen.
+        // A lookup stores the id of a file that has none. That blocks while the file system is frozen.
         if in_memory::miss_if_attempting() {
             return Err(Errno::CANCELED);
         }
@@ -213,7 +213,7 @@ impl FsObject<'_> {
                     return Ok(names);
                 }
                 Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
-                // Linux keeps no list beyond 64 KiB.
+                // Linux limits the list to 64 KiB.
                 Err(Errno::RANGE) if size < 1 << 16 => size = 1 << 16,
                 Err(errno) => return Err(errno),
             }

@@ -36,16 +36,15 @@ impl VolumeState {
         }
     }
 
-    /// True for the volume's root and for its copies in subvolumes. The inodes of these copies
-    /// differ from the root's only in the upper half ([`RootSubvolume`](super::identity::Subvolume)).
+    /// True for the volume's root and for its copies in subvolumes. The inodes of these copies differ from the root's
+    /// only in the upper half ([`RootSubvolume`](super::identity::RootSubvolume)).
     fn has_internal_directories(&self, dir: FileKey) -> bool {
         let inode = |key: FileKey| (key.file >> 64) as u32;
         inode(dir) == inode(self.root_key)
     }
 
-    /// True if `name` at the root is another spelling of one of the server's own directories. Storage
-    /// that ignores case may treat more names as equal than clients do. For ASCII names, a
-    /// comparison without case is enough.
+    /// True if `name` at the root is another spelling of one of the server's own directories. Storage that ignores case
+    /// may treat more names as equal than clients do. For ASCII names, a case-insensitive comparison is enough.
     fn is_alias_of_internal_directory(&self, name: &str, snapshots: Option<&str>) -> bool {
         if !self.folds_names || name.is_ascii() {
             return false;
@@ -57,13 +56,13 @@ impl VolumeState {
                 || snapshots.is_some_and(has_same_inode))
     }
 
-    /// The directory for open files that have lost their names: the staging directory.
+    /// The directory for files that were unlinked while they are open: the staging directory.
     pub(super) fn orphan_directory(&self) -> VfsResult<DirRef> {
         let root = DirRef { key: self.root_key, path: VolumePath::root(), ancestors: Vec::new() };
         Ok(root.child_dir(STAGING_DIRECTORY, self.key_of_open(self.staging())?))
     }
 
-    /// The directory for tests of the storage. It is created if it is missing.
+    /// The directory for the storage tests of `holdfast doctor`, created if it is missing.
     pub(super) fn doctor_directory(&self) -> VfsResult<DirRef> {
         const OPERATION: &str = "make the folder for trials";
         match rustix::fs::mkdirat(self.root(), DOCTOR_DIRECTORY, DIRECTORY_MODE) {
@@ -107,7 +106,8 @@ pub(super) fn open_staging(root: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     open_beneath(root, STAGING_DIRECTORY, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
 }
 
-/// Gives a directory that root has created to the owner of the volume, because the server may run as that user.
+/// If the process is root, changes the owner of `name` to that of `root`, because the server may later run as that
+/// user.
 pub(super) fn chown_to_volume_owner(root: BorrowedFd<'_>, name: &str) -> Result<(), Errno> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());

@@ -59,7 +59,7 @@ impl VolumeState {
         scope == WatchScope::AllHosts
     }
 
-    /// Begins to watch a directory.
+    /// Starts to watch a directory.
     pub(super) fn watch_host(&self, dir: &DirRef) -> VfsResult<WatchScope> {
         const OPERATION: &str = "watch a directory";
         let (opened, statx) = self.open_dir_with_stat(dir)?;

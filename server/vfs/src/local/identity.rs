@@ -1,20 +1,20 @@
 //! The 128-bit id of a file. No other file of the volume ever gets the same id, and renames do not change it.
 //!
-//! If the file system reports birth times, the id consists of inode and birth time. Otherwise the
-//! inode is followed by 64 random bits, which are stored with the file. They are bound to the
-//! inode, so that a copy of the file gets an id of its own.
+//! If the file system reports birth times, the id consists of inode and birth time. Otherwise the inode is followed by
+//! 64 random bits, which are stored with the file. They are bound to the inode, so that a copy of the file gets an id
+//! of its own.
 //!
-//! CephFS never uses an inode number again, which its own NFS file handles rely on, too. The number alone is the id there.
-//! An id without a stored part takes no request. Birth times do not identify files on CephFS: ceph-fuse reports none, and
-//! with the kernel's client the id of a new file was not stable, probably because it is created asynchronously.
+//! CephFS never reuses an inode number, which its own NFS file handles rely on, too. The number alone is the id there.
+//! An id without a stored part costs no request to the metadata server. Birth times do not identify files on CephFS:
+//! ceph-fuse reports none, and with the kernel's client the id of a new file was not stable, probably because it is
+//! created asynchronously.
 //!
-//! The choice is made once for a volume and recorded in its mark
-//! ([`VolumeMark`](super::VolumeMark)). Updates of kernels and file systems change what is
-//! reported. Nodes that used different ids for a file would not see each other's locks.
+//! The choice is made once for a volume and recorded in its [`VolumeIdFile`](super::VolumeIdFile). Updates of kernels
+//! and file systems change what is reported. Nodes that used different ids for a file would not see each other's locks.
 //!
-//! A btrfs subvolume has inodes of its own. In a snapshot, inodes and birth times are those of the
-//! original. The inodes of other subvolumes than the root's therefore include the difference between
-//! the two subvolumes. The same applies to other file systems that are mounted below the volume.
+//! A btrfs subvolume has inodes of its own. In a snapshot, inodes and birth times are those of the original. The inodes
+//! of other subvolumes than the root's therefore include the difference between the two subvolumes. The same applies to
+//! other file systems that are mounted below the volume.
 
 use std::os::fd::AsFd;
 
@@ -51,7 +51,7 @@ pub(super) enum FileIdScheme {
 }
 
 impl FileIdScheme {
-    /// Fails if the storage cannot identify the files of a volume as before.
+    /// Fails if this scheme needs birth times and the storage does not report them.
     pub(super) fn check_supported(self, reports_birth_times: bool) -> Result<(), VolumeOpenError> {
         match self {
             FileIdScheme::BirthTime if !reports_birth_times => Err(VolumeOpenError::NoBirthTime),
@@ -59,8 +59,8 @@ impl FileIdScheme {
         }
     }
 
-    /// The method for the objects of one file system. A volume may have been copied from CephFS to other storage, or have
-    /// other storage mounted below it.
+    /// The scheme for the objects of one file system. A volume may have been copied from CephFS to other storage, or
+    /// have other storage mounted below it.
     pub(super) fn for_profile(self, profile: FileSystemProfile) -> FileIdScheme {
         match self {
             FileIdScheme::Inode if !profile.is_cephfs() => FileIdScheme::Kept,
@@ -143,12 +143,12 @@ pub(super) fn has_birth_time(statx: &Statx) -> bool {
     statx.stx_mask & StatxFlags::BTIME.bits() != 0
 }
 
-/// True for symbolic links. They cannot have attributes of users, and nothing is ever opened through one.
+/// True for symbolic links. They cannot have `user.*` attributes, and nothing is ever opened through one.
 fn is_link(statx: &Statx) -> bool {
     FileType::from_raw_mode(statx.stx_mode.into()).is_symlink()
 }
 
-/// Every id that an object has by either method. No id is created.
+/// The ids that an object has by stored attribute and by birth time. No id is created.
 pub(super) fn existing_ids(target: &FsObject<'_>, statx: &Statx) -> Result<Vec<u128>, Errno> {
     let stored = target.attribute(ID_ATTRIBUTE)?.and_then(|stored| decode(&stored));
     let stored = stored.filter(|(bound_to, _)| *bound_to == statx.stx_ino).map(|(_, id)| id);

@@ -1,8 +1,9 @@
-//! Work that is tried on the calling thread first, because waking another thread costs more than most look-ups.
+//! Non-blocking attempts: read-only work is first tried on the calling thread, because waking another thread costs more
+//! than most lookups.
 //!
-//! Meanwhile, paths are opened only as far as the kernel has them in memory and within one file system. Directories are not
-//! read, nothing is written, and no lock is awaited whose holder may be waiting for the storage. If that is not
-//! enough, the work is done again on a thread that may block.
+//! During an attempt, paths are resolved only from the kernel's dentry cache and within one file system. Directories
+//! are not read, nothing is written, and no lock is awaited whose holder may be waiting for the storage. If that is not
+//! enough, the attempt is a *miss*, and the work is repeated on a thread that may block.
 
 use std::cell::Cell;
 
@@ -22,7 +23,7 @@ thread_local! {
     static ATTEMPT: Cell<AttemptState> = const { Cell::new(AttemptState::Inactive) };
 }
 
-/// Runs work that only looks at the tree. None if something was not in memory.
+/// Runs read-only work as an attempt. `None` if something was not in memory.
 pub(super) fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
     ATTEMPT.set(AttemptState::InProgress);
     let result = work();
@@ -34,7 +35,7 @@ pub(super) fn is_attempting() -> bool {
     ATTEMPT.get() != AttemptState::Inactive
 }
 
-/// What `openat2` must not do on this thread at the moment. Another file system may be slow.
+/// Flags that keep `openat2` from blocking during an attempt. It must not enter another file system, which may be slow.
 pub(super) fn resolve_restrictions() -> ResolveFlags {
     match ATTEMPT.get() {
         AttemptState::Inactive => ResolveFlags::empty(),
@@ -44,7 +45,7 @@ pub(super) fn resolve_restrictions() -> ResolveFlags {
     }
 }
 
-/// True if this thread must not block. The attempt then counts as missed.
+/// Called before a step that may block. During an attempt, records a miss and returns true: the step must be skipped.
 pub(super) fn miss_if_attempting() -> bool {
     let may_block = ATTEMPT.get() == AttemptState::Inactive;
     if !may_block {
@@ -53,7 +54,8 @@ pub(super) fn miss_if_attempting() -> bool {
     !may_block
 }
 
-/// True if `openat2` has failed only because of [`resolve_restrictions`]. Kernels before 5.12 do not know the first flag.
+/// True if `openat2` has failed only because of [`resolve_restrictions`]. Kernels before 5.12 reject `RESOLVE_CACHED`
+/// with EINVAL.
 pub(super) fn is_miss(errno: Errno) -> bool {
     matches!(errno, Errno::AGAIN | Errno::XDEV | Errno::INVAL) && miss_if_attempting()
 }

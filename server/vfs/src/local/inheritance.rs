@@ -1,9 +1,10 @@
 //! Group, mode, POSIX ACLs and `chattr` flags of new objects.
 //!
-//! An object is created for its owner alone, and mostly in the staging directory. Moving it to its directory passes nothing
-//! on, so the server does what the kernel would have done there, and removes what the staging directory has passed on.
+//! An object is created with owner-only access, mostly in the staging directory. It inherits nothing by being moved to
+//! its directory, so the server applies what the kernel would have applied there, and removes what was inherited from
+//! the staging directory.
 //!
-//! Invariant: after every step, and so after every failure, the object is no more open than it is meant to be.
+//! Invariant: after every step, and so after every failure, the object grants no more access than intended.
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
@@ -20,8 +21,8 @@ use super::volume::{DIRECTORY_MODE, FILE_MODE};
 use crate::FileKind;
 use crate::unix_rights::{AclEntry, AclTag, UnixRights};
 
-/// Attributes of `chattr` that btrfs, ext4 and others pass on. By `+C`, btrfs keeps the data of databases and virtual
-/// machines in place.
+/// The flags of `chattr` that are inherited on btrfs, ext4 and others. With `+C`, btrfs overwrites the data of
+/// databases and virtual machines in place.
 const INHERITED_FLAGS: IFlags = IFlags::NOCOW
     .union(IFlags::COMPRESSED)
     .union(IFlags::SYNC)
@@ -33,13 +34,13 @@ const NO_CHATTR_FLAGS: [Errno; 4] = [Errno::NOTTY, Errno::OPNOTSUPP, Errno::INVA
 
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// Groups for which the log has said that new objects cannot get them.
+/// Groups that new objects cannot get, and for which a warning was logged already.
 static REFUSED_GROUPS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 /// Where an object was created.
 #[derive(Clone, Copy)]
 pub(super) enum CreationSite<'a> {
-    /// In its own directory, so that the kernel has passed on group and flags.
+    /// In its final directory, where it has inherited group and flags from the kernel.
     Parent,
     /// In this staging directory.
     Staging(&'a NodeStaging),
@@ -57,7 +58,7 @@ pub(super) struct NewObject<'a> {
     pub fd: BorrowedFd<'a>,
     pub statx: &'a Statx,
     pub kind: FileKind,
-    /// See [`CreateParams::mode`](crate::NewNode::mode).
+    /// See [`CreateParams::mode`](crate::CreateParams::mode).
     pub mode: Option<u32>,
     pub site: CreationSite<'a>,
 }
@@ -74,8 +75,8 @@ enum GroupInheritance {
 }
 
 impl NewObject<'_> {
-    /// Gives the object its mode and what the directory `parent` passes on. A failure is only logged, because SMB clients
-    /// can use the object all the same. Returns false if the object is certainly unchanged.
+    /// Gives the object its mode and what it inherits from `parent`. A failure is only logged, because SMB clients can
+    /// still use the object. Returns false if the object is certainly unchanged.
     pub(super) fn inherit_from(&self, parent: ParentDirectory<'_>) -> bool {
         let report = |property: &str, result: Result<bool, Errno>| {
             result.unwrap_or_else(|errno| {
@@ -126,7 +127,7 @@ impl NewObject<'_> {
                 mode |= SET_GROUP_ID;
             }
         }
-        // The mode comes last: it is also the mask of entries that the staging directory has passed on.
+        // The mode comes last: it is also the mask of entries that were inherited from the staging directory.
         let is_extended = acl.iter().any(|entry| entry.tag == AclTag::Mask);
         changed |= self.store_acl(ACCESS_ACL_ATTRIBUTE, is_extended.then_some(acl.as_slice()))?;
         if u32::from(self.statx.stx_mode) & 0o7777 != mode {

@@ -1,4 +1,4 @@
-//! Finds out whether a file system makes changes of metadata stable in the order in which they were made.
+//! Detects whether a file system makes metadata changes stable in the order in which they were made.
 //!
 //! A new file then needs no sync of its own. The sync of its name also covers its attributes, which were stored before.
 
@@ -26,7 +26,7 @@ pub(super) fn journaled_device(dir: BorrowedFd<'_>) -> Option<DeviceNumber> {
     is_journaled.then_some(device)
 }
 
-/// False also if `sysfs` does not tell.
+/// False also if the information is missing from `sysfs`.
 fn ext4_has_journal(sysfs: &Path, (major, minor): DeviceNumber) -> bool {
     let task = || {
         let device = sysfs.join(format!("dev/block/{major}:{minor}")).read_link().ok()?;

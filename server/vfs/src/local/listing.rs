@@ -1,12 +1,12 @@
-//! Directories in a stable order.
+//! Listing of directories in a stable order.
 //!
-//! A file system lists a directory in its own order, which cannot be resumed at a name. A window of
-//! the names that come next is therefore kept sorted, and read again when it is used up. This
-//! limits the memory of a listing, however large the directory is. Names that the filter of a search
-//! rejects never enter the window, so that a search with few hits reads the directory once.
+//! A file system lists a directory in its own order, which cannot be resumed at a name. A window of the names that come
+//! next is therefore kept sorted, and read again when it is used up. This limits the memory of a listing, however large
+//! the directory is. Names that the filter of a search rejects never enter the window, so that a search with few hits
+//! reads the directory once.
 //!
-//! The window is dropped at the end of the listing. If the windows of a volume have too many names
-//! already, it is dropped after each response.
+//! The window is dropped at the end of the listing. If the windows of a volume have too many names already, it is
+//! dropped after each response.
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
@@ -21,10 +21,10 @@ use super::walk::for_each_name;
 use crate::name_rules::is_listable;
 use crate::{DirListing, NameFilter, VfsResult};
 
-/// The most names in the window of one descriptor.
+/// Maximum number of names in the window of one descriptor.
 const WINDOW_NAMES_MAX: usize = 16_384;
 
-/// The most names that the windows of one volume contain between two requests.
+/// Maximum number of names that the windows of one volume contain between two requests.
 const CACHED_NAMES_MAX: usize = 1 << 18;
 /// The limit for short windows, which are used where there is no room for full ones. Without a
 /// window, a directory is read again for each response.
@@ -36,7 +36,7 @@ const SHORT_WINDOW_NAMES: usize = 2048;
 #[derive(Clone, Debug, Default)]
 pub(super) struct WindowBudget(Arc<AtomicUsize>);
 
-/// Names of one window that are counted in [`WindowBudget`].
+/// The share of one window in the [`WindowBudget`], released on drop.
 #[derive(Debug)]
 struct WindowReservation {
     names: usize,
@@ -50,7 +50,7 @@ impl WindowBudget {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts `names` more, unless the sum would exceed `limit`.
+    /// Reserves room for `names` more names, unless the total would exceed `limit`.
     fn reserve(&self, names: usize, limit: usize) -> Option<WindowReservation> {
         let add_if_fits = |count: usize| Some(count + names).filter(|count| *count <= limit);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_fits).ok()?;
@@ -64,7 +64,7 @@ impl Drop for WindowReservation {
     }
 }
 
-/// Sort key of names: without case first, then exactly.
+/// Sort key of names: the folded name first, then the exact one.
 type SortKey = (FoldedName, String);
 
 fn sort_key(name: &str) -> SortKey {
@@ -83,7 +83,7 @@ pub(super) struct ListingWindow {
     reaches_end: bool,
     /// True if the directory was read.
     is_loaded: bool,
-    /// The window's part of the volume's count, from the end of the request that read it.
+    /// The window's share of the volume's budget, held from the end of the request that read it.
     reservation: Option<WindowReservation>,
 }
 

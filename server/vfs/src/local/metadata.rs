@@ -198,7 +198,7 @@ pub(super) fn set_link_times(link: BorrowedFd<'_>, times: SetTimes) -> VfsResult
         .map_err(os_error("set times"))
 }
 
-/// The name by which clients know an attribute. `None` if it is not an attribute of clients.
+/// The name of an attribute as clients see it. `None` if it is hidden from clients.
 fn client_name(full_name: &str) -> Option<&str> {
     full_name.strip_prefix(CLIENT_PREFIX).filter(|name| check_attribute_name(name).is_ok())
 }
@@ -225,7 +225,7 @@ pub(super) fn read_ea_size(target: &FsObject<'_>) -> VfsResult<u32> {
     Ok(ea_size(all.iter().map(|(name, value)| (name.len(), value.len()))))
 }
 
-/// Value of one extended attribute of clients, found without case.
+/// Value of one extended attribute of clients, found case-insensitively.
 pub(super) fn extended_attribute(target: &FsObject<'_>, name: &str) -> VfsResult<Bytes> {
     check_attribute_name(name)?;
     let full_name = stored_attribute_name(target, name)?.ok_or(VfsError::NoSuchAttribute)?;
@@ -255,7 +255,7 @@ pub(super) fn set_extended_attribute(
         .map_err(attribute_error("set an attribute"))
 }
 
-/// The full name under which a client's attribute is stored, found without case.
+/// The full name under which a client's attribute is stored, found case-insensitively.
 fn stored_attribute_name(target: &FsObject<'_>, name: &str) -> VfsResult<Option<String>> {
     let names = target.attribute_names().map_err(os_error("list attributes"))?;
     Ok(names.into_iter().find(|full_name| {
@@ -266,7 +266,7 @@ fn stored_attribute_name(target: &FsObject<'_>, name: &str) -> VfsResult<Option<
     }))
 }
 
-/// Converts errors of setting an attribute. File systems report one that does not fit in several ways.
+/// Converts errors of setting an attribute. File systems have several errors for a value that does not fit.
 pub(super) fn attribute_error(operation: &'static str) -> impl Fn(Errno) -> VfsError {
     move |errno| match errno {
         Errno::TOOBIG | Errno::RANGE | Errno::NOSPC => VfsError::TooLarge,

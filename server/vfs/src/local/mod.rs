@@ -1,10 +1,10 @@
 //! A POSIX tree as a volume, through Linux: a local directory, or a cluster file system that every node mounts.
 //!
-//! The file system must offer `openat2`, extended attributes of users, and inode numbers that do
-//! not change. Whether nodes see each other's changes in time is not tested here.
+//! The file system must offer `openat2`, `user.*` extended attributes, and inode numbers that do not change. Whether
+//! nodes see each other's changes in time is not tested here.
 //!
-//! The issuer of an operation is not checked, because POSIX has no means for that. Instead, a
-//! fencer has to prove that an incarnation is dead.
+//! The issuer of an operation is not checked, because POSIX has no means for that. Instead, a fencer has to prove that
+//! an incarnation is dead.
 
 mod allocation_size;
 mod append;
@@ -86,7 +86,7 @@ use walk::ResolvePurpose;
 pub struct LocalVolume(Arc<VolumeState>, Option<Arc<VolumeSnapshots>>);
 
 impl LocalVolume {
-    /// True if files are identified here in the way that the mark of the volume demands.
+    /// True if this host identifies files by the scheme that the volume id file records.
     pub fn has_file_id_scheme_of(&self, id_file: &VolumeIdFile) -> bool {
         self.0.id_scheme == id_file.id_scheme
     }
@@ -140,8 +140,8 @@ impl LocalVolume {
         self.0.pool.run_locking(move || work(&volume)).await
     }
 
-    /// Runs `work`, which only looks at what is at `path`: at once if all of it is in memory, else on the blocking pool.
-    /// The path may lead into a snapshot.
+    /// Runs `work`, which only reads the object at `path`: on this thread if all of it is in memory, else on the
+    /// blocking pool. The path may lead into a snapshot.
     async fn run_read_only<T, F>(&self, path: &VolumePath, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
@@ -160,8 +160,8 @@ impl LocalVolume {
         snapshots_of_path.map_or(&self.0, |snapshots| snapshots.volume())
     }
 
-    /// Resolves a client's path like [`LocalVolume::run_read_only`]. If only the last component is not in memory, the way to it is
-    /// not walked again.
+    /// Resolves a client's path like [`LocalVolume::run_read_only`]. If only the last component is not in memory, its
+    /// parent is not resolved again.
     async fn resolve_path(
         &self,
         root: &DirRef,
@@ -206,7 +206,7 @@ impl LocalVolume {
     }
 }
 
-/// Runs `work`, which only looks at the tree, on this thread. None if not all of it is in memory.
+/// Runs read-only `work` on this thread. `None` if not all that it needs is in memory.
 fn attempt_on<T>(volume: &VolumeState, work: impl FnOnce() -> T) -> Option<T> {
     if volume.has_metadata_in_memory { in_memory::attempt(work) } else { None }
 }
@@ -270,7 +270,7 @@ impl Vfs for LocalVolume {
         components: &[&str],
     ) -> VfsResult<ResolvedPath> {
         let resolved = self.resolve_for_create(issuer, root, components).await?;
-        // Unlike `resolve_for_create`, a lookup asks the storage for the exact name.
+        // Unlike `resolve_for_create`, a lookup queries the storage for the exact name.
         if resolved.leaf.is_none()
             && self.lookup(issuer, &resolved.parent, &resolved.name).await?.is_some()
         {

@@ -1,7 +1,8 @@
-//! Finds out whether the mount of a volume is dead.
+//! Detects that the mount of a volume is dead.
 //!
-//! No errno says so. A dead FUSE mount returns ENOTCONN, an evicted CephFS client ESHUTDOWN, EACCES or EIO, and NFS ESTALE.
-//! Most of these can also concern a single file. After such an error a probe decides, before the caller gets a result.
+//! No errno is specific to that. A dead FUSE mount returns ENOTCONN, an evicted CephFS client ESHUTDOWN, EACCES or EIO,
+//! and NFS ESTALE. Most of these can also concern a single file. After such an error a probe decides, before the caller
+//! gets a result.
 //!
 //! Invariant: a mount that was found dead is never used again, even if it recovers. It may have dropped written data.
 
@@ -20,12 +21,12 @@ use super::volume::{FILE_MODE, open_beneath, retry};
 use crate::name_rules::STAGING_DIRECTORY;
 use crate::{ProbeDepth, VfsError, VfsResult};
 
-/// Errors of a mount that is dead.
+/// Errors that a dead mount returns.
 const DEAD_MOUNT_ERRORS: [Errno; 6] =
     [Errno::NOTCONN, Errno::CONNABORTED, Errno::SHUTDOWN, Errno::STALE, Errno::IO, Errno::ACCESS];
 
 thread_local! {
-    /// The last of these errors that the current job of this thread has met.
+    /// The last of [`DEAD_MOUNT_ERRORS`] that the current job of this thread has encountered.
     static SUSPICIOUS_ERROR: Cell<Option<Errno>> = const { Cell::new(None) };
 }
 
@@ -36,7 +37,7 @@ pub(super) fn record_error(errno: Errno) {
     }
 }
 
-/// The mount of one volume.
+/// Tracks whether the mount of one volume is alive.
 #[derive(Debug)]
 pub(super) struct MountMonitor {
     root: StorageFd,
@@ -75,7 +76,7 @@ impl MountMonitor {
         result
     }
 
-    /// Asks the storage for a sign of life. Blocks.
+    /// Tests whether the storage replies. Blocks.
     pub(super) fn probe(&self, node: NodeId, depth: ProbeDepth) -> VfsResult<()> {
         self.evaluate_probe(match depth {
             ProbeDepth::Read => self.read_probe(),
@@ -101,7 +102,7 @@ impl MountMonitor {
             Err(Errno::TIMEDOUT | Errno::HOSTDOWN | Errno::HOSTUNREACH) => {
                 return Err(VfsError::Unavailable);
             }
-            // Storage that is full or read-only has answered, too.
+            // Storage that is full or read-only has replied, too.
             Ok(()) | Err(_) => {}
         }
         self.require_alive()

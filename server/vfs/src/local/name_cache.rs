@@ -1,13 +1,12 @@
-//! Cached names of directories, for searches without case.
+//! Cached names of directories, for case-insensitive searches.
 //!
-//! A client may ask for a name in any case, but file systems distinguish cases. If no name matches
-//! exactly, all names of the directory have to be compared. They are cached in folded form from the second such
-//! search on. Changes by nodes of the cluster come from the log ([`NameCache::apply_change`]).
-//! To find changes by other programs, a directory that has changed is read again at intervals.
+//! SMB names are case-insensitive, but file systems are case-sensitive. If no name matches exactly, all names of the
+//! directory have to be compared. They are cached in folded form from the second such search on. Changes by nodes of
+//! the cluster come from the log ([`NameCache::apply_change`]). To find changes by other programs, a directory that has
+//! changed is read again at intervals.
 //!
-//! If the cache does not have a name, only a caller that has reserved the name can rely on that:
-//! all earlier changes by the cluster were applied before. For other callers the directory is read,
-//! unless it is known not to have changed.
+//! If the cache does not have a name, only a caller that has reserved the name can rely on that: all earlier changes by
+//! the cluster were applied before. For other callers the directory is read, unless its ctime shows no change.
 
 #[cfg(test)]
 mod tests;
@@ -28,24 +27,24 @@ use super::walk::for_each_name;
 use crate::search::NameSearch;
 use crate::{NameChange, VfsError, VfsResult};
 
-/// Number of names from which on a directory is not read to confirm that a reserved name is missing. Reading fewer names
-/// takes less than half a millisecond.
+/// A directory with at least this many names is not read to confirm that a reserved name is missing. Reading fewer
+/// names takes less than half a millisecond.
 const LARGE_DIRECTORY_NAMES: usize = 512;
-/// The most names that are cached for one directory.
+/// Maximum number of names that are cached for one directory.
 const NAMES_MAX: usize = 1 << 20;
-/// The most names that are cached for all directories of a volume: about 200 MiB.
+/// Maximum number of names that are cached for all directories of a volume: about 200 MiB.
 const ALL_NAMES_MAX: usize = 2 * NAMES_MAX;
 /// Number of names that take as much memory as an empty directory.
 const DIRECTORY_OVERHEAD: usize = 4;
 /// Shortest interval at which a directory is read again to find changes by other programs.
 const REREAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// How certain a caller must be that a name is missing.
+/// Whether a miss in the cache must be confirmed by the storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MissPolicy {
-    /// The result goes to a client, and must be certain.
+    /// The result goes to a client, so a miss must be confirmed.
     Confirm,
-    /// The name is reserved, or is looked up again once it is.
+    /// The name is reserved, or is looked up again once it is. A large directory need not be read.
     NameReserved,
 }
 
@@ -57,7 +56,7 @@ pub(super) struct NameCache {
     reread_interval: Duration,
 }
 
-/// Cached directories, numbered by their last use.
+/// Cached directories with LRU eviction.
 #[derive(Debug, Default)]
 struct CachedDirectories {
     directories: BTreeMap<FileKey, CachedDirectory>,
@@ -73,12 +72,12 @@ struct CachedDirectory {
     directory: Arc<DirectoryCache>,
     /// Number of names when the directory was first read, and [`DIRECTORY_OVERHEAD`].
     size: usize,
-    /// Number of the last use.
+    /// Value of `use_counter` at the last use.
     last_use: u64,
 }
 
 impl CachedDirectories {
-    /// A cached directory, which counts as used.
+    /// Returns a cached directory, and makes it the most recently used.
     fn get(&mut self, key: FileKey) -> Option<Arc<DirectoryCache>> {
         let cached_entry = self.directories.get_mut(&key)?;
         self.by_last_use.remove(&cached_entry.last_use);
@@ -88,7 +87,7 @@ impl CachedDirectories {
         Some(Arc::clone(&cached_entry.directory))
     }
 
-    /// Adds a directory. If there is no room, those that were not used for the longest time are removed.
+    /// Adds a directory, and evicts the least recently used ones if there is no room.
     fn insert(&mut self, key: FileKey, names: usize) {
         if self.directories.contains_key(&key) {
             return;
@@ -122,7 +121,7 @@ impl Default for NameCache {
 }
 
 impl NameCache {
-    /// Finds the name in `dir` that a client means by `requested`.
+    /// Finds the stored name in `dir` that matches `requested`.
     pub(super) fn find(
         &self,
         dir: BorrowedFd<'_>,
@@ -144,8 +143,8 @@ impl NameCache {
         }
     }
 
-    /// True if the cache shows that no name in `dir` is meant by `requested`. A name that another program has just created is
-    /// not noticed: the caller has to create the name, and to search again if that fails.
+    /// True if the cache shows that no name in `dir` matches `requested`. A name that another program has just created
+    /// is not noticed: the caller has to create the name, and to search again if that fails.
     pub(super) fn is_known_absent(
         &self,
         dir: BorrowedFd<'_>,
@@ -175,7 +174,7 @@ impl NameCache {
     }
 }
 
-/// Finds the name in `dir` that a client means by `requested`. Also returns the number of names.
+/// Reads `dir` to find the stored name that matches `requested`. Also returns the number of names.
 pub(super) fn find_by_folded_name(
     dir: BorrowedFd<'_>,
     requested: &str,
@@ -189,13 +188,13 @@ pub(super) fn find_by_folded_name(
     Ok((search.into_match(), count))
 }
 
-/// The most changes that are recorded until the next search.
+/// Maximum number of changes that are recorded until the next search.
 const PENDING_CHANGES_MAX: usize = 1 << 14;
 /// A directory is read again only after this many times the duration of the last read.
 const REREAD_INTERVAL_FACTOR: u32 = 50;
-/// Longer than the interval at which file systems advance the time of a directory's last change.
+/// Upper bound for the granularity of a directory's ctime.
 const CLOCK_TICK_MAX: Duration = Duration::from_millis(100);
-/// How long a thread that must not block waits for the names of a directory. A search in them takes less.
+/// How long a thread that must not block waits for the lock on a directory's names. A search holds it for less.
 const SEARCH_WAIT: Duration = Duration::from_micros(100);
 
 /// The names of one directory, and the changes since they were read.
@@ -215,13 +214,14 @@ struct PendingChanges {
 #[derive(Debug)]
 struct CachedNames {
     by_folded_name: BTreeMap<FoldedName, String>,
-    /// Two names differ by case alone. Only programs other than Holdfast can create such names.
+    /// Two names differ only in case. Only programs other than Holdfast can create such names.
     has_case_collision: bool,
-    /// Time of the directory's last change when it was read.
+    /// The directory's ctime when it was read.
     change_time: (i64, u32),
     read_at: Instant,
     read_duration: Duration,
-    /// True if the last change was a while ago when the directory was read. Any later change then has another time.
+    /// True if the ctime was older than [`CLOCK_TICK_MAX`] when the directory was read, so that any later change alters
+    /// it.
     is_settled: bool,
 }
 
@@ -235,7 +235,7 @@ impl DirectoryCache {
         }
     }
 
-    /// True if the last change was a while ago when the directory was read.
+    /// See [`CachedNames::is_settled`].
     #[cfg(test)]
     fn is_settled(&self) -> bool {
         self.names.lock().as_ref().is_some_and(|names| names.is_settled)
@@ -250,7 +250,7 @@ impl DirectoryCache {
         }
     }
 
-    /// Finds the name in `dir`, which is this directory, that a client means by `requested`.
+    /// Finds the stored name that matches `requested`. `dir` is a descriptor of this directory.
     fn find(
         &self,
         dir: BorrowedFd<'_>,
@@ -288,7 +288,7 @@ impl DirectoryCache {
                         drop(names);
                         return find_by_folded_name(dir, requested).map(|(found, _)| found);
                     }
-                    // The directory is read once more. It is at rest if the time of its last change stays the same.
+                    // The directory is read once more. It is settled if its ctime stays the same.
                     previous_change_time = Some(cached_entry.change_time);
                 }
                 found => return Ok(found),
@@ -296,7 +296,7 @@ impl DirectoryCache {
         }
     }
 
-    /// True if up-to-date names of `dir`, which is this directory, are cached and none is meant by `requested`.
+    /// True if up-to-date names are cached and none matches `requested`. `dir` is a descriptor of this directory.
     fn is_known_absent(
         &self,
         dir: BorrowedFd<'_>,
@@ -331,13 +331,13 @@ impl DirectoryCache {
         Ok((!is_due).then_some(names))
     }
 
-    /// Reads all names. `previous_change_time` is the time of the last change that was found more than a [`CLOCK_TICK_MAX`] ago.
+    /// Reads all names. `previous_change_time` is a ctime that was observed more than [`CLOCK_TICK_MAX`] ago.
     fn read(
         &self,
         dir: BorrowedFd<'_>,
         previous_change_time: Option<(i64, u32)>,
     ) -> VfsResult<CachedNames> {
-        // Changes that were recorded before are on the storage. Those recorded during the read may be, or not.
+        // Changes that were recorded before are on the storage. Those recorded during the read may or may not be.
         *self.pending.lock() = PendingChanges::default();
         let read_at = Instant::now();
         let change_time = directory_change_time(dir)?;
@@ -399,7 +399,7 @@ fn name_exists(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
     }
 }
 
-/// When a directory was last changed: seconds and nanoseconds.
+/// The ctime of a directory: seconds and nanoseconds.
 fn directory_change_time(dir: BorrowedFd<'_>) -> VfsResult<(i64, u32)> {
     let statx = FsObject::Handle(dir).statx().map_err(os_error("statx"))?;
     Ok((statx.stx_ctime.tv_sec, statx.stx_ctime.tv_nsec))

@@ -1,7 +1,7 @@
 //! Creating, moving and removing names.
 //!
-//! Checking a key and acting on it are two system calls. Between them, the reservation of the name
-//! keeps every other node away. Programs other than Holdfast are not kept away.
+//! Checking a key and acting on it are two system calls. Between them, the reservation of the name excludes every other
+//! node, but not programs other than Holdfast.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -20,7 +20,7 @@ use crate::{
     check_name, is_stream,
 };
 
-/// [`Named`](crate::Named) with its parts owned.
+/// An owned [`EntryRef`](crate::EntryRef).
 pub(super) struct OwnedEntryRef {
     pub(super) dir: DirRef,
     pub(super) name: String,
@@ -151,7 +151,8 @@ impl VolumeState {
         moved
     }
 
-    /// Waits for this host's pending closes before a name in `dir` is removed, where they would keep it under a hidden one.
+    /// On NFS, waits for this host's pending closes before a name in `dir` is removed. A file that is still open would
+    /// stay under a hidden name.
     fn avoid_silly_rename(&self, dir: BorrowedFd<'_>) -> VfsResult<()> {
         match self.profile.has_silly_rename() {
             true => self.close_queues.wait_for_closes(dir),
@@ -203,7 +204,7 @@ impl VolumeState {
         Ok(!self.folds_names || is_half_moved(from, old, to, new).map_err(os_error("statx"))?)
     }
 
-    /// Gives a file a further name.
+    /// Adds a hard link to a file.
     pub(super) fn link(
         &self,
         from: &OwnedEntryRef,
@@ -362,7 +363,7 @@ pub(super) fn move_without_replacing(
 /// Result of a rename with `RENAME_NOREPLACE`.
 pub(super) enum NoReplaceResult {
     Renamed,
-    /// The file system does not know the flag: CephFS and NFS, for example.
+    /// The file system does not support the flag: CephFS and NFS, for example.
     Unsupported,
 }
 

@@ -1,10 +1,10 @@
 //! The directories in which new objects are completed: one for each node, below the staging directory.
 //!
-//! On a cluster file system, a directory in which several hosts create names is locked at the metadata server for each of
-//! them, and no host may cache it.
+//! On a cluster file system, a directory in which several hosts create names is locked at the metadata server for each
+//! of them, and no host may cache it.
 //!
-//! Older programs stage in the staging directory itself, and look for a lost node's objects only there. Objects are
-//! therefore searched in both places, and what an older program has overlooked is removed when a volume is opened.
+//! Older releases stage in the staging directory itself, and look for a lost node's objects only there. Objects are
+//! therefore searched in both places, and what an older release has overlooked is removed when a volume is opened.
 
 mod journal_flush;
 
@@ -59,14 +59,14 @@ impl NodeStaging {
         self.fd.as_fd()
     }
 
-    /// On CephFS, has the journal written in the background, so that other hosts need not wait for an object that was moved
-    /// out. `is_own_directory`: they are not expected to look into its directory soon.
+    /// On CephFS, flushes the journal in the background, so that other hosts need not wait for an object that was moved
+    /// out.
     pub(super) fn flush_journal_later(self: &Arc<Self>, is_own_directory: bool) {
         let Some(flushers) = &self.journal_flushers else { return };
         let flusher = if is_own_directory { &flushers.delayed } else { &flushers.immediate };
         let staging = Arc::clone(self);
         flusher.request(move || {
-            // Nothing was promised on account of this sync. Syncs that clients wait for have descriptors of their own.
+            // No client depends on this sync. Syncs that clients wait for have their own descriptors.
             if let Err(errno) = rustix::fs::fsync(staging.fd()) {
                 tracing::debug!(%errno, "cannot sync the node's staging directory");
             }
@@ -169,8 +169,8 @@ impl VolumeState {
         Ok(())
     }
 
-    /// Removes the remains of interrupted creates. Other nodes may be creating objects meanwhile, so an object has to be
-    /// old, or have its final name already.
+    /// Removes the leftovers of interrupted creates. Other nodes may be creating objects meanwhile, so an object has to
+    /// be old, or have its final name already.
     pub(super) fn remove_leftovers(&self) {
         let is_stale = |statx: &Statx| last_write(statx).0.saturating_add(STALE_AGE) < now().0;
         let is_in_place =

@@ -23,7 +23,7 @@ pub enum VolumeOpenError {
         /// Error of the operating system.
         reason: String,
     },
-    /// The file system has no extended attributes of users.
+    /// The file system does not support `user.*` extended attributes.
     #[error(
         "{path}: the file system keeps no extended attributes (user.*), which attributes of files \
          and marks of creates need: {reason}"
@@ -34,7 +34,7 @@ pub enum VolumeOpenError {
         /// Error of the operating system.
         reason: String,
     },
-    /// The mark of the volume cannot be read.
+    /// The volume id file cannot be read.
     #[error("{path}: the mark of the volume cannot be read: {reason}")]
     IdFile {
         /// The root.

@@ -35,7 +35,7 @@ pub(super) struct OpenFd {
     pub(super) is_local: bool,
     /// Data was changed through this descriptor.
     pub(super) was_changed: AtomicBool,
-    /// What is stored with the file is in memory. Determined when it is first needed.
+    /// The file's metadata can be read without blocking. Determined on first use.
     pub(super) stat_in_memory: OnceLock<bool>,
     /// Syncs of data alone. Those in `full_syncs` include metadata.
     pub(super) data_syncs: SyncGroup,
@@ -48,8 +48,9 @@ pub(super) struct OpenFd {
 }
 
 impl Drop for OpenFd {
-    /// Saves the hand-over to another thread where `close` cannot block. Closing a changed file may start its writeback, or
-    /// wait while the file system is frozen. Closing a deleted one frees its space, which takes seconds for a large file.
+    /// Closes on this thread where `close` cannot block, which saves a thread switch. Closing a changed file may start
+    /// its writeback, or wait while the file system is frozen. Closing a deleted one frees its space, which takes
+    /// seconds for a large file.
     fn drop(&mut self) {
         let has_name = || rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_nlink > 0);
         let is_unchanged = !self.was_changed.load(Ordering::Relaxed);
@@ -114,7 +115,7 @@ impl OpenFd {
         Ok(())
     }
 
-    /// The file's own data as one of its streams.
+    /// Name and sizes of the file's default stream.
     pub(super) fn default_stream_info(&self) -> VfsResult<StreamInfo> {
         let stat = rustix::fs::fstat(&self.fd).map_err(os_error("stat"))?;
         let allocated = (stat.st_blocks as u64).saturating_mul(512);
@@ -147,7 +148,8 @@ pub(super) fn reopen(
         _ => OFlags::RDONLY,
     };
     let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
-    // Without the flag, this waits for a process that has a lease on the file. For the file's data it has no meaning.
+    // Without `O_NONBLOCK`, `open` waits for a process that has a kernel lease on the file. The flag does not affect
+    // I/O.
     let flags = flags
         | if in_memory::resolve_restrictions().is_empty() {
             OFlags::empty()
@@ -160,8 +162,9 @@ pub(super) fn reopen(
     })
 }
 
-/// Takes the lock of a file. It keeps all nodes apart that change the file in several steps.
-/// Callers run by [`Pool::run_locking`](super::pool::Pool::run_locking).
+/// Takes the lock of a file, which serializes all nodes that change the file in several steps. Fails with
+/// [`VfsError::Locked`] instead of waiting; callers retry through
+/// [`BlockingPool::run_locking`](super::pool::BlockingPool::run_locking).
 pub(super) fn try_lock_file(file: BorrowedFd<'_>) -> VfsResult<()> {
     match retry(|| flock(file, FlockOperation::NonBlockingLockExclusive)) {
         Err(Errno::AGAIN) => Err(VfsError::Locked),

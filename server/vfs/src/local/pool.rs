@@ -1,10 +1,9 @@
-//! Threads for calls that may block, apart from those that serve clients.
+//! Threads for calls that may block, separate from those that serve clients.
 //!
-//! Each volume has a limited number of threads, and fewer for syncs, which may take seconds. Slow
-//! storage therefore does not delay other volumes, and writes never wait behind a queue of syncs alone.
+//! Each volume has a limited number of threads, and fewer for syncs, which may take seconds. Slow storage therefore
+//! does not delay other volumes, and writes never wait behind a queue of syncs alone.
 //!
-//! No thread waits for the lock of a file, because any process of the host can hold that lock for
-//! as long as it likes.
+//! No thread waits for the lock of a file, because any process of the host can hold that lock indefinitely.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,17 +19,17 @@ use crate::{LockHolder, LockHolderSource, VfsError, VfsResult};
 /// hundred each, so those that hang leave threads for the others, for logons and for administrators.
 pub const BLOCKING_THREADS_MAX: usize = 1 << 14;
 
-/// The most calls of one volume that run at the same time.
+/// Maximum number of calls of one volume that run at the same time.
 const CALLS_MAX: usize = 256;
-/// The most syncs of one volume that run at the same time.
+/// Maximum number of syncs of one volume that run at the same time.
 const SYNCS_MAX: usize = 64;
 
 /// How long an operation tries to take the lock of a file while no node is lost. Nodes hold the
 /// lock for the time of a write or a sync.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first and the longest pause between two attempts to take a lock.
+/// Initial and maximum backoff between two attempts to take a lock.
 const LOCK_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(32)];
-/// Pause between two attempts to take a lock that a lost node may hold.
+/// Maximum backoff while a lost node may hold the lock.
 const LOST_HOLDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The threads of one volume.
@@ -59,8 +58,8 @@ impl Default for BlockingPool {
 }
 
 impl BlockingPool {
-    /// Runs `work` on a thread that may block. Once begun, the work runs to its end, even if the
-    /// caller stops waiting.
+    /// Runs `work` on a thread that may block. Once started, the work runs to completion, even if the caller stops
+    /// waiting.
     pub(super) async fn run<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
@@ -74,7 +73,7 @@ impl BlockingPool {
         }
     }
 
-    /// Sets where operations ask for the holder of a file's lock. Only the first call has an effect.
+    /// Sets the source that operations query for the holder of a file's lock. Only the first call has an effect.
     pub(super) fn set_lock_holder_source(&self, source: Arc<dyn LockHolderSource>) {
         let _ = self.lock_holder_source.set(source);
     }
@@ -100,8 +99,8 @@ impl BlockingPool {
             let holder =
                 self.lock_holder_source.get().map(|source| source.holder(started_at.elapsed()));
             match holder.unwrap_or(LockHolder::Alive) {
-                // Other operations may have waited as long. All get their turns after the lost
-                // node's lock is released.
+                // The timeout restarts, so that all waiting operations get their turn after the lost node's lock is
+                // released.
                 LockHolder::Lost => {
                     sleep(LOST_HOLDER_RETRY_DELAY.min(10 * delay)).await;
                     deadline = Instant::now() + self.lock_timeout;

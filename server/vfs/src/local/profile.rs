@@ -1,6 +1,6 @@
-//! What each kind of file system needs so that several hosts see it alike, and what it cannot store.
+//! What each kind of file system needs to be coherent between hosts, and what it cannot store.
 //!
-//! The node does by itself what a process can do. Caches that only the mount controls are reported in a
+//! The node applies the settings that a process controls. Caches that only the mount controls are reported in a
 //! [`MountReport`], with the options that switch them off. `docs/design/files.md` has the reason for each entry.
 
 mod gluster;
@@ -23,7 +23,7 @@ const CEPH_MAGIC: u64 = 0x00c3_6400;
 const FUSE_MAGIC: u64 = 0x6573_5546;
 const NFS_MAGIC: u64 = 0x6969;
 
-/// CephFS stores the seconds of a Unix time in 32 bits without a sign.
+/// CephFS stores the seconds of a Unix time as an unsigned 32-bit integer.
 const CEPH_SECONDS: RangeInclusive<i64> = 0..=u32::MAX as i64;
 
 const CEPH_REMEDY: &str = "mount the same CephFS directory on every host. If a release up to 85973d1f has \
@@ -41,7 +41,7 @@ pub(super) enum FileSystemProfile {
     CephFuse,
     Gluster,
     Nfs,
-    /// Local file systems, and those of which nothing is known.
+    /// Local file systems, and unrecognized ones.
     Other,
 }
 
@@ -130,7 +130,7 @@ impl FileSystemProfile {
         self == FileSystemProfile::Other
     }
 
-    /// Compares a mount with what it needs. May wait for the storage.
+    /// Checks a mount against this profile's requirements. May block.
     pub(super) fn inspect(self, mount: Option<&MountInfo>) -> MountReport {
         let (problems, remedy) = match self {
             FileSystemProfile::CephKernel | FileSystemProfile::CephFuse => {

@@ -1,13 +1,13 @@
-//! Buffers of large reads, which are used again.
+//! A pool of buffers for large reads.
 //!
-//! New memory is filled with zeros before a read can overwrite it. A buffer that was used before need not be.
+//! New memory has to be zeroed before a read can overwrite it. A reused buffer does not.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Shorter reads get new memory.
 const POOLED_LEN_MIN: usize = 64 << 10;
-/// How much memory is kept while nothing uses it.
+/// Maximum total size of the idle buffers.
 const POOLED_BYTES_MAX: usize = 32 << 20;
 
 static BUFFER_POOL: Mutex<BufferPool> = Mutex::new(BufferPool { buffers: Vec::new(), bytes: 0 });
@@ -45,7 +45,7 @@ impl ReadBuffer {
         &mut self.memory[..self.len]
     }
 
-    /// The first `filled` bytes. The memory is used again when nothing refers to them any more.
+    /// The first `filled` bytes. A large buffer returns to the pool when the last reference is dropped.
     pub(super) fn into_bytes(mut self, filled: usize) -> Bytes {
         self.len = filled;
         if self.memory.len() >= POOLED_LEN_MIN {

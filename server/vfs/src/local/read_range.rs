@@ -1,4 +1,4 @@
-//! Reads a range of a file without believing a false end of file.
+//! Reads a range of a file without trusting a stale end of file.
 //!
 //! The kernel's CephFS client can end a read at the size that it has cached, although another host has extended the
 //! file. `fstat` fetches the current size. After a short read it takes the place of the read that would return 0.

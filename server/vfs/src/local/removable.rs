@@ -1,7 +1,7 @@
-//! Checks whether the operating system lets this process remove a name, as far as that can be known beforehand.
+//! Checks whether the operating system lets this process remove a name, as far as that is predictable.
 //!
-//! A deletion is decided first, and carried out with the last close. If the storage will refuse it,
-//! the client must get the error when it requests the deletion. A CLOSE cannot report it.
+//! A deletion is decided first, and carried out with the last close. If the storage will refuse it, the client must get
+//! the error when it requests the deletion. A CLOSE cannot report it.
 
 use std::os::fd::AsFd;
 

@@ -1,8 +1,8 @@
 //! Reparse points.
 //!
-//! A reparse point that a client makes is a file or directory. Its data is stored as Samba does it:
-//! in `user.SmbReparse`, with a mark among the DOS attributes. A symbolic link of the file system
-//! is a reparse point by itself.
+//! A reparse point that a client makes is a file or directory. Its data is stored as Samba does it: in
+//! `user.SmbReparse`, with REPARSE_POINT among the DOS attributes. A symbolic link of the file system is a reparse
+//! point by itself.
 
 use std::os::fd::{AsFd, AsRawFd};
 
@@ -83,7 +83,7 @@ impl VolumeState {
     }
 }
 
-/// Removes the data of an object that is not marked as a reparse point any more.
+/// Removes the reparse data of an object whose REPARSE_POINT attribute was cleared.
 pub(super) fn remove_reparse_data(target: &FsObject<'_>) -> VfsResult<()> {
     target.remove_attribute(REPARSE_ATTRIBUTE).map_err(os_error("remove an attribute"))
 }

@@ -20,10 +20,10 @@ const SAMBA_ATTRIBUTE: &str = "security.NTACL";
 /// precedence over that.
 const HOLDFAST_ATTRIBUTE: &str = "user.holdfast.sd";
 
-/// Header that Samba puts before the descriptor: version 1, twice, and a mark of NDR.
+/// Header that Samba puts before the descriptor: version 1, twice, and an NDR pointer.
 ///
-/// Version 4 adds a hash of the file's owner, mode and POSIX ACL. The descriptor becomes invalid when they
-/// change. The hash in version 3 covers a descriptor that only Samba can compute, so version 3 is always valid.
+/// Version 4 adds a hash of the file's owner, mode and POSIX ACL. The descriptor becomes invalid when they change. The
+/// hash in version 3 covers a descriptor that only Samba can compute, so version 3 is always valid.
 const SAMBA_HEADER: [u8; 8] = [1, 0, 1, 0, 0, 0, 2, 0];
 /// Offset of the type of the hashes in version 4, and the type of SHA-256.
 const HASH_TYPE_OFFSET: usize = 12;
@@ -49,8 +49,8 @@ pub(super) fn effective_unix_rights(target: &FsObject<'_>) -> VfsResult<Option<U
 /// The security of a file or directory. A symbolic link has none.
 #[derive(Clone, Debug)]
 pub(super) struct ObjectSecurity {
-    /// The descriptor that follows from owner, mode and POSIX ACL, if these keep some users from passing through. A
-    /// directory with a stored descriptor lets everybody pass, as on Windows.
+    /// The descriptor for the traverse check: the one that follows from owner, mode and POSIX ACL, if these deny
+    /// traversal to some users. A directory with a stored descriptor allows it to everybody, as on Windows.
     pub traverse_descriptor: Option<Bytes>,
     /// The security descriptor that applies: the one that is stored with the object, or the one that follows from its
     /// owner, mode and POSIX ACL.
@@ -77,8 +77,9 @@ impl ObjectSecurity {
     }
 }
 
-/// True if the mode lets every user read a directory and pass through it, and no POSIX ACL restricts that. The directory
-/// then has no [`ObjectSecurity::traverse_descriptor`], whatever descriptor is stored with it. This takes one call instead of up to four.
+/// True if the mode lets every user read a directory and traverse it, and no POSIX ACL restricts that. The directory
+/// then has no [`ObjectSecurity::traverse_descriptor`], whatever descriptor is stored with it. This takes one call
+/// instead of up to four.
 pub(super) fn is_open_to_everybody(dir: &FsObject<'_>, statx: &Statx) -> VfsResult<bool> {
     const READ_AND_SEARCH: u16 = 0o555;
     Ok(statx.stx_mode & READ_AND_SEARCH == READ_AND_SEARCH

@@ -60,7 +60,7 @@ impl VolumeSnapshots {
         Ok(times.into_iter().rev().collect())
     }
 
-    /// The directory that a share exports, as it was in the snapshot of the time `time`.
+    /// The directory that a share exports, in the snapshot taken at `time`.
     pub(super) fn share_root(&self, share: &VolumePath, time: FileTime) -> VfsResult<DirRef> {
         let root = self.pattern.root_at(time).ok_or(VfsError::PathNotFound)?;
         let path = share.components().fold(root, |path, name| path.join(name));

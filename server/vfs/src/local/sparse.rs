@@ -1,7 +1,7 @@
-//! Sparse files, and files that share blocks.
+//! Sparse files and block cloning.
 //!
-//! Only a file that is marked as sparse may release space that contains zeros ([MS-FSA]
-//! 2.1.5.10.39). The file system reports where the holes are.
+//! Only a file with the SPARSE_FILE attribute may release space that contains zeros ([MS-FSA] 2.1.5.10.39). The file
+//! system reports where the holes are.
 
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -27,8 +27,8 @@ fn len(fd: BorrowedFd<'_>) -> VfsResult<u64> {
     Ok(rustix::fs::fstat(fd).map_err(os_error("stat"))?.st_size as u64)
 }
 
-/// Marks a file as sparse, or fills its holes and removes the mark. A descriptor for reading is
-/// enough, because clients need only the right to set attributes.
+/// Sets the SPARSE_FILE attribute, or fills the file's holes and clears it. A descriptor for reading is enough, because
+/// clients need only the right to set attributes.
 pub(super) fn set_sparse(volume: &VolumeState, fd: BorrowedFd<'_>, sparse: bool) -> VfsResult<()> {
     if !sparse && is_sparse(fd)? {
         let writable = reopen(fd, FileKind::File, true).map_err(os_error("open"))?;
@@ -109,7 +109,7 @@ pub(super) fn allocated_ranges(
     Ok(found)
 }
 
-/// Tests whether files in a directory can share blocks.
+/// Tests whether the file system of `dir` supports reflinks (`FICLONE`).
 pub(super) fn supports_block_cloning(dir: BorrowedFd<'_>) -> bool {
     let create_tmpfile = || {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;

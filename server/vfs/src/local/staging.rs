@@ -1,9 +1,9 @@
-//! Objects that are complete before they have a name, and the marks that name their intents.
+//! Staged objects, which are complete before they have a name, and their intent markers.
 //!
-//! A staged object has the name of its intent. The node that finishes the intent therefore finds it, in whichever
-//! node's staging directory it is.
+//! A staged object is named after its intent. The node that finishes the intent can therefore find it in any node's
+//! staging directory.
 //!
-//! A mark is bound to the object that carries it, so that a copy of the file has no valid one.
+//! A marker is bound to the object that carries it, so that it is invalid on a copy of the file.
 
 use std::os::fd::AsFd;
 
@@ -24,13 +24,13 @@ use crate::{
     VfsResult, is_stream,
 };
 
-/// Attribute for the mark: version, the intent, the id of the file.
+/// Attribute for the marker: version, the intent, the id of the file.
 const MARKER_ATTRIBUTE: &str = "user.holdfast.intent";
 const MARKER_VERSION: u8 = 1;
 const MARKER_LEN: usize = 33;
 
 impl VolumeState {
-    /// Makes a complete, marked object in the staging directory of `node`.
+    /// Creates a complete object with an intent marker in the staging directory of `node`.
     pub(super) fn stage(
         &self,
         node: NodeId,
@@ -62,7 +62,7 @@ impl VolumeState {
         staged
     }
 
-    /// Gives an object its name that `node` has staged.
+    /// Moves an object that `node` has staged to its final name.
     pub(super) fn publish_staged(
         &self,
         node: NodeId,
@@ -111,7 +111,7 @@ impl VolumeState {
         Ok(())
     }
 
-    /// The mark of the object that a name denotes.
+    /// The marker of the object that a name denotes.
     pub(super) fn find_marker(&self, dir: &DirRef, name: &str) -> VfsResult<Option<MarkedObject>> {
         if is_stream(name) {
             return self.find_stream_marker(dir, name);
@@ -126,7 +126,7 @@ impl VolumeState {
         Ok(marker.map(|marker| MarkedObject { marker, key, kind }))
     }
 
-    /// The mark of the object at a place.
+    /// The marker of the object at `location`.
     pub(super) fn find_marker_by_key(&self, location: &FileRef) -> VfsResult<Option<IntentMarker>> {
         if location.stream().is_some() {
             return self.stream_marker(location);
@@ -139,7 +139,7 @@ impl VolumeState {
         self.marker_of(&FsObject::Handle(handle.as_fd()), location.key)
     }
 
-    /// Removes a mark, if it is the given one.
+    /// Removes a marker, if it is the given one.
     pub(super) fn clear_marker(&self, location: &FileRef, marker: IntentMarker) -> VfsResult<()> {
         if location.stream().is_some() {
             return self.clear_stream_marker(location, marker);
@@ -152,7 +152,8 @@ impl VolumeState {
         Ok(())
     }
 
-    /// Removes what an intent has staged. Unless `node` has done that itself, it is taking over from any other node.
+    /// Removes the staged object of an intent. If it is not in the staging directory of `node`, all others are
+    /// searched: `node` is then taking over from another node.
     pub(super) fn discard_staged(&self, node: NodeId, marker: IntentMarker) -> VfsResult<()> {
         let name = staged_name(marker);
         let own = self.node_stagings.lock().get(&node).cloned();
@@ -191,7 +192,7 @@ fn staged_name(marker: IntentMarker) -> String {
     format!("{:032x}", marker.0)
 }
 
-/// Encodes a mark for the object `key`.
+/// Encodes a marker for the object `key`.
 pub(super) fn encode_marker(marker: IntentMarker, key: FileKey) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MARKER_LEN);
     bytes.push(MARKER_VERSION);
@@ -200,7 +201,7 @@ pub(super) fn encode_marker(marker: IntentMarker, key: FileKey) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a mark that was found with the object `key`. `None` if the mark is bound to another object.
+/// Decodes a marker that was found with the object `key`. `None` if the marker is bound to another object.
 pub(super) fn decode_marker(value: &[u8], key: FileKey) -> Option<IntentMarker> {
     decode(value).filter(|(_, file)| *file == key.file).map(|(marker, _)| marker)
 }

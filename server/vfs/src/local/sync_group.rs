@@ -1,9 +1,9 @@
-//! One sync for all callers that wait for one.
+//! Group commit for syncs: concurrent callers share one sync.
 //!
 //! Invariants:
 //! - A caller gets a result only from a sync that began after its call.
-//! - A failed sync is final. The data may be lost, and a later sync of the same descriptor would
-//!   succeed without writing it. Every later call fails, too.
+//! - A failed sync is final. The data may be lost, and a later sync of the same descriptor would succeed without
+//!   writing it. Every later call fails, too.
 
 use std::future::Future;
 use std::sync::OnceLock;
@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 use crate::{VfsError, VfsResult};
 
-/// The error of the first sync that failed. It stays for good.
+/// The error of the first sync that failed. It is never cleared.
 pub(super) type SyncFailure = OnceLock<VfsError>;
 
 /// Syncs of one kind of one descriptor, or of one directory.

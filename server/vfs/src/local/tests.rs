@@ -244,7 +244,7 @@ async fn listings_keep_no_more_names_than_there_is_room_for() {
         );
         open_listings.push(open);
     }
-    // Listings whose window was dropped continue all the same.
+    // Listings whose window was dropped continue nevertheless.
     for open in open_listings {
         let next = open.list(Some("file-000009"), 10).await.unwrap();
         assert_eq!(next.entries[0].name, "file-000010");
@@ -282,7 +282,7 @@ async fn descriptors_are_closed() {
     let (vfs, _scratch) = volume();
     let fixture = TestVolume::new(vfs).await;
     let key = fixture.create_file(&fixture.root, "a", "x").await;
-    // Other tests open descriptors too: only what leads to this very file is counted.
+    // Other tests open descriptors too: only what leads to this file itself is counted.
     let leads_here = |entry: std::io::Result<std::fs::DirEntry>| {
         let to = std::fs::read_link(entry.unwrap().path());
         to.is_ok_and(|to| to == _scratch.path().join("a"))
@@ -312,7 +312,7 @@ async fn descriptors_are_closed() {
 async fn an_unusable_volume_is_refused_with_the_reason() {
     let refused = LocalVolume::open(Path::new("/nonexistent/holdfast"), VolumeId(1));
     assert!(refused.unwrap_err().to_string().contains("/nonexistent/holdfast"));
-    // A file system without attributes of users.
+    // A file system without `user.*` attributes.
     if let Err(refusal) = LocalVolume::open(Path::new("/proc"), VolumeId(1)) {
         assert!(refusal.to_string().contains("staging folder"));
     }

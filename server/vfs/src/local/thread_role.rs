@@ -36,7 +36,7 @@ pub(super) fn is_in_storage_job() -> bool {
     ROLE.get() == ThreadRole::Storage
 }
 
-/// Precedes a call of the storage.
+/// Asserts, before a storage call, that this thread may make one.
 #[track_caller]
 pub(super) fn debug_assert_may_call_storage() {
     debug_assert!(

@@ -72,7 +72,7 @@ pub(super) enum VolumeView {
     Snapshots,
 }
 
-/// The part of an object's stat data that has to be current. Asking a cluster file system for more costs a request.
+/// The part of an object's stat data that has to be current. On a cluster file system, more fields cost a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StatFields {
     /// Device, inode and kind, which never change.
@@ -100,16 +100,16 @@ pub(super) struct VolumeState {
     pub(super) subvolume: RootSubvolume,
     /// The storage may find the server's own directories under other spellings of their names.
     pub(super) folds_names: bool,
-    /// Files can be created without a name and get one later.
+    /// Files can be created with `O_TMPFILE` and linked later.
     pub(super) supports_tmpfile: bool,
     /// A local file system, which holds inode and attributes of an open file in memory: they can be read without
     /// leaving the task. On other ones, reading them may mean waiting for another host.
     pub(super) has_metadata_in_memory: bool,
     /// The profile of the file system that contains the root.
     pub(super) profile: FileSystemProfile,
-    /// The device of the root, if new objects on it become stable with their names.
+    /// The device of the root, if it has an ordered journal: new objects on it become stable with their names.
     pub(super) journaled_device: Option<DeviceNumber>,
-    /// Every change of a file gives it another change time.
+    /// Every change of a file updates its ctime, so that the attribute caches can be validated by it.
     has_exact_change_time: bool,
     dos_attribute_cache: AttributeCache<DosAttributes>,
     security_cache: AttributeCache<ObjectSecurity>,
@@ -117,20 +117,20 @@ pub(super) struct VolumeState {
     /// Bytes that the file system counts as a file's allocated space, but uses for its attributes.
     /// 0 if there are none.
     attribute_block_size: u64,
-    /// Files can share blocks.
+    /// The file system supports reflinks.
     pub(super) supports_block_cloning: bool,
     /// Held while attributes and creation time are read and written back, because they share one value.
     pub(super) dos_attributes_mutex: Mutex<()>,
     pub(super) pool: BlockingPool,
     pub(super) close_queues: CloseQueues,
-    /// Names that listings have read ahead.
+    /// Counts the names that listings have read ahead.
     pub(super) window_budget: WindowBudget,
     /// Cached names of large directories.
     pub(super) name_cache: NameCache,
     pub(super) host_watches: Mutex<HostWatches>,
     /// The scope of a watch on the root.
     pub(super) watch_scope: WatchScope,
-    /// Syncs of directories under way.
+    /// Syncs of directories in progress.
     pub(super) dir_syncs: Mutex<BTreeMap<FileKey, Weak<SyncGroup>>>,
     /// The error of the first sync of a directory that failed. From then on, the volume makes no
     /// name stable: descriptors of directories are opened for each sync, so that a later one could
@@ -267,8 +267,8 @@ impl VolumeState {
         Ok(FileKey { volume: self.id, file })
     }
 
-    /// True if `id` identifies the object by the other method, or if it is the id of the original
-    /// of a file in a snapshot. Streams that were stored under this id belong to the object.
+    /// True if `id` identifies the object by another [`FileIdScheme`], or if it is the id of the original of a file in
+    /// a snapshot. Streams that were stored under this id belong to the object.
     pub(super) fn was_identified_as(&self, target: &FsObject<'_>, id: u128) -> VfsResult<bool> {
         const OPERATION: &str = "read a file's id";
         let statx = target.statx().map_err(os_error(OPERATION))?;
@@ -495,9 +495,9 @@ impl VolumeState {
         Ok(Some((handle, statx, key)))
     }
 
-    /// The stat data of an object that was just opened by its name. ceph-fuse lets the kernel cache no name, and returns
-    /// owner and mode with each lookup. Size and times cannot be taken from there: the kernel drops them if another
-    /// request overlaps.
+    /// The stat data of an object that was just opened by its name. ceph-fuse disables the kernel's dentry cache, and
+    /// returns owner and mode with each lookup. Size and times cannot be taken from there: the kernel drops them if
+    /// another request overlaps.
     pub(super) fn statx_after_lookup(
         &self,
         target: &FsObject<'_>,
@@ -549,7 +549,7 @@ pub(super) fn open_beneath(
     let resolve = resolve | in_memory::resolve_restrictions();
     retry(|| {
         let opened = rustix::fs::openat2(dir, &*path, flags | OFlags::CLOEXEC, mode, resolve);
-        // Not tried again here, in contrast to a path that another process is changing.
+        // CANCELED keeps `retry` from repeating a miss, as it does for a path that another process is changing.
         opened.map_err(|errno| if in_memory::is_miss(errno) { Errno::CANCELED } else { errno })
     })
 }
@@ -567,8 +567,8 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, 
     }
 }
 
-/// Repeats opening a handle and looking at its object. On NFS, another node can remove the object in between, and put
-/// another one in its place.
+/// Retries a `call` that opens a handle and examines its object. On NFS, another node can remove or replace the object
+/// in between.
 pub(super) fn retry_if_removed<T>(mut call: impl FnMut() -> VfsResult<T>) -> VfsResult<T> {
     let mut retries = 0;
     loop {

@@ -1,8 +1,8 @@
-//! The mark of a volume: a file in its staging directory. It records which cluster serves the volume
-//! and how its files are identified.
+//! The volume id file, in the staging directory. It records which cluster serves the volume and how its files are
+//! identified.
 //!
-//! The mark is checked before anything is served. An unmounted mount point is an empty directory,
-//! which has no mark. A cluster that was founded again over the same storage has another id.
+//! The file is checked before anything is served. An unmounted mount point is an empty directory, which has none. A
+//! cluster that was bootstrapped again over the same storage has another id.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
@@ -26,31 +26,32 @@ use super::profile::FileSystemProfile;
 use super::volume::{open_beneath, retry};
 use crate::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
-/// Name of the mark's file in the staging directory.
+/// Name of the volume id file in the staging directory.
 const ID_FILE_NAME: &str = "volume";
 const ID_FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR).union(Mode::RGRP).union(Mode::ROTH);
 
-/// Attribute of the root that records the choice of [`FileIdScheme::Inode`] for nodes that open the volume before it has a mark.
+/// Attribute of the root that records the choice of [`FileIdScheme::Inode`] for nodes that open the volume before it
+/// has an id file.
 const INODE_IDS_ATTRIBUTE: &str = "user.holdfast.inode-ids";
 
 const HEADER: &str =
     "# Holdfast knows this volume by this file. Move, copy and restore it with the volume.\n";
 
-/// Content of the mark of a volume.
+/// Content of a volume id file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeIdFile {
     /// The id of the cluster that serves the volume.
     pub cluster: Guid,
     /// The id of the volume in that cluster.
     pub volume: VolumeId,
-    /// The random id that the cluster's log keeps for the volume.
+    /// The random id that the replicated state records for the volume.
     pub random_id: Guid,
-    /// An administrator gave the volume to the cluster. The log takes this mark in place of an earlier one.
+    /// An administrator has assigned the volume to the cluster. Its random id replaces the one in the replicated state.
     pub adopted: bool,
     pub(super) id_scheme: FileIdScheme,
 }
 
-/// The mark in the format of its file.
+/// The TOML form of a [`VolumeIdFile`].
 #[derive(Serialize, Deserialize)]
 struct IdFileToml {
     cluster: String,
@@ -62,10 +63,10 @@ struct IdFileToml {
 }
 
 impl VolumeIdFile {
-    /// Reads the mark of the volume at `root`; `None` if the directory has none.
+    /// Reads the id file of the volume at `root`; `None` if the directory has none.
     ///
     /// # Errors
-    /// There is no directory, the storage does not let the file be read, or the file is damaged.
+    /// The directory is missing, or the file is unreadable or damaged.
     pub fn read(root: &Path) -> io::Result<Option<VolumeIdFile>> {
         VolumeIdFile::read_in(open_root(root)?.as_fd())
     }
@@ -90,10 +91,10 @@ impl VolumeIdFile {
         }))
     }
 
-    /// Marks the volume at `root`. Returns false if another node was faster, whose mark then stays.
+    /// Creates the id file of the volume at `root`. Returns false if another node was faster, whose file then stays.
     ///
     /// # Errors
-    /// The storage does not let the file be written.
+    /// The file cannot be written.
     pub fn create(
         root: &Path,
         cluster: Guid,
@@ -118,11 +119,11 @@ impl VolumeIdFile {
         Ok(true)
     }
 
-    /// Gives the volume at `root` to a cluster, whatever its mark contains. The way in which files are identified
-    /// does not change. Files without a name that clients of another cluster had open are removed.
+    /// Assigns the volume at `root` to a cluster, whatever its id file contains. The [`FileIdScheme`] does not change.
+    /// Orphans that clients of another cluster had open are removed.
     ///
     /// # Errors
-    /// The storage does not let the file be written.
+    /// The file cannot be written.
     pub fn adopt(root: &Path, cluster: Guid, volume: VolumeId, random_id: Guid) -> io::Result<()> {
         let root_fd = open_root(root)?;
         let previous = match VolumeIdFile::read_in(root_fd.as_fd()) {
@@ -140,10 +141,10 @@ impl VolumeIdFile {
         Ok(())
     }
 
-    /// Replaces the mark of the volume at `root` by this one.
+    /// Replaces the id file of the volume at `root` by this one.
     ///
     /// # Errors
-    /// The storage does not let the file be written.
+    /// The file cannot be written.
     pub fn replace(&self, root: &Path) -> io::Result<()> {
         let staging = open_staging(open_root(root)?.as_fd())?;
         let temporary_name = self.write_temporary(staging.as_fd())?;
@@ -151,10 +152,10 @@ impl VolumeIdFile {
         Ok(rustix::fs::fsync(&staging)?)
     }
 
-    /// Removes the mark of a directory that is no volume, and the staging directory if that is empty.
+    /// Removes the id file of a directory that is not a volume, and the staging directory if that is empty.
     ///
     /// # Errors
-    /// The storage does not let them be removed.
+    /// The file or the directory cannot be removed.
     pub fn remove(root: &Path) -> io::Result<()> {
         let staging = root.join(STAGING_DIRECTORY);
         std::fs::remove_file(staging.join(ID_FILE_NAME))?;
@@ -164,7 +165,7 @@ impl VolumeIdFile {
         }
     }
 
-    /// Writes the mark to a file with a temporary name, and returns that name.
+    /// Writes the id file under a temporary name, and returns that name.
     fn write_temporary(&self, staging: BorrowedFd<'_>) -> io::Result<String> {
         let text = toml::to_string(&IdFileToml {
             cluster: self.cluster.to_string(),
@@ -198,9 +199,9 @@ fn initial_id_scheme(root: BorrowedFd<'_>) -> Result<FileIdScheme, Errno> {
 }
 
 impl FileIdScheme {
-    /// How the files of a volume without a mark are identified. A released program that has served
-    /// the volume made a choice, which stays, whatever the storage reports by now. The staging directory
-    /// shows that one has, and must therefore be created after this call.
+    /// Chooses the scheme for a volume without an id file. If an earlier release has served the volume, its choice
+    /// stays, whatever the storage reports by now. An existing staging directory is the evidence of that, so it must be
+    /// created after this call.
     pub(super) fn choose_initial(
         root: BorrowedFd<'_>,
         profile: FileSystemProfile,
@@ -220,8 +221,8 @@ impl FileIdScheme {
         if !has_birth_time(&statx) {
             return Ok(FileIdScheme::Kept);
         }
-        // Only a program that identified files by attributes has left one at the root. After an update
-        // of the kernel, it may have used birth times. The newest directory of large streams shows that.
+        // Only a release that identified files by attributes has left one at the root. After an update of the kernel,
+        // it may have used birth times. The newest directory of external streams shows that.
         if !has_stored_id(root, statx.stx_ino)? || newest_stream_uses_birth_time(root) {
             return Ok(FileIdScheme::BirthTime);
         }
@@ -287,16 +288,16 @@ mod tests {
         };
         let scratch = ScratchDirectory::new();
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);
-        // A released program identified files by attributes here, before the kernel reported birth times.
+        // An earlier release identified files by attributes here, before the kernel reported birth times.
         let root = open_root(scratch.path()).unwrap();
         let target = FsObject::Open(root.as_fd());
         FileIdScheme::Kept.file_id(&target, &target.statx().unwrap()).unwrap();
         assert_eq!(identity(&scratch), FileIdScheme::Kept);
-        // Later, the program used birth times and stored a large stream.
+        // Later, it used birth times and stored a large stream.
         let made = format!("{:032x}", 5_u128 << 64 | 1_700_000_000_000_000_000);
         std::fs::create_dir_all(scratch.path().join(STREAMS_DIRECTORY).join(made)).unwrap();
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);
-        // After the first mark, only the mark counts.
+        // Once there is an id file, only that counts.
         VolumeIdFile::create(scratch.path(), OWN, VolumeId(7), OWN).unwrap();
         std::fs::remove_dir_all(scratch.path().join(STREAMS_DIRECTORY)).unwrap();
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);

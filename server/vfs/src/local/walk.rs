@@ -149,14 +149,14 @@ impl VolumeState {
         })
     }
 
-    /// Fails if `dir` is a reparse point. `component` is the index of a path's component that was not found in `dir`. A
-    /// directory that is a reparse point has no entries, so that the component lies where it leads.
+    /// Fails if `dir` is a reparse point. `component` is the index of the path component that was not found in `dir`. A
+    /// directory that is a reparse point has no entries, so the component belongs to its target.
     fn check_not_reparse_point(&self, dir: BorrowedFd<'_>, component: usize) -> VfsResult<()> {
         let Some(component) = component.checked_sub(1) else { return Ok(()) };
         let dir = FsObject::Handle(dir);
         let point = match self.has_metadata_in_memory {
             true => dir.read_as_directory(reparse::stored_reparse_point)?,
-            // Opening a directory of another host may take a message.
+            // On a network file system, opening the directory may cost a request.
             false => reparse::stored_reparse_point(&dir)?,
         };
         match point {
@@ -192,7 +192,7 @@ impl VolumeState {
         self.find(dir, key, name, MissPolicy::Confirm, VolumeState::entry)
     }
 
-    /// Opens the directory that a component of a path denotes. Also returns its real name.
+    /// Opens the directory that a component of a path denotes. Also returns its stored name.
     fn open_component(
         &self,
         dir: BorrowedFd<'_>,
@@ -254,7 +254,7 @@ impl VolumeState {
         if self.watch_scope == WatchScope::AllHosts {
             return self.read_entry(&FsObject::Child(dir, name), name);
         }
-        // A file system that other hosts share may ask its server for the name at every call that takes one.
+        // A shared file system may query its server at every call that takes a name, so the entry is opened once.
         retry_if_removed(|| match open_entry(dir, name)? {
             Some((fd, statx)) => {
                 self.entry_with_ea_size(&FsObject::Handle(fd.as_fd()), &statx, name)
@@ -394,7 +394,7 @@ fn open_entry(dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<(OwnedFd, Sta
 pub(super) struct ResolvedParent {
     fd: OwnedFd,
     dir: DirRef,
-    /// Descriptors of the directories on the way that keep some users from passing through.
+    /// Descriptors of the directories on the path that deny traversal to some users.
     traversed: Vec<Bytes>,
     /// The descriptor that applies to the directory itself.
     security: Option<Bytes>,

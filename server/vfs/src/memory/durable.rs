@@ -3,11 +3,11 @@
 //! There are two trees: the current one and the stable one. A sync copies from the first to the second.
 //!
 //! - The sync of a file copies its data and metadata.
-//! - The sync of a directory copies the names that were added, moved or removed there. It includes
-//!   all other names of the same objects.
+//! - The sync of a directory copies the names that were added, moved or removed there. It includes all other names of
+//!   the same objects.
 //!
-//! A move becomes stable in both directories at once, as with a journal. If the name of a file is stable, but
-//! its data never was, the file comes back empty and without its mark. A stream has its mark from the beginning.
+//! A move becomes stable in both directories at once, as with a journal. If the name of a file is stable, but its data
+//! never was, the file comes back empty and without its marker. A stream has its marker from the beginning.
 
 use holdfast_proto::types::FileTime;
 
@@ -147,7 +147,7 @@ fn stable_node<'a>(current: &InodeTree, stable: &'a mut InodeTree, id: InodeId) 
     stable.inodes.entry(id).or_insert_with(|| {
         let node = current.inodes.get(&id).expect("only what is seen becomes stable");
         let mut stable_copy = Inode::new(node.kind(), node.metadata.creation);
-        // A stream and its mark are attributes of one file, and the mark is written first.
+        // A stream and its marker are attributes of one file, and the marker is written first.
         stable_copy.metadata.marker = node.metadata.marker.filter(|_| node.stream_of.is_some());
         Inode { stream_of: node.stream_of, ..stable_copy }
     })

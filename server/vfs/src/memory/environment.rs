@@ -1,8 +1,8 @@
 //! The environment of the storage: latency, clock and observers.
 //!
-//! An operation is passed to the [`StorageEnvironment`] with the step that applies it. The world decides when to
-//! run that step, perhaps after the issuer is gone. Such late operations are the danger of shared
-//! storage, and the simulator exists to test them.
+//! An operation is passed to the [`StorageEnvironment`] with the step that applies it. The environment decides when to
+//! run that step, perhaps after the issuer is gone. Such late operations are the danger of shared storage, and the
+//! simulator exists to test them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::{IntentMarker, IoIssuer, VfsError};
 pub enum StorageOperation {
     /// Reads names or metadata.
     Lookup,
-    /// Tests whether the storage answers.
+    /// Tests whether the storage replies.
     Probe,
     /// Opens a descriptor.
     Open {
@@ -76,14 +76,14 @@ pub enum StorageOperation {
         /// The directory.
         dir: FileKey,
     },
-    /// Makes an object under its name.
+    /// Creates an object under its name.
     Create {
         /// The directory.
         dir: FileKey,
         /// The name.
         name: String,
     },
-    /// Makes an object in the staging directory.
+    /// Creates an object in the staging directory.
     Stage {
         /// The intent.
         marker: IntentMarker,
@@ -99,7 +99,7 @@ pub enum StorageOperation {
         /// The name.
         name: String,
     },
-    /// Clears a mark.
+    /// Clears a marker.
     ClearMarker {
         /// The object.
         key: FileKey,
@@ -120,7 +120,7 @@ pub enum StorageOperation {
         /// The directory and the name it gets.
         to: (FileKey, String),
     },
-    /// Gives an object a further name.
+    /// Adds a hard link to an object.
     Link {
         /// The object.
         key: FileKey,
@@ -176,7 +176,7 @@ impl StorageOperation {
     }
 }
 
-/// An operation on its way to the storage.
+/// An operation in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SubmittedOperation {
     /// Number of the operation, in the order of submission.
@@ -194,7 +194,7 @@ pub enum DropReason {
     Fenced,
     /// The storage lost power meanwhile.
     PowerCut,
-    /// The world injected an error.
+    /// The environment injected an error.
     Fault,
 }
 
@@ -216,12 +216,12 @@ pub trait StorageEnvironment: Send + Sync {
         None
     }
 
-    /// Called when an operation has recalled objects from the caches of other hosts. Real storage answers only after those
-    /// hosts have, or are evicted.
+    /// Called when an operation has recalled objects from the caches of other hosts. Real storage replies only after
+    /// those hosts have replied or are evicted.
     fn recalled(&self, _operation: &SubmittedOperation, _hosts: BTreeSet<NodeId>) {}
 
-    /// Called once the future of [`submit`](World::submit) is ready. If true, the result does not reach the issuer,
-    /// which gets [`VfsError::Unavailable`] although the operation may have been applied.
+    /// Called once the future of [`submit`](StorageEnvironment::submit) is ready. If true, the result does not reach
+    /// the issuer, which gets [`VfsError::Unavailable`] although the operation may have been applied.
     fn loses_reply(&self, _operation: &SubmittedOperation) -> bool {
         false
     }
@@ -237,7 +237,7 @@ pub trait StorageObserver: Send + Sync {
     fn dropped(&self, operation: &SubmittedOperation, reason: DropReason, at: FileTime);
 }
 
-/// A world without latency: every operation is applied at once. Its clock advances with each call.
+/// An environment without latency: every operation is applied at once. Its clock advances with each call.
 #[derive(Debug)]
 pub struct ImmediateEnvironment {
     ticks: AtomicU64,

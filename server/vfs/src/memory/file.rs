@@ -32,8 +32,8 @@ pub(super) struct MemoryFile {
 }
 
 impl MemoryFile {
-    /// Opens the object at a place. The same step increases its count of descriptors, so that the
-    /// object cannot be removed in between.
+    /// Opens the object at `location`. The same step increases its count of descriptors, so that the object cannot be
+    /// removed in between.
     pub(super) async fn open(
         store: &Arc<SharedStorage>,
         issuer: IoIssuer,

@@ -11,7 +11,7 @@ use crate::{FSCTL_ATTRIBUTES, SETTABLE_ATTRIBUTES, VfsError, VfsResult};
 /// The largest extended attribute or security descriptor in bytes, as in Linux.
 const VALUE_LEN_MAX: usize = 65_535;
 
-/// Replaces those attributes that are stored with an object.
+/// Replaces the [`SETTABLE_ATTRIBUTES`] of an object.
 pub(super) fn set_attributes(metadata: &mut InodeMetadata, attributes: FileAttributes) {
     let fsctl_attributes = metadata.attributes & FSCTL_ATTRIBUTES;
     metadata.attributes = attributes.intersection(SETTABLE_ATTRIBUTES) | fsctl_attributes;
@@ -48,7 +48,7 @@ pub(super) fn set_security_descriptor(
     Ok(())
 }
 
-/// Finds an extended attribute without case.
+/// Finds an extended attribute case-insensitively.
 pub(super) fn extended_attribute(metadata: &InodeMetadata, name: &str) -> VfsResult<Bytes> {
     check_attribute_name(name)?;
     let mut all = metadata.extended_attributes.iter();

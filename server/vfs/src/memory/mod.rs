@@ -1,11 +1,11 @@
 //! A volume in memory, for unit tests and for the simulator. All its holders share it.
 //!
-//! Each operation is one step on the state. The [`StorageEnvironment`] decides when it is carried out, perhaps
-//! after its issuer is gone. Only what a sync has covered survives a power cut. Nothing here
-//! depends on the order of a hash map, on a clock of its own, or on chance.
+//! Each operation is one step on the state. The [`StorageEnvironment`] decides when it is carried out, perhaps after
+//! its issuer is gone. Only what a sync has covered survives a power cut. Nothing here depends on the order of a hash
+//! map, on a clock of its own, or on chance.
 //!
-//! Names are stored as in POSIX. Two names that differ by case alone can both exist, so that tests
-//! notice a missing reservation.
+//! Names are stored as in POSIX. Two names that differ only in case can both exist, so that tests notice a missing
+//! reservation.
 
 mod durable;
 mod environment;
@@ -69,7 +69,7 @@ impl Drop for MemoryLockGuard {
 }
 
 impl MemoryVolume {
-    /// An empty volume in a world without latency.
+    /// An empty volume in an environment without latency.
     pub fn new(id: VolumeId) -> MemoryVolume {
         MemoryVolume::with_environment(id, CAPACITY, Arc::new(ImmediateEnvironment::default()))
     }

@@ -65,9 +65,8 @@ impl StorageState {
         Ok(ResolvedPath { parent, name: name.clone(), leaf, reparse_point, security })
     }
 
-    /// Fails if `dir` is a reparse point. `component` is the index of a path's component that was
-    /// not found in `dir`. A directory that is a reparse point has no entries, so that the
-    /// component lies where it leads.
+    /// Fails if `dir` is a reparse point. `component` is the index of the path component that was not found in `dir`. A
+    /// directory that is a reparse point has no entries, so the component belongs to its target.
     fn check_not_reparse_point(&self, dir: InodeId, component: usize) -> VfsResult<()> {
         let Some(component) = component.checked_sub(1) else { return Ok(()) };
         match self.node(dir)?.metadata.reparse_point.clone() {
@@ -107,7 +106,7 @@ impl StorageState {
         Ok(self.key(id))
     }
 
-    /// Makes an empty stream.
+    /// Creates an empty stream.
     pub(super) fn create_stream(
         &mut self,
         file: &DirRef,
@@ -128,7 +127,7 @@ impl StorageState {
         Ok(self.key(id))
     }
 
-    /// The directory for tests of the storage. It is created if it is missing.
+    /// The directory for the storage tests of `holdfast doctor`, created if it is missing.
     pub(super) fn doctor_directory(&mut self, at: FileTime) -> VfsResult<DirRef> {
         let id = match self.trees.current.find_exact(ROOT, DOCTOR_DIRECTORY) {
             Some(id) => id,
@@ -142,7 +141,7 @@ impl StorageState {
         Ok(root.child_dir(DOCTOR_DIRECTORY, self.key(id)))
     }
 
-    /// Makes a marked object in the staging directory.
+    /// Creates an object with an intent marker in the staging directory.
     pub(super) fn stage(
         &mut self,
         marker: IntentMarker,
@@ -191,7 +190,7 @@ impl StorageState {
         Ok(staged.key)
     }
 
-    /// The mark of the object with exactly this name.
+    /// The marker of the object with exactly this name.
     pub(super) fn find_marker(&self, dir: &DirRef, name: &str) -> VfsResult<Option<MarkedObject>> {
         let parent = self.container_of(dir, name)?;
         let found = self
@@ -206,12 +205,12 @@ impl StorageState {
         Ok(node.metadata.marker.map(|marker| MarkedObject { marker, key, kind }))
     }
 
-    /// The mark of the object at a place.
+    /// The marker of the object at `location`.
     pub(super) fn marker_at(&self, location: &FileRef) -> VfsResult<Option<IntentMarker>> {
         Ok(self.node(self.at_location(location)?)?.metadata.marker)
     }
 
-    /// Removes a mark, if it is the given one.
+    /// Removes a marker, if it is the given one.
     pub(super) fn clear_marker(
         &mut self,
         location: &FileRef,
@@ -298,7 +297,7 @@ impl StorageState {
         Ok(RenameResult::Moved)
     }
 
-    /// Gives a file a further name.
+    /// Adds a hard link to a file.
     pub(super) fn link(
         &mut self,
         from: (&DirRef, &str, FileKey),
@@ -349,7 +348,7 @@ impl StorageState {
         }
     }
 
-    /// The directory for open files that have lost their names.
+    /// The directory for files that were unlinked while they are open.
     pub(super) fn orphan_directory(&self) -> DirRef {
         let path = VolumePath::root().join(STAGING_DIRECTORY);
         DirRef { key: self.key(STAGING), path, ancestors: vec![self.key(ROOT)] }

@@ -69,7 +69,7 @@ impl FilePages {
         }
     }
 
-    /// Sets EndOfFile. Bytes beyond it are lost for good.
+    /// Sets EndOfFile. Bytes beyond it are discarded.
     pub(super) fn set_len(&mut self, len: u64) {
         self.len = len;
         let (page, offset_in_page) = position(len);

@@ -1,8 +1,8 @@
-//! A world with latency. Operations wait in a queue. A service on a simulated node of its own
-//! applies each of them after a delay.
+//! An environment with latency. Operations wait in a queue. A service on a simulated node of its own applies each of
+//! them after a delay.
 //!
-//! The service outlives the nodes that send operations, so that operations in flight are still applied
-//! after their node has failed. Operations of one issuer may overtake each other, as on a network.
+//! The service outlives the nodes that send operations, so that operations in flight are still applied after their node
+//! has failed. Operations of one issuer may overtake each other, as on a network.
 
 use std::fmt;
 use std::sync::Arc;
@@ -72,8 +72,8 @@ impl StorageEnvironment for QueuedEnvironment {
         let job = QueuedOperation { operation: operation.clone(), apply, reply };
         let sent = self.jobs.send(job).is_ok();
         Box::pin(async move {
-            // If there is no service, the operation is lost. If the sender is gone, the result is
-            // lost. In both cases the issuer does not learn what happened.
+            // If there is no service, the operation is lost. If the sender is gone, the result is lost. In both cases
+            // the issuer gets no result.
             if sent {
                 let _ = replied.await;
             }

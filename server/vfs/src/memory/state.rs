@@ -124,7 +124,7 @@ impl StorageState {
         path.components().try_fold(ROOT, |dir, name| self.trees.current.find_exact(dir, name))
     }
 
-    /// The object at a place, if it still has the key of the place.
+    /// The object at `location`, if it still has the key of `location`.
     pub(super) fn at_location(&self, location: &FileRef) -> VfsResult<InodeId> {
         let found = self.at_path(&location.path);
         match found {
@@ -267,7 +267,7 @@ impl StorageState {
         }
     }
 
-    /// Removes the streams of a file, except those in `certificates_in_use`.
+    /// Removes the streams of a file, except those in `in_use`.
     pub(super) fn remove_streams(&mut self, file: InodeId, in_use: &[FileKey]) {
         let streams = self.trees.current.streams(file);
         let streams: Vec<(String, InodeId)> =

@@ -28,7 +28,7 @@ fn volume() -> (Arc<dyn Vfs>, ()) {
 
 conformance_suite!(super::volume());
 
-/// A world that holds changes back until they are released.
+/// An environment that holds changes back until they are released.
 #[derive(Default)]
 struct PausingEnvironment {
     clock: ImmediateEnvironment,

@@ -1,7 +1,7 @@
 //! The tree of a volume: objects by id, each with its names. Files may have several names (hard links).
 //!
-//! Pure: every change is a method that gets the time as an argument. Names are stored and compared
-//! exactly, as in POSIX. To match a name without case, the whole directory is searched.
+//! Pure: every change is a method that gets the time as an argument. Names are stored and compared exactly, as in
+//! POSIX. To match a name case-insensitively, the whole directory is searched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::pages::FilePages;
 use crate::search::NameSearch;
 use crate::{FileKind, IntentMarker, is_stream};
 
-/// Id of an object. Ids are never used again.
+/// Id of an object. Ids are never reused.
 pub(super) type InodeId = u64;
 
 /// Id of the root.
@@ -142,7 +142,7 @@ impl InodeTree {
         }
     }
 
-    /// The object that a client means by this name, with its real name. An exact match comes first.
+    /// The object that matches a client's name, with its stored name. An exact match comes first.
     pub(super) fn find_ignoring_case(&self, dir: InodeId, name: &str) -> Option<(String, InodeId)> {
         if let Some(id) = self.find_exact(dir, name) {
             return Some((name.to_owned(), id));
@@ -164,7 +164,7 @@ impl InodeTree {
         self.inodes.get(&id)?.links.first().map(|(dir, _)| *dir)
     }
 
-    /// The map for names like this one.
+    /// The map in `dir` that `name` belongs in: its streams or its entries.
     fn names_mut(&mut self, dir: InodeId, name: &str) -> Option<&mut BTreeMap<String, InodeId>> {
         let node = self.inodes.get_mut(&dir)?;
         match &mut node.body {
@@ -174,7 +174,7 @@ impl InodeTree {
         }
     }
 
-    /// Gives an object a further name. The name must be free.
+    /// Adds a hard link to an object. The name must be free.
     pub(super) fn link(&mut self, id: InodeId, dir: InodeId, name: &str) {
         let names = self.names_mut(dir, name).expect("names are given in directories");
         let before = names.insert(name.to_owned(), id);

@@ -166,7 +166,7 @@ fn unreported_changes_are_found_after_a_while() {
     large.find("outside");
     large.create("Outside");
     is_found("outside", "Outside");
-    // Two names that differ by case alone: every node chooses the first.
+    // Two names that differ only in case: every node chooses the first.
     large.create("OUTSIDE");
     is_found("outside", "OUTSIDE");
     assert_eq!(large.find("outside").as_deref(), Some("OUTSIDE"));

@@ -1,8 +1,9 @@
 //! Makes the metadata server of CephFS write its journal soon after a file was moved into place.
 //!
-//! The server answers a link or rename before it is in the journal, and keeps the directory locked until it is. If nothing
-//! else makes it write the journal, that happens at its next tick, and lookups of the directory wait up to 5 s on every
-//! host. A sync of the staging directory ends that wait. It runs in the background, because the create does not need it.
+//! The server acknowledges a link or rename before it is in the journal, and keeps the directory locked until it is. If
+//! nothing else makes it write the journal, that happens at its next tick, and lookups of the directory wait up to 5 s
+//! on every host. A sync of the staging directory ends that wait. It runs in the background, because the create does
+//! not need it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,8 @@ enum FlushState {
 }
 
 impl JournalFlusher {
-    /// Makes sure that a call of `flush`, or of that of an earlier request, begins after this call. Does not wait for it.
+    /// Ensures that a flush starts after this call: by `flush`, or by the closure of an earlier request. Does not wait
+    /// for it.
     pub(super) fn request(self: &Arc<Self>, flush: impl Fn() + Send + Sync + 'static) {
         // Commands that work on a volume without a runtime create too few files to matter.
         let Ok(runtime) = Handle::try_current() else { return };

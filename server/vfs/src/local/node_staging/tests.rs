@@ -1,4 +1,4 @@
-//! Nodes stage apart from each other, and still find what a lost node or an older program has left.
+//! Nodes have separate staging directories, and still find what a lost node or an older release has left.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::mount_table::MountInfo;
 
-/// The client passes on the seconds of a Unix time without a sign.
+/// The client treats the seconds of a Unix time as unsigned.
 pub(super) const TIME_RANGE_SECONDS: RangeInclusive<i64> = 0..=i64::MAX;
 
 /// Maximum number of bytes that are read from a file in `.meta`. A graph has about 1 KiB for each brick.
@@ -17,7 +17,7 @@ const META_MAX: u64 = 16 << 20;
 const MOUNT_OPTIONS: &str =
     "attribute-timeout=0,entry-timeout=0,negative-timeout=0,direct-io-mode=enable";
 
-/// The translators that answer from a cache or delay an operation, each with the volume option that loads it.
+/// The translators that reply from a cache or delay an operation, each with the volume option that loads it.
 const CACHING_TRANSLATORS: [(&str, &str); 8] = [
     ("performance/quick-read", "performance.quick-read"),
     ("performance/io-cache", "performance.io-cache"),
@@ -29,8 +29,8 @@ const CACHING_TRANSLATORS: [(&str, &str); 8] = [
     ("performance/nl-cache", "performance.nl-cache"),
 ];
 
-/// The caches that are on. What `.meta` does not show, as in a bind mount of a subdirectory, is left to the test between
-/// nodes.
+/// The caches that are on. What `.meta` does not show, as in a bind mount of a subdirectory, is left to the coherence
+/// test.
 pub(super) fn problems(mount: &MountInfo) -> Vec<String> {
     let meta = mount.mount_point.join(".meta");
     // The FUSE translator is called "master" before GlusterFS 10.

@@ -1,4 +1,4 @@
-//! Each profile is applied to a local directory, which shows what the node asks of the file system.
+//! Each profile is applied to a local directory, which shows the system calls that the profile causes.
 
 use std::fs;
 use std::path::Path;

@@ -5,7 +5,7 @@ use holdfast_proto::types::FileKey;
 /// Prefix and suffix that Samba's `streams_xattr` adds to the names of streams.
 const PREFIX: &str = "user.DosStream.";
 const SUFFIX: &str = ":$DATA";
-/// Prefix of further attributes, for content that does not fit into the first one.
+/// Prefix of continuation attributes, for content that does not fit into the first one.
 const CONTINUATION_PREFIX: &str = "user.DosStreamExt.";
 
 /// First bytes of a value that points to a file with the content.
@@ -51,7 +51,7 @@ pub(super) fn inline_stream_id(file: FileKey, name: &str) -> u64 {
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
-    // The hash has hardly spread the last bytes yet.
+    // FNV-1a mixes the last bytes poorly.
     let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ hash >> 31
@@ -70,8 +70,8 @@ impl StreamContent {
         content.starts_with(POINTER_MAGIC)
     }
 
-    /// Decodes the value of an attribute. Also returns the number of further attributes with content. The caller
-    /// must check whether a pointer belongs to the file, because every copy of a file has the pointer, too.
+    /// Decodes the value of an attribute. Also returns the number of continuation attributes. The caller must check
+    /// whether a pointer belongs to the file, because every copy of a file has the pointer, too.
     pub(super) fn decode(mut value: Vec<u8>) -> (StreamContent, u8) {
         let continuations = value.pop().unwrap_or(0);
         let pointer = value.strip_prefix(POINTER_MAGIC).and_then(|pointer| {

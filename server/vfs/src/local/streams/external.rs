@@ -192,7 +192,7 @@ pub(super) fn is_copied(content: BorrowedFd<'_>) -> VfsResult<bool> {
     {
         return Ok(stored_fingerprint != fingerprint(&statx));
     }
-    // An older program created the file without this attribute. Content that is older than its file is a copy.
+    // An older release created the file without this attribute. Content that is older than its file is a copy.
     Ok(has_birth_time(&statx) && last_write(&statx) < birth_time(&statx))
 }
 

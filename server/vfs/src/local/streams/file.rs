@@ -37,7 +37,7 @@ struct OpenStream {
     external_file: OnceLock<LocalFile>,
 }
 
-/// Opens the stream at a place.
+/// Opens the stream at `location`.
 pub(in crate::local) fn open(
     volume: &Arc<VolumeState>,
     location: &FileRef,

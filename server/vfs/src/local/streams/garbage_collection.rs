@@ -1,9 +1,9 @@
-//! Removal of large streams whose files are gone. When a client deletes a file, its streams are
+//! Garbage collection of external streams whose files no longer exist. When a client deletes a file, its streams are
 //! removed, too. When a program on the host deletes a file, its streams stay in their directory.
 //!
-//! Each directory of streams records the path of its file. If the file is not there, the whole volume is
-//! searched for it, slowly and by one node at a time. A search may miss a file that is moved
-//! meanwhile. Streams are therefore removed only after several searches without success, a day apart.
+//! Each directory of streams records the path of its file. If the file is not there, the whole volume is searched for
+//! it, slowly and by one node at a time. A search may miss a file that is moved meanwhile. Streams are therefore
+//! removed only after several searches without success, a day apart.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -38,7 +38,7 @@ const MISSED_SEARCHES_MAX: u8 = 3;
 
 /// Lock of the node that searches. Its time of last write is that of the last search.
 const SEARCH_FILE: &str = "search";
-/// The most files that one search looks for.
+/// Maximum number of files that one search looks for.
 const MISSING_OWNERS_MAX: usize = 100_000;
 /// After each step, a search pauses for this many times the duration of the step.
 const THROTTLE_FACTOR: u32 = 9;
@@ -202,8 +202,8 @@ impl VolumeState {
         Ok((missing_owners, subdirectories))
     }
 
-    /// True for names at the root that contain no files of clients. The staging directory does contain
-    /// some: open files that have lost their names.
+    /// True for names at the root that contain no files of clients. The staging directory does contain some: files that
+    /// were unlinked while they are open.
     fn is_internal_name(&self, name: &OsStr) -> bool {
         let VolumeView::Current { snapshots } = &self.view else { return false };
         name == STREAMS_DIRECTORY

@@ -1,21 +1,19 @@
-//! Named streams, stored as Samba's `streams_xattr` does it, so that a tree can change from one
-//! server to the other. Each stream is an attribute of its file, `user.DosStream.NAME:$DATA`, with
-//! a zero byte after its content.
+//! Named streams, stored as Samba's `streams_xattr` does it, so that a tree can be migrated between the two servers.
+//! Each stream is an attribute of its file, `user.DosStream.NAME:$DATA`, with a zero byte after its content.
 //!
-//! File systems have little space for attributes: ext4 has about 4 KiB for all attributes of a
-//! file. A stream of more than [`INLINE_LEN_MAX`] bytes is therefore stored in a file of its own
-//! ([`external`]), to which its attribute points. It stays there for as long as it exists. A stream
-//! can therefore be as large as a file, and need not be touched when its file is moved. The pointer
-//! is written last, so that a crash leaves either the old or the new state.
+//! File systems have little space for attributes: ext4 has about 4 KiB for all attributes of a file. A stream of more
+//! than [`INLINE_LEN_MAX`] bytes is therefore stored in a file of its own ([`external`]), to which its attribute
+//! points. It stays there for as long as it exists. A stream can therefore be as large as a file, and need not be
+//! touched when its file is moved. The pointer is written last, so that a crash leaves either the old or the new state.
 //!
 //! Every copy of a file has its pointers, too. Whether the content was copied depends on what was copied:
 //!
-//! - A whole volume was copied or restored. The content is then a copy, too, and belongs to every
-//!   file that points there. It is never changed, but copied again at the first write.
+//! - A whole volume was copied or restored. The content is then a copy, too, and belongs to every file that points
+//!   there. It is never changed, but copied again at the first write.
 //! - Only the file was copied. The content still belongs to the original, and the copy has no such stream.
 //!
-//! The id of a stream is computed from its file and its name, unless a pointer contains another
-//! one. A stream that is renamed first gets a file of its own, and so keeps its id.
+//! The id of a stream is computed from its file and its name, unless a pointer contains another one. A stream that is
+//! renamed first gets a file of its own, and so keeps its id.
 //!
 //! Invariant: a node that changes an attribute of a stream holds the lock of the stream's file (`flock`).
 
@@ -46,8 +44,8 @@ use crate::{
 use attribute::{StreamContent, StreamPointer};
 pub(super) use file::open;
 
-/// The most bytes that a stream has in its attribute. ext4 must have room for several streams of
-/// this size and a security descriptor.
+/// Maximum number of bytes that a stream has in its attribute. ext4 must have room for several streams of this size and
+/// a security descriptor.
 const INLINE_LEN_MAX: u64 = 1024;
 
 /// A file whose streams are read or changed.
@@ -75,7 +73,8 @@ impl VolumeState {
         Ok(Box::new(LockedFds([fd].into_iter().chain(directory_lock).collect())))
     }
 
-    /// Opens the file to which streams belong. With `for_update`, takes its lock, which is released with the descriptor.
+    /// Opens the file to which streams belong. With [`FdAccess::ReadWrite`], takes its lock, which is released with the
+    /// descriptor.
     fn open_owner(&self, file: &DirRef, for_update: bool) -> VfsResult<StreamOwner<'_>> {
         let (handle, statx) = self.open_handle(&file.file_ref())?;
         self.owner_from_handle(handle.as_fd(), &statx, file.key, for_update)
@@ -112,8 +111,8 @@ impl VolumeState {
         };
         let fd = reopen(handle, kind, for_update).map_err(os_error("open"))?;
         if for_update {
-            // Each operation has a descriptor of its own, so that the lock also keeps those of one
-            // node apart. It is the only lock of directories that nodes of older versions take.
+            // Each operation has its own descriptor, so that the lock also serializes operations of one node. Older
+            // releases take no other lock for a directory.
             try_lock_file(fd.as_fd())?;
         }
         let is_directory = kind == FileKind::Directory;
@@ -176,13 +175,13 @@ impl StreamOwner<'_> {
         }
     }
 
-    /// True if this very file has stored the stream there.
+    /// True if this file itself has stored the stream there.
     fn owns(&self, pointer: &StreamPointer) -> VfsResult<bool> {
         Ok(pointer.owner == self.key.file
             || self.volume.was_identified_as(&self.target(), pointer.owner)?)
     }
 
-    /// The stream with this name. Its name is matched exactly first, then without case.
+    /// The stream with this name. Its name is matched exactly first, then case-insensitively.
     fn find_ignoring_case(&self, name: &str) -> VfsResult<Option<NamedStream>> {
         if let Some(found) = self.find_exact(name)? {
             return Ok(Some(found));
@@ -226,7 +225,7 @@ impl StreamOwner<'_> {
         self.remove_continuations(name)
     }
 
-    /// Removes all further attributes that Samba has used for this stream.
+    /// Removes all continuation attributes that Samba has used for this stream.
     fn remove_continuations(&self, name: &str) -> VfsResult<()> {
         for number in 1..=u8::MAX {
             let attribute = attribute::continuation_attribute(name, number);

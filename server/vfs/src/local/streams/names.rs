@@ -1,4 +1,4 @@
-//! Creating, renaming and removing streams, and the marks that name their intents.
+//! Creating, renaming and removing streams, and their intent markers.
 
 use std::os::fd::BorrowedFd;
 
@@ -17,7 +17,7 @@ use crate::{
     RenameMode, RenameResult, StreamInfo, VfsError, VfsResult, check_stream_name, is_stream,
 };
 
-/// Prefix of the attribute for the mark of a stream. The stream's id follows.
+/// Prefix of the attribute for the marker of a stream. The stream's id follows.
 const MARKER_PREFIX: &str = "user.holdfast.intent.";
 
 fn marker_attribute(id: u64) -> String {
@@ -37,7 +37,7 @@ impl StreamOwner<'_> {
         self.target().remove_attribute(&marker_attribute(id)).map_err(os_error("clear a mark"))
     }
 
-    /// Removes a stream with its content and its mark.
+    /// Removes a stream with its content and its marker.
     fn remove(&self, stream: &NamedStream) -> VfsResult<()> {
         let attribute = attribute::attribute(&stream.name);
         self.target().remove_attribute(&attribute).map_err(os_error("remove a stream"))?;
@@ -54,7 +54,7 @@ impl StreamOwner<'_> {
 }
 
 impl VolumeState {
-    /// Finds the stream that a name denotes, without case.
+    /// Finds the stream that a name denotes, case-insensitively.
     pub(in crate::local) fn lookup_stream(
         &self,
         file: &DirRef,
@@ -66,7 +66,7 @@ impl VolumeState {
         Ok(Some(DirEntry { stat: owner.stat(&stream)?, name: stream.name, ea_size: 0 }))
     }
 
-    /// Metadata of the stream at a place.
+    /// Metadata of the stream at `location`.
     pub(in crate::local) fn stat_stream(&self, location: &FileRef) -> VfsResult<FileStat> {
         let (owner, name) = self.open_owner_at(location, false)?;
         owner.stat(&owner.expect_stream(name, location.key)?)
@@ -78,8 +78,8 @@ impl VolumeState {
         owner.streams()?.iter().map(|stream| owner.info(stream)).collect()
     }
 
-    /// Creates an empty stream. Its mark is written first. Under the reservation of the name, a
-    /// node that finds both can therefore tell which intent made the stream.
+    /// Creates an empty stream. Its marker is written first. Under the reservation of the name, a node that finds both
+    /// can therefore determine which intent created the stream.
     pub(in crate::local) fn create_stream(
         &self,
         file: &DirRef,
@@ -120,7 +120,7 @@ impl VolumeState {
         Ok(key)
     }
 
-    /// The mark of the stream of exactly this name.
+    /// The marker of the stream of exactly this name.
     pub(in crate::local) fn find_stream_marker(
         &self,
         file: &DirRef,
@@ -133,7 +133,7 @@ impl VolumeState {
         Ok(owner.marker_of(&stream)?.map(|marker| MarkedObject { marker, key, kind }))
     }
 
-    /// The mark of the stream at a place.
+    /// The marker of the stream at `location`.
     pub(in crate::local) fn stream_marker(
         &self,
         location: &FileRef,
@@ -142,7 +142,7 @@ impl VolumeState {
         owner.marker_of(&owner.expect_stream(name, location.key)?)
     }
 
-    /// Removes a mark, if it is the given one.
+    /// Removes a marker, if it is the given one.
     pub(in crate::local) fn clear_stream_marker(
         &self,
         location: &FileRef,

@@ -63,7 +63,7 @@ async fn large_streams_survive_a_copy_of_the_volume() {
     let fixture = open(scratch.path()).await;
     with_streams(&fixture, "f", 1).await;
     let old = with_streams(&fixture, "old", 2).await;
-    // An older program stored no attribute with the content.
+    // An older release stored no attribute with the content.
     let directory = scratch.path().join(stream_directory_path(old.key.file));
     for stream in std::fs::read_dir(directory).unwrap() {
         let stream = std::fs::File::open(stream.unwrap().path()).unwrap();
