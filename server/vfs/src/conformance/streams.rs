@@ -129,9 +129,9 @@ pub(crate) async fn streams_are_removed(vfs: Arc<dyn Vfs>) {
     let other = entry_ref(&file, ":a", file.key);
     let replaced = VfsError::Replaced { expected: file.key, found: Some(stream) };
     assert_eq!(fixture.vfs.remove(ISSUER, other).await, Err(replaced));
-    let what = entry_ref(&file, ":a", stream);
-    assert_eq!(fixture.vfs.remove(ISSUER, what).await, Ok(RemoveResult::Removed));
-    assert_eq!(fixture.vfs.remove(ISSUER, what).await, Ok(RemoveResult::AlreadyRemoved));
+    let entry = entry_ref(&file, ":a", stream);
+    assert_eq!(fixture.vfs.remove(ISSUER, entry).await, Ok(RemoveResult::Removed));
+    assert_eq!(fixture.vfs.remove(ISSUER, entry).await, Ok(RemoveResult::AlreadyRemoved));
     fixture.vfs.sync_dir(ISSUER, &file).await.unwrap();
     assert_eq!(names(&fixture, &file).await, [":"]);
     assert_eq!(fixture.content(&file.file_ref()).await, "own");
@@ -142,7 +142,7 @@ pub(crate) async fn overwriting_takes_streams_that_nobody_has_open(vfs: Arc<dyn 
     let (file, stream) = with_stream(&fixture, &"a".repeat(5000)).await;
     let kept = fixture.vfs.create_stream(ISSUER, &file, ":kept", None).await.unwrap();
     write(&*fixture.open(&file.child(":kept", kept)).await, 0, "kept").await;
-    let what = |streams_in_use| OverwriteParams {
+    let params = |streams_in_use| OverwriteParams {
         attributes: FileAttributes::HIDDEN,
         supersede: false,
         allocation: 0,
@@ -151,12 +151,12 @@ pub(crate) async fn overwriting_takes_streams_that_nobody_has_open(vfs: Arc<dyn 
         stable: true,
     };
     let open = fixture.open(&file.child(":kept", kept)).await;
-    open.overwrite(&what(Vec::new())).await.unwrap();
+    open.overwrite(&params(Vec::new())).await.unwrap();
     assert_eq!(open.stat().await.unwrap().len, 0);
     assert_eq!(names(&fixture, &file).await, [":", ":a", ":kept"]);
     assert_eq!(open.stat().await.unwrap().attributes, FileAttributes::ARCHIVE);
     assert_eq!(fixture.content(&file.file_ref()).await, "own");
-    fixture.open(&file.file_ref()).await.overwrite(&what(vec![kept])).await.unwrap();
+    fixture.open(&file.file_ref()).await.overwrite(&params(vec![kept])).await.unwrap();
     assert_eq!(names(&fixture, &file).await, [":", ":kept"]);
     assert_eq!(fixture.vfs.lookup(ISSUER, &file, ":a").await, Ok(None));
     let again = fixture.vfs.create_stream(ISSUER, &file, ":a", None).await.unwrap();
@@ -208,6 +208,6 @@ pub(crate) async fn directories_have_named_streams_alone(vfs: Arc<dyn Vfs>) {
     write(&*fixture.open(&dir.child(":a", stream)).await, 0, &"a".repeat(9000)).await;
     assert_eq!(names(&fixture, &dir).await, [":a"]);
     assert_eq!(fixture.names(&dir).await, Vec::<String>::new());
-    let what = entry_ref(&fixture.root, "d", dir.key);
-    assert_eq!(fixture.vfs.remove(ISSUER, what).await, Ok(RemoveResult::Removed));
+    let entry = entry_ref(&fixture.root, "d", dir.key);
+    assert_eq!(fixture.vfs.remove(ISSUER, entry).await, Ok(RemoveResult::Removed));
 }

@@ -31,11 +31,11 @@ impl VolumeState {
         node: NodeId,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<FileKey> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
-        self.create_in(node, ParentDirectory { fd: fd.as_fd(), statx: &statx }, name, new)
+        self.create_in(node, ParentDirectory { fd: fd.as_fd(), statx: &statx }, name, params)
             .map(|(key, _)| key)
     }
 
@@ -47,7 +47,7 @@ impl VolumeState {
         node: NodeId,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
@@ -57,7 +57,7 @@ impl VolumeState {
             && names.find(parent.fd, dir.key, name, MissPolicy::NameReserved)?.is_some();
         let created = match exists {
             true => Err(VfsError::AlreadyExists),
-            false => self.create_in(node, parent, name, new),
+            false => self.create_in(node, parent, name, params),
         };
         if created.as_ref().is_err_and(|error| *error == VfsError::AlreadyExists) {
             // Another program may have created the name. The next search must not rely on names that were read before.
@@ -71,26 +71,27 @@ impl VolumeState {
         node: NodeId,
         parent: ParentDirectory<'_>,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         // On btrfs, syncing an unlinked file may do nothing.
-        if new.kind == FileKind::File && self.supports_tmpfile && !new.stable {
+        if params.kind == FileKind::File && self.supports_tmpfile && !params.stable {
             match create_tmpfile(parent.fd) {
                 // Another file system without `O_TMPFILE` may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
                 file => {
                     let file = file.map_err(os_error("create a file"))?;
-                    let key = self.initialize_object(&file, new, parent, CreationSite::Parent)?;
+                    let key =
+                        self.initialize_object(&file, params, parent, CreationSite::Parent)?;
                     let named = FsObject::Open(file.as_fd()).link_as(parent.fd, name);
                     named.map_err(os_error("name a new file"))?;
                     return Ok((key, Some(file)));
                 }
             }
         }
-        match self.create_via_staging(node, parent, name, new) {
+        match self.create_via_staging(node, parent, name, params) {
             // Objects cannot be moved into a subvolume, or below a quota of its own.
             Err(VfsError::LeavesVolume) => {
-                self.create_in_place(parent, name, new).map(|key| (key, None))
+                self.create_in_place(parent, name, params).map(|key| (key, None))
             }
             created => created,
         }
@@ -102,21 +103,21 @@ impl VolumeState {
         node: NodeId,
         parent: ParentDirectory<'_>,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         let temporary_name = new_temporary_name().map_err(os_error("name a new file"))?;
-        let (staging, fd) = self.create_in_staging(node, &temporary_name, new.kind)?;
-        let created = self.initialize_object(&fd, new, parent, CreationSite::Staging(&staging));
+        let (staging, fd) = self.create_in_staging(node, &temporary_name, params.kind)?;
+        let created = self.initialize_object(&fd, params, parent, CreationSite::Staging(&staging));
         // NFS and most FUSE file systems give an open file another name when its name is removed.
-        let fd = Some(fd).filter(|_| self.profile.is_cephfs() && new.kind == FileKind::File);
+        let fd = Some(fd).filter(|_| self.profile.is_cephfs() && params.kind == FileKind::File);
         let created = created.and_then(|key| {
-            staging.move_out(&temporary_name, new.kind, parent.fd, name).map(|()| key)
+            staging.move_out(&temporary_name, params.kind, parent.fd, name).map(|()| key)
         });
         let key =
-            created.inspect_err(|_| remove_leftover(staging.fd(), &temporary_name, new.kind))?;
+            created.inspect_err(|_| remove_leftover(staging.fd(), &temporary_name, params.kind))?;
         // The caller syncs the directory of a stable object, which has the same effect.
-        if !new.stable {
-            staging.flush_journal_later(new.in_own_directory);
+        if !params.stable {
+            staging.flush_journal_later(params.in_own_directory);
         }
         Ok((key, fd))
     }
@@ -126,18 +127,18 @@ impl VolumeState {
         &self,
         parent: ParentDirectory<'_>,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<FileKey> {
-        let fd = create_empty(parent.fd, name, new.kind)?;
+        let fd = create_empty(parent.fd, name, params.kind)?;
         // The security descriptor comes first: without it, the object is open to everybody.
-        let secured = match &new.security {
+        let secured = match &params.security {
             Some(descriptor) => replace_descriptor(&FsObject::Open(fd.as_fd()), descriptor),
             None => Ok(()),
         };
-        let created =
-            secured.and_then(|()| self.initialize_object(&fd, new, parent, CreationSite::Parent));
+        let created = secured
+            .and_then(|()| self.initialize_object(&fd, params, parent, CreationSite::Parent));
         if created.is_err() {
-            remove_leftover(parent.fd, name, new.kind);
+            remove_leftover(parent.fd, name, params.kind);
         }
         created
     }
@@ -146,16 +147,16 @@ impl VolumeState {
     fn initialize_object(
         &self,
         fd: &OwnedFd,
-        new: &CreateParams,
+        params: &CreateParams,
         parent: ParentDirectory<'_>,
         site: CreationSite<'_>,
     ) -> VfsResult<FileKey> {
         let target = FsObject::Open(fd.as_fd());
         let statx = &target.statx().map_err(os_error("statx"))?;
-        NewObject { fd: fd.as_fd(), statx, kind: new.kind, mode: new.mode, site }
+        NewObject { fd: fd.as_fd(), statx, kind: params.kind, mode: params.mode, site }
             .inherit_from(parent);
         let key = self.key_of_new(&target, statx)?;
-        self.store_initial_metadata(fd, statx, new)?;
+        self.store_initial_metadata(fd, statx, params)?;
         Ok(key)
     }
 
@@ -311,8 +312,8 @@ mod tests {
                 .create_in_place(ParentDirectory { fd: volume.root(), statx }, "a", &new(kind))
                 .unwrap();
             let target = FsObject::Child(volume.root(), "a");
-            let kept = volume.security_of(&target, &target.statx().unwrap()).unwrap();
-            assert_eq!(Some(kept.descriptor), new(kind).security);
+            let security = volume.security_of(&target, &target.statx().unwrap()).unwrap();
+            assert_eq!(Some(security.descriptor), new(kind).security);
             remove_leftover(volume.root(), "a", kind);
         }
     }

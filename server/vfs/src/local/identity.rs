@@ -44,7 +44,7 @@ pub(super) enum FileIdScheme {
     BirthTime,
     /// By inode and an id that is stored with the file.
     #[serde(rename = "attribute")]
-    Kept,
+    StoredAttribute,
     /// By inode alone. Only for objects on CephFS: see [`FileIdScheme::for_profile`].
     #[serde(rename = "inode")]
     Inode,
@@ -63,7 +63,7 @@ impl FileIdScheme {
     /// have other storage mounted below it.
     pub(super) fn for_profile(self, profile: FileSystemProfile) -> FileIdScheme {
         match self {
-            FileIdScheme::Inode if !profile.is_cephfs() => FileIdScheme::Kept,
+            FileIdScheme::Inode if !profile.is_cephfs() => FileIdScheme::StoredAttribute,
             identity => identity,
         }
     }
@@ -73,8 +73,8 @@ impl FileIdScheme {
         let low = match self {
             FileIdScheme::BirthTime => birth_nanos(statx),
             FileIdScheme::Inode => 0,
-            FileIdScheme::Kept if is_link(statx) => 0,
-            FileIdScheme::Kept => stored_id(target, statx.stx_ino)?,
+            FileIdScheme::StoredAttribute if is_link(statx) => 0,
+            FileIdScheme::StoredAttribute => stored_id(target, statx.stx_ino)?,
         };
         Ok(u128::from(statx.stx_ino) << 64 | u128::from(low))
     }
@@ -85,7 +85,7 @@ impl FileIdScheme {
         target: &FsObject<'_>,
         statx: &Statx,
     ) -> Result<u128, Errno> {
-        if self != FileIdScheme::Kept {
+        if self != FileIdScheme::StoredAttribute {
             return self.file_id(target, statx);
         }
         let id = random_id()?;
@@ -240,7 +240,7 @@ mod tests {
         let file = std::fs::File::create(scratch.path().join("a")).unwrap();
         let target = FsObject::Open(file.as_fd());
         let id = |target: &FsObject<'_>| {
-            FileIdScheme::Kept.file_id(target, &target.statx().unwrap()).unwrap()
+            FileIdScheme::StoredAttribute.file_id(target, &target.statx().unwrap()).unwrap()
         };
         let first = id(&target);
         assert_eq!(id(&target), first);
@@ -265,7 +265,9 @@ mod tests {
         let scratch = crate::local::tests::ScratchDirectory::new();
         let root = std::fs::File::open(scratch.path()).unwrap();
         let id = |name, statx: &Statx| {
-            FileIdScheme::Kept.file_id(&FsObject::Child(root.as_fd(), name), statx).unwrap()
+            FileIdScheme::StoredAttribute
+                .file_id(&FsObject::Child(root.as_fd(), name), statx)
+                .unwrap()
         };
         let statx = |name| FsObject::Child(root.as_fd(), name).statx().unwrap();
         for name in ["old", "new"] {

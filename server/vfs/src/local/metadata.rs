@@ -31,29 +31,29 @@ impl VolumeState {
         &self,
         fd: &OwnedFd,
         statx: &Statx,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<()> {
         let target = FsObject::Open(fd.as_fd());
         let dos = DosAttributes {
-            attributes: Some(new.attributes.intersection(SETTABLE_ATTRIBUTES)),
-            creation: new.creation.or_else(|| Some(birth_time(statx))),
+            attributes: Some(params.attributes.intersection(SETTABLE_ATTRIBUTES)),
+            creation: params.creation.or_else(|| Some(birth_time(statx))),
             change: Some(StoredChangeTime {
                 change_time: now(),
                 last_write_time: last_write(statx),
             }),
-            allocation: self.uncounted_allocation(new.allocation),
+            allocation: self.uncounted_allocation(params.allocation),
         };
         store_dos_attributes(&target, dos)?;
-        if let Some(descriptor) = &new.security {
+        if let Some(descriptor) = &params.security {
             store_descriptor(&target, descriptor)?;
         }
-        for (name, value) in &new.extended_attributes {
+        for (name, value) in &params.extended_attributes {
             set_extended_attribute(&target, name, value)?;
         }
-        if new.kind == FileKind::File && new.allocation > 0 {
-            reserve(fd.as_fd(), new.allocation)?;
+        if params.kind == FileKind::File && params.allocation > 0 {
+            reserve(fd.as_fd(), params.allocation)?;
         }
-        if new.stable && self.journaled_device != Some(device_of(statx)) {
+        if params.stable && self.journaled_device != Some(device_of(statx)) {
             rustix::fs::fsync(fd).map_err(sync_failed)?;
         }
         Ok(())

@@ -73,7 +73,6 @@ use fs_object::FsObject;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
 pub use pool::BLOCKING_THREADS_MAX;
-
 use snapshots::VolumeSnapshots;
 use sync_group::{SyncGroup, sync_failed};
 pub use thread_role::mark_connection_thread;
@@ -83,12 +82,16 @@ use walk::ResolvePurpose;
 
 /// One directory of this host, served as a volume.
 #[derive(Clone, Debug)]
-pub struct LocalVolume(Arc<VolumeState>, Option<Arc<VolumeSnapshots>>);
+pub struct LocalVolume {
+    state: Arc<VolumeState>,
+    /// `None` if the volume has no snapshot pattern.
+    snapshots: Option<Arc<VolumeSnapshots>>,
+}
 
 impl LocalVolume {
     /// True if this host identifies files by the scheme that the volume id file records.
     pub fn has_file_id_scheme_of(&self, id_file: &VolumeIdFile) -> bool {
-        self.0.id_scheme == id_file.id_scheme
+        self.state.id_scheme == id_file.id_scheme
     }
 
     /// Opens `root` as the volume `id`, and creates its staging directory if it is missing. Blocks;
@@ -117,7 +120,7 @@ impl LocalVolume {
             Some(pattern) => Some(Arc::new(VolumeSnapshots::open(root, id, pattern)?)),
             None => None,
         };
-        Ok(LocalVolume(Arc::new(volume), snapshots))
+        Ok(LocalVolume { state: Arc::new(volume), snapshots })
     }
 
     /// Runs `work` on the blocking pool.
@@ -126,7 +129,7 @@ impl LocalVolume {
         T: Send + 'static,
         F: FnOnce(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
     {
-        run_on(&self.0, work).await
+        run_on(&self.state, work).await
     }
 
     /// Runs `work`, which may begin by taking the lock of a file, on the blocking pool. Changes to
@@ -136,8 +139,8 @@ impl LocalVolume {
         T: Send + 'static,
         F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + Sync + 'static,
     {
-        let volume = Arc::clone(&self.0);
-        self.0.pool.run_locking(move || work(&volume)).await
+        let volume = Arc::clone(&self.state);
+        self.state.pool.run_locking(move || work(&volume)).await
     }
 
     /// Runs `work`, which only reads the object at `path`: on this thread if all of it is in memory, else on the
@@ -156,8 +159,9 @@ impl LocalVolume {
 
     /// The volume that contains `path`: the current files, or those in snapshots.
     fn volume_of(&self, path: &VolumePath) -> &Arc<VolumeState> {
-        let snapshots_of_path = self.1.as_ref().filter(|snapshots| snapshots.contains(path));
-        snapshots_of_path.map_or(&self.0, |snapshots| snapshots.volume())
+        let snapshots_of_path =
+            self.snapshots.as_ref().filter(|snapshots| snapshots.contains(path));
+        snapshots_of_path.map_or(&self.state, |snapshots| snapshots.volume())
     }
 
     /// Resolves a client's path like [`LocalVolume::run_read_only`]. If only the last component is not in memory, its
@@ -195,7 +199,7 @@ impl LocalVolume {
 
     /// The group that lets concurrent syncs of one directory share one sync.
     fn directory_sync_group(&self, key: FileKey) -> Arc<SyncGroup> {
-        let mut groups = self.0.dir_syncs.lock();
+        let mut groups = self.state.dir_syncs.lock();
         if let Some(group) = groups.get(&key).and_then(Weak::upgrade) {
             return group;
         }
@@ -224,11 +228,11 @@ where
 #[async_trait]
 impl Vfs for LocalVolume {
     fn volume(&self) -> VolumeId {
-        self.0.id
+        self.state.id
     }
 
     fn has_silly_rename(&self) -> bool {
-        self.0.profile.has_silly_rename()
+        self.state.profile.has_silly_rename()
     }
 
     async fn share_root(&self, _issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef> {
@@ -280,15 +284,15 @@ impl Vfs for LocalVolume {
     }
 
     fn notify_name_change(&self, change: &NameChange) {
-        self.0.name_cache.apply_change(change);
+        self.state.name_cache.apply_change(change);
     }
 
     fn invalidate_names(&self, dirs: Option<&[FileKey]>) {
-        self.0.name_cache.invalidate(dirs);
+        self.state.name_cache.invalidate(dirs);
     }
 
     fn set_lock_holder_source(&self, source: Arc<dyn LockHolderSource>) {
-        self.0.pool.set_lock_holder_source(source);
+        self.state.pool.set_lock_holder_source(source);
     }
 
     async fn lookup(
@@ -340,12 +344,12 @@ impl Vfs for LocalVolume {
         issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<FileKey> {
         let dir = dir.clone();
         let name = name.to_owned();
-        let new = new.clone();
-        self.run(move |volume| volume.create_exclusive(issuer.node, &dir, &name, &new)).await
+        let params = params.clone();
+        self.run(move |volume| volume.create_exclusive(issuer.node, &dir, &name, &params)).await
     }
 
     async fn create_new(
@@ -353,13 +357,13 @@ impl Vfs for LocalVolume {
         issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<CreatedFile> {
         let dir = dir.clone();
         let name = name.to_owned();
-        let new = new.clone();
+        let params = params.clone();
         self.run(move |volume| {
-            let (key, fd) = volume.create_new(issuer.node, &dir, &name, &new)?;
+            let (key, fd) = volume.create_new(issuer.node, &dir, &name, &params)?;
             if let Some(fd) = &fd {
                 volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
             }
@@ -386,10 +390,10 @@ impl Vfs for LocalVolume {
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<StagedObject> {
-        let new = new.clone();
-        self.run(move |volume| volume.stage(issuer.node, marker, &new)).await
+        let params = params.clone();
+        self.run(move |volume| volume.stage(issuer.node, marker, &params)).await
     }
 
     async fn publish_staged(
@@ -502,7 +506,7 @@ impl Vfs for LocalVolume {
             let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(os_error("open"))?;
             rustix::fs::fsync(&fd).map_err(sync_failed)
         };
-        group.sync(&self.0.dir_sync_failure, || self.0.pool.sync(sync)).await
+        group.sync(&self.state.dir_sync_failure, || self.state.pool.sync(sync)).await
     }
 
     async fn lock(&self, _issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
@@ -519,7 +523,7 @@ impl Vfs for LocalVolume {
     }
 
     async fn snapshots(&self, _issuer: IoIssuer) -> VfsResult<Vec<FileTime>> {
-        let Some(snapshots) = self.1.clone() else { return Ok(Vec::new()) };
+        let Some(snapshots) = self.snapshots.clone() else { return Ok(Vec::new()) };
         let volume = Arc::clone(snapshots.volume());
         volume.pool.run(move || snapshots.times()).await
     }
@@ -530,20 +534,20 @@ impl Vfs for LocalVolume {
         share_path: &VolumePath,
         time: FileTime,
     ) -> VfsResult<DirRef> {
-        let snapshots = self.1.clone().ok_or(VfsError::PathNotFound)?;
+        let snapshots = self.snapshots.clone().ok_or(VfsError::PathNotFound)?;
         let share_path = share_path.clone();
         let volume = Arc::clone(snapshots.volume());
         volume.pool.run(move || snapshots.share_root(&share_path, time)).await
     }
 
     fn supports_block_cloning(&self) -> bool {
-        self.0.supports_block_cloning
+        self.state.supports_block_cloning
     }
 
     async fn probe(&self, issuer: IoIssuer, depth: super::ProbeDepth) -> VfsResult<()> {
-        let Some(mount) = self.0.pool.mount.get() else { return Ok(()) };
+        let Some(mount) = self.state.pool.mount.get() else { return Ok(()) };
         let probed = Arc::clone(mount);
-        let result = self.0.pool.run(move || probed.probe(issuer.node, depth)).await;
+        let result = self.state.pool.run(move || probed.probe(issuer.node, depth)).await;
         mount.require_alive().and(result)
     }
 
@@ -565,7 +569,7 @@ impl Vfs for LocalVolume {
     }
 
     fn watch_scope(&self) -> WatchScope {
-        self.0.watch_scope
+        self.state.watch_scope
     }
 
     async fn watch_host(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<WatchScope> {

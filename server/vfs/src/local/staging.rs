@@ -35,13 +35,13 @@ impl VolumeState {
         &self,
         node: NodeId,
         marker: IntentMarker,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let name = staged_name(marker);
-        let (staging, fd) = match self.create_in_staging(node, &name, new.kind) {
+        let (staging, fd) = match self.create_in_staging(node, &name, params.kind) {
             Err(VfsError::AlreadyExists) => {
                 self.discard_staged(node, marker)?;
-                self.create_in_staging(node, &name, new.kind)?
+                self.create_in_staging(node, &name, params.kind)?
             }
             other => other?,
         };
@@ -52,12 +52,18 @@ impl VolumeState {
             target
                 .set_attribute(MARKER_ATTRIBUTE, &encode_marker(marker, key), XattrFlags::empty())
                 .map_err(os_error("mark a new file"))?;
-            self.store_initial_metadata(&fd, &statx, new)?;
-            Ok(StagedObject { marker, key, kind: new.kind, mode: new.mode, stable: new.stable })
+            self.store_initial_metadata(&fd, &statx, params)?;
+            Ok(StagedObject {
+                marker,
+                key,
+                kind: params.kind,
+                mode: params.mode,
+                stable: params.stable,
+            })
         };
         let staged = complete();
         if staged.is_err() {
-            remove_leftover(staging.fd(), &name, new.kind);
+            remove_leftover(staging.fd(), &name, params.kind);
         }
         staged
     }

@@ -231,7 +231,7 @@ async fn listings_keep_no_more_names_than_there_is_room_for() {
         std::fs::write(scratch.path().join(format!("file-{n:06}")), "").unwrap();
     }
     let volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    let budget = volume.0.window_budget.clone();
+    let budget = volume.state.window_budget.clone();
     let fixture = TestVolume::new(Arc::new(volume)).await;
     let mut open_listings = Vec::new();
     for _ in 0..20 {
@@ -447,9 +447,9 @@ async fn nothing_is_left_of_a_large_stream() {
     let from = file("from").await;
     let over = file("over").await;
     std::fs::rename(scratch.path().join("from"), scratch.path().join("over")).unwrap();
-    let what = entry_ref(&fixture.root, "from", from.key);
+    let source = entry_ref(&fixture.root, "from", from.key);
     let mode = RenameMode::Replace(over.key);
-    let again = fixture.vfs.rename(ISSUER, what, &fixture.root, "over", mode).await;
+    let again = fixture.vfs.rename(ISSUER, source, &fixture.root, "over", mode).await;
     assert_eq!((again, count_external()), (Ok(RenameResult::AlreadyMoved), 6));
 }
 
@@ -457,7 +457,7 @@ async fn nothing_is_left_of_a_large_stream() {
 async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
     let scratch = ScratchDirectory::new();
     let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    Arc::get_mut(&mut volume.0).unwrap().pool.lock_timeout = Duration::from_millis(100);
+    Arc::get_mut(&mut volume.state).unwrap().pool.lock_timeout = Duration::from_millis(100);
     let fixture = TestVolume::new(Arc::new(volume)).await;
     let directory = fixture.create_dir(&fixture.root, "d").await;
     fixture.vfs.create_stream(ISSUER, &directory, ":a", None).await.unwrap();
@@ -480,7 +480,7 @@ async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
 async fn a_file_that_another_process_has_locked_is_in_use() {
     let scratch = ScratchDirectory::new();
     let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
-    Arc::get_mut(&mut volume.0).unwrap().pool.lock_timeout = Duration::from_millis(10);
+    Arc::get_mut(&mut volume.state).unwrap().pool.lock_timeout = Duration::from_millis(10);
     let fixture = TestVolume::new(Arc::new(volume)).await;
     let key = fixture.create_file(&fixture.root, "a", "a").await;
     let file = fixture.root.child_dir("a", key);
@@ -492,7 +492,7 @@ async fn a_file_that_another_process_has_locked_is_in_use() {
     assert_eq!(appended, Err(VfsError::Locked));
     let created = fixture.vfs.create_stream(ISSUER, &file, ":b", None).await;
     assert_eq!(created, Err(VfsError::Locked));
-    let what = OverwriteParams {
+    let params = OverwriteParams {
         attributes: FileAttributes::NONE,
         supersede: false,
         allocation: 0,
@@ -500,7 +500,7 @@ async fn a_file_that_another_process_has_locked_is_in_use() {
         streams_in_use: Vec::new(),
         stable: false,
     };
-    assert_eq!(open.overwrite(&what).await, Err(VfsError::Locked));
+    assert_eq!(open.overwrite(&params).await, Err(VfsError::Locked));
     assert_eq!(fixture.content(&file.file_ref()).await, "a");
     flock(&other, FlockOperation::Unlock).unwrap();
     assert_eq!(open.append_at(1, Bytes::from_static(b"b"), false).await, Ok(1));

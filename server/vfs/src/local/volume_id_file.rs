@@ -56,8 +56,10 @@ pub struct VolumeIdFile {
 struct IdFileToml {
     cluster: String,
     volume: u64,
-    mark: String,
-    identity: FileIdScheme,
+    #[serde(rename = "mark")]
+    random_id: String,
+    #[serde(rename = "identity")]
+    id_scheme: FileIdScheme,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     adopted: bool,
 }
@@ -85,9 +87,9 @@ impl VolumeIdFile {
         Ok(Some(VolumeIdFile {
             cluster: id(&read.cluster)?,
             volume: VolumeId(read.volume),
-            random_id: id(&read.mark)?,
+            random_id: id(&read.random_id)?,
             adopted: read.adopted,
-            id_scheme: read.identity,
+            id_scheme: read.id_scheme,
         }))
     }
 
@@ -170,8 +172,8 @@ impl VolumeIdFile {
         let text = toml::to_string(&IdFileToml {
             cluster: self.cluster.to_string(),
             volume: self.volume.0,
-            mark: self.random_id.to_string(),
-            identity: self.id_scheme,
+            random_id: self.random_id.to_string(),
+            id_scheme: self.id_scheme,
             adopted: self.adopted,
         });
         let text = format!("{HEADER}{}", text.map_err(io::Error::other)?);
@@ -219,14 +221,14 @@ impl FileIdScheme {
             }
         }
         if !has_birth_time(&statx) {
-            return Ok(FileIdScheme::Kept);
+            return Ok(FileIdScheme::StoredAttribute);
         }
         // Only a release that identified files by attributes has left one at the root. After an update of the kernel,
         // it may have used birth times. The newest directory of external streams shows that.
         if !has_stored_id(root, statx.stx_ino)? || newest_stream_uses_birth_time(root) {
             return Ok(FileIdScheme::BirthTime);
         }
-        Ok(FileIdScheme::Kept)
+        Ok(FileIdScheme::StoredAttribute)
     }
 }
 
@@ -266,16 +268,16 @@ mod tests {
         let first = VolumeIdFile::read(root).unwrap().unwrap();
         assert_eq!((first.cluster, first.volume, first.random_id), (OWN, id, Guid([2; 16])));
         assert!(!first.adopted);
-        let nameless = root.join(STAGING_DIRECTORY).join("nameless-7");
-        std::fs::write(&nameless, "deleted while it was open").unwrap();
+        let orphan = root.join(STAGING_DIRECTORY).join("nameless-7");
+        std::fs::write(&orphan, "deleted while it was open").unwrap();
         VolumeIdFile::adopt(root, OWN, id, Guid([2; 16])).unwrap();
-        assert!(nameless.exists(), "clients of this cluster may have it open");
+        assert!(orphan.exists(), "clients of this cluster may have it open");
         VolumeIdFile::adopt(root, Guid([4; 16]), VolumeId(1), Guid([5; 16])).unwrap();
         let other = VolumeIdFile::read(root).unwrap().unwrap();
         assert!(other.adopted && other.cluster == Guid([4; 16]));
         assert_eq!(other.id_scheme, first.id_scheme);
-        let left = std::fs::read_dir(root.join(STAGING_DIRECTORY)).unwrap().count();
-        assert_eq!(left, 1, "nothing but the mark");
+        let remaining = std::fs::read_dir(root.join(STAGING_DIRECTORY)).unwrap().count();
+        assert_eq!(remaining, 1, "nothing but the mark");
         assert!(VolumeIdFile::read(&root.join("nowhere")).is_err());
         std::fs::write(root.join(STAGING_DIRECTORY).join(ID_FILE_NAME), "cluster = 1").unwrap();
         assert_eq!(VolumeIdFile::read(root).unwrap_err().kind(), ErrorKind::InvalidData);
@@ -284,18 +286,18 @@ mod tests {
     #[test]
     fn the_way_to_identify_files_never_changes_on_a_volume() {
         let identity = |scratch: &ScratchDirectory| {
-            LocalVolume::open(scratch.path(), VolumeId(7)).unwrap().0.id_scheme
+            LocalVolume::open(scratch.path(), VolumeId(7)).unwrap().state.id_scheme
         };
         let scratch = ScratchDirectory::new();
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);
         // An earlier release identified files by attributes here, before the kernel reported birth times.
         let root = open_root(scratch.path()).unwrap();
         let target = FsObject::Open(root.as_fd());
-        FileIdScheme::Kept.file_id(&target, &target.statx().unwrap()).unwrap();
-        assert_eq!(identity(&scratch), FileIdScheme::Kept);
+        FileIdScheme::StoredAttribute.file_id(&target, &target.statx().unwrap()).unwrap();
+        assert_eq!(identity(&scratch), FileIdScheme::StoredAttribute);
         // Later, it used birth times and stored a large stream.
-        let made = format!("{:032x}", 5_u128 << 64 | 1_700_000_000_000_000_000);
-        std::fs::create_dir_all(scratch.path().join(STREAMS_DIRECTORY).join(made)).unwrap();
+        let owner = format!("{:032x}", 5_u128 << 64 | 1_700_000_000_000_000_000);
+        std::fs::create_dir_all(scratch.path().join(STREAMS_DIRECTORY).join(owner)).unwrap();
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);
         // Once there is an id file, only that counts.
         VolumeIdFile::create(scratch.path(), OWN, VolumeId(7), OWN).unwrap();
@@ -303,9 +305,9 @@ mod tests {
         assert_eq!(identity(&scratch), FileIdScheme::BirthTime);
         target.remove_attribute(ID_ATTRIBUTE).unwrap();
         let mut id_file = VolumeIdFile::read(scratch.path()).unwrap().unwrap();
-        id_file.id_scheme = FileIdScheme::Kept;
+        id_file.id_scheme = FileIdScheme::StoredAttribute;
         id_file.replace(scratch.path()).unwrap();
-        assert_eq!(identity(&scratch), FileIdScheme::Kept);
+        assert_eq!(identity(&scratch), FileIdScheme::StoredAttribute);
         target.set_attribute(ID_ATTRIBUTE, b"other", XattrFlags::empty()).unwrap();
     }
 
@@ -327,7 +329,7 @@ mod tests {
     fn storage_that_no_longer_reports_birth_times_is_refused() {
         let refused = FileIdScheme::BirthTime.check_supported(false).unwrap_err();
         assert!(matches!(refused, VolumeOpenError::NoBirthTime), "{refused}");
-        assert!(FileIdScheme::Kept.check_supported(false).is_ok());
+        assert!(FileIdScheme::StoredAttribute.check_supported(false).is_ok());
         assert!(FileIdScheme::BirthTime.check_supported(true).is_ok());
     }
 }

@@ -28,10 +28,10 @@ impl VolumeTrees {
 
     /// Makes data and metadata of one object stable. Its name becomes stable with its directory.
     pub(super) fn sync(&mut self, id: InodeId) {
-        let Some(node) = self.current.inodes.get(&id) else { return };
-        let metadata = node.metadata.clone();
-        let body = node.body.clone();
-        let stable_copy = stable_node(&self.current, &mut self.stable, id);
+        let Some(inode) = self.current.inodes.get(&id) else { return };
+        let metadata = inode.metadata.clone();
+        let body = inode.body.clone();
+        let stable_copy = stable_inode(&self.current, &mut self.stable, id);
         stable_copy.metadata = metadata;
         match body {
             InodeBody::File(pages) => stable_copy.body = InodeBody::File(pages),
@@ -64,12 +64,12 @@ impl VolumeTrees {
         }
         if links.is_empty() {
             let removed = self.stable.inodes.remove(&id);
-            for stream in removed.iter().flat_map(|node| node.streams.values()) {
+            for stream in removed.iter().flat_map(|inode| inode.streams.values()) {
                 self.stable.inodes.remove(stream);
             }
             return;
         }
-        stable_node(&self.current, &mut self.stable, id);
+        stable_inode(&self.current, &mut self.stable, id);
         for (dir, name) in links {
             let occupant = self.stable.find_exact(dir, &name);
             if occupant == Some(id) {
@@ -108,24 +108,24 @@ impl VolumeTrees {
         }
     }
 
-    /// Simulates a power cut. For each change that no sync has made stable, `keep` decides whether
+    /// Simulates a power cut. For each change that no sync has made stable, `survives` decides whether
     /// it survives. Afterwards the current tree is the same as the stable one.
-    pub(super) fn power_cut(&mut self, keep: &mut dyn FnMut() -> bool) {
+    pub(super) fn power_cut(&mut self, survives: &mut dyn FnMut() -> bool) {
         let mut ids: Vec<InodeId> = self.current.inodes.keys().copied().collect();
         ids.extend(self.stable.inodes.keys().filter(|id| !self.current.inodes.contains_key(id)));
         for id in ids.iter().copied().filter(|id| !matches!(*id, ROOT | STAGING)) {
-            if self.current.links(id) != self.stable.links(id) && keep() {
+            if self.current.links(id) != self.stable.links(id) && survives() {
                 self.sync_links(id);
             }
         }
         for id in ids {
             let Some(new) = self.current.inodes.get(&id) else { continue };
             let Some(old) = self.stable.inodes.get_mut(&id) else { continue };
-            if new.metadata != old.metadata && keep() {
+            if new.metadata != old.metadata && survives() {
                 old.metadata = new.metadata.clone();
             }
             if let (InodeBody::File(old), InodeBody::File(new)) = (&mut old.body, &new.body) {
-                old.apply_torn_write(new, keep);
+                old.apply_torn_write(new, survives);
             }
         }
         let stable = &self.stable;
@@ -143,12 +143,12 @@ impl VolumeTrees {
 }
 
 /// The stable copy of an object. If there is none, an empty one is added.
-fn stable_node<'a>(current: &InodeTree, stable: &'a mut InodeTree, id: InodeId) -> &'a mut Inode {
+fn stable_inode<'a>(current: &InodeTree, stable: &'a mut InodeTree, id: InodeId) -> &'a mut Inode {
     stable.inodes.entry(id).or_insert_with(|| {
-        let node = current.inodes.get(&id).expect("only what is seen becomes stable");
-        let mut stable_copy = Inode::new(node.kind(), node.metadata.creation);
+        let inode = current.inodes.get(&id).expect("only what is seen becomes stable");
+        let mut stable_copy = Inode::new(inode.kind(), inode.metadata.creation);
         // A stream and its marker are attributes of one file, and the marker is written first.
-        stable_copy.metadata.marker = node.metadata.marker.filter(|_| node.stream_of.is_some());
-        Inode { stream_of: node.stream_of, ..stable_copy }
+        stable_copy.metadata.marker = inode.metadata.marker.filter(|_| inode.stream_of.is_some());
+        Inode { stream_of: inode.stream_of, ..stable_copy }
     })
 }

@@ -46,7 +46,7 @@ impl MemoryFile {
         store
             .submit(issuer, None, operation, move |state, _| {
                 let id = state.at_location(&location)?;
-                let kind = state.node(id)?.kind();
+                let kind = state.inode(id)?.kind();
                 if kind == FileKind::Directory && access.write {
                     return Err(VfsError::IsADirectory);
                 }
@@ -65,7 +65,7 @@ impl MemoryFile {
         F: FnOnce(&mut StorageState, InodeId, FileTime) -> VfsResult<T> + Send + 'static,
     {
         let id = self.id;
-        let step = move |state: &mut StorageState, at| step(state, id, at);
+        let step = move |state: &mut StorageState, now| step(state, id, now);
         self.store.submit(self.issuer, Some(self.boot), operation, step).await
     }
 
@@ -82,10 +82,10 @@ impl MemoryFile {
     where
         F: FnOnce(&mut super::tree::InodeMetadata) -> VfsResult<()> + Send + 'static,
     {
-        self.submit(StorageOperation::SetMetadata { key: self.key }, move |state, id, at| {
-            let metadata = &mut state.node_mut(state.file_of(id))?.metadata;
+        self.submit(StorageOperation::SetMetadata { key: self.key }, move |state, id, now| {
+            let metadata = &mut state.inode_mut(state.file_of(id))?.metadata;
             set(metadata)?;
-            metadata.change = change.unwrap_or(at);
+            metadata.change = change.unwrap_or(now);
             Ok(())
         })
         .await
@@ -115,8 +115,8 @@ impl MemoryFile {
         check_end(offset, data.len())?;
         let operation =
             StorageOperation::Write { key: self.key, offset, data: data.clone(), stable };
-        self.submit(operation, move |state, id, at| {
-            let InodeBody::File(pages) = &state.node(id)?.body else {
+        self.submit(operation, move |state, id, now| {
+            let InodeBody::File(pages) = &state.inode(id)?.body else {
                 return Err(VfsError::IsADirectory);
             };
             let data = match placement {
@@ -130,7 +130,7 @@ impl MemoryFile {
             state.change_data(id, growth, |pages, metadata| {
                 pages.write(offset, &data);
                 if !data.is_empty() {
-                    metadata::record_write(metadata, at);
+                    metadata::record_write(metadata, now);
                 }
             })?;
             if stable {
@@ -147,14 +147,14 @@ impl MemoryFile {
         new_len: fn(u64, u64) -> Option<u64>,
         allocation: u64,
     ) -> VfsResult<()> {
-        self.submit(StorageOperation::Resize { key: self.key, len }, move |state, id, at| {
+        self.submit(StorageOperation::Resize { key: self.key, len }, move |state, id, now| {
             state.change_data(
                 id,
                 |_| 0,
                 |pages, metadata| {
                     metadata.allocation = allocation;
                     let write = metadata.write;
-                    metadata::record_write(metadata, at);
+                    metadata::record_write(metadata, now);
                     match new_len(pages.len(), len) {
                         Some(len) => pages.set_len(len),
                         None => metadata.write = write,
@@ -213,7 +213,7 @@ impl VfsFile for MemoryFile {
         self.require_kind(FileKind::File)?;
         check_end(offset, len as usize)?;
         let operation = StorageOperation::Read { key: self.key, offset, len };
-        self.submit(operation, move |state, id, _| match &state.node(id)?.body {
+        self.submit(operation, move |state, id, _| match &state.inode(id)?.body {
             InodeBody::File(pages) => Ok(Bytes::from(pages.read(offset, len as usize))),
             InodeBody::Directory(_) => Err(VfsError::IsADirectory),
         })
@@ -273,7 +273,7 @@ impl VfsFile for MemoryFile {
         let streams_in_use = params.streams_in_use.clone();
         self.submit(
             StorageOperation::Overwrite { key: self.key, streams_in_use },
-            move |state, id, at| {
+            move |state, id, now| {
                 if state.file_of(id) == id {
                     state.remove_streams(id, &params.streams_in_use);
                 }
@@ -284,8 +284,8 @@ impl VfsFile for MemoryFile {
                     |pages, metadata| {
                         pages.set_len(0);
                         metadata.allocation = params.allocation;
-                        metadata.write = at;
-                        metadata.change = at;
+                        metadata.write = now;
+                        metadata.change = now;
                         if is_stream {
                             return Ok(());
                         }
@@ -294,7 +294,7 @@ impl VfsFile for MemoryFile {
                         metadata::set_attributes(metadata, params.attributes);
                         metadata.extended_attributes.clear();
                         if params.supersede {
-                            metadata.creation = at;
+                            metadata.creation = now;
                         }
                         for (name, value) in &params.extended_attributes {
                             metadata::set_extended_attribute(metadata, name, value)?;
@@ -382,7 +382,7 @@ impl VfsFile for MemoryFile {
     async fn streams(&self) -> VfsResult<Vec<StreamInfo>> {
         self.submit(StorageOperation::Lookup, |state, id, _| {
             let file = state.file_of(id);
-            let own = (state.node(file)?.kind() == FileKind::File).then_some((":", file));
+            let own = (state.inode(file)?.kind() == FileKind::File).then_some((":", file));
             let named = state.trees.current.streams(file).map(|(name, id)| (name.as_str(), id));
             let info = |(name, id): (&str, InodeId)| {
                 let FileStat { len, allocated, .. } = state.stat(id)?;

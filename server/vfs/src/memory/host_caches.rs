@@ -108,7 +108,7 @@ impl StorageState {
         match operation {
             StorageOperation::Write { key, stable: false, .. } => {
                 let id = StorageState::id(*key);
-                let body = self.trees.current.inodes.get(&id).map(|node| &node.body);
+                let body = self.trees.current.inodes.get(&id).map(|inode| &inode.body);
                 if let Some(InodeBody::File(pages)) = body {
                     let clean = || DirtyFile { host, written_back: pages.clone() };
                     caches.dirty.entry(id).or_insert_with(clean);
@@ -125,18 +125,18 @@ impl StorageState {
         recalled
     }
 
-    /// Loses the writes that only `host` has, except in files for which `keep` returns true. Returns the number of files
+    /// Loses the writes that only `host` has, except in files for which `survives` returns true. Returns the number of files
     /// that have lost writes.
     pub(super) fn lose_dirty_data(
         &mut self,
         host: NodeId,
-        keep: &mut dyn FnMut() -> bool,
+        survives: &mut dyn FnMut() -> bool,
     ) -> usize {
         let Some(caches) = &mut self.caches else { return 0 };
         let dirty = caches.dirty.extract_if(.., |_, file| file.host == host);
         let mut lost = 0;
-        for (id, file) in dirty.filter(|_| !keep()) {
-            let body = self.trees.current.inodes.get_mut(&id).map(|node| &mut node.body);
+        for (id, file) in dirty.filter(|_| !survives()) {
+            let body = self.trees.current.inodes.get_mut(&id).map(|inode| &mut inode.body);
             if let Some(InodeBody::File(pages)) = body {
                 self.used =
                     self.used - pages.allocated_bytes() + file.written_back.allocated_bytes();

@@ -18,9 +18,9 @@ pub(super) fn set_attributes(metadata: &mut InodeMetadata, attributes: FileAttri
 }
 
 /// Records that the data has changed ([MS-FSA] 2.1.4.17).
-pub(super) fn record_write(metadata: &mut InodeMetadata, at: FileTime) {
-    metadata.write = at;
-    metadata.change = at;
+pub(super) fn record_write(metadata: &mut InodeMetadata, now: FileTime) {
+    metadata.write = now;
+    metadata.change = now;
     set_attribute_flag(metadata, FileAttributes::ARCHIVE, true);
 }
 

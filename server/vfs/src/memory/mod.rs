@@ -163,13 +163,14 @@ impl Vfs for MemoryVolume {
         issuer: IoIssuer,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<FileKey> {
         let operation = StorageOperation::Create { dir: dir.key, name: name.to_owned() };
         let dir = dir.clone();
         let name = name.to_owned();
-        let new = new.clone();
-        self.submit(issuer, operation, move |state, at| state.create(&dir, &name, &new, at)).await
+        let params = params.clone();
+        self.submit(issuer, operation, move |state, now| state.create(&dir, &name, &params, now))
+            .await
     }
 
     async fn create_stream(
@@ -182,8 +183,8 @@ impl Vfs for MemoryVolume {
         let operation = StorageOperation::Create { dir: file.key, name: name.to_owned() };
         let file = file.clone();
         let name = name.to_owned();
-        self.submit(issuer, operation, move |state, at| {
-            state.create_stream(&file, &name, marker, at)
+        self.submit(issuer, operation, move |state, now| {
+            state.create_stream(&file, &name, marker, now)
         })
         .await
     }
@@ -192,10 +193,10 @@ impl Vfs for MemoryVolume {
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
-        new: &CreateParams,
+        params: &CreateParams,
     ) -> VfsResult<StagedObject> {
-        let new = new.clone();
-        let step = move |state: &mut StorageState, at| state.stage(marker, &new, at);
+        let params = params.clone();
+        let step = move |state: &mut StorageState, now| state.stage(marker, &params, now);
         self.submit(issuer, StorageOperation::Stage { marker }, step).await
     }
 
@@ -216,7 +217,7 @@ impl Vfs for MemoryVolume {
         let dir = dir.clone();
         let name = name.to_owned();
         let step =
-            move |state: &mut StorageState, at| state.publish_staged(&staged, &dir, &name, at);
+            move |state: &mut StorageState, now| state.publish_staged(&staged, &dir, &name, now);
         self.submit(issuer, operation, step).await
     }
 
@@ -288,8 +289,8 @@ impl Vfs for MemoryVolume {
         let old_name = from.name.to_owned();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.submit(issuer, operation, move |state, at| {
-            state.rename((&old_dir, &old_name, key), &dir, &name, mode, at)
+        self.submit(issuer, operation, move |state, now| {
+            state.rename((&old_dir, &old_name, key), &dir, &name, mode, now)
         })
         .await
     }
@@ -308,8 +309,8 @@ impl Vfs for MemoryVolume {
         let old_name = entry.name.to_owned();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.submit(issuer, operation, move |state, at| {
-            state.link((&old_dir, &old_name, key), &dir, &name, mode, at)
+        self.submit(issuer, operation, move |state, now| {
+            state.link((&old_dir, &old_name, key), &dir, &name, mode, now)
         })
         .await
     }
@@ -324,7 +325,7 @@ impl Vfs for MemoryVolume {
             StorageOperation::Remove { key, dir: entry.dir.key, name: entry.name.to_owned() };
         let dir = entry.dir.clone();
         let name = entry.name.to_owned();
-        self.submit(issuer, operation, move |state, at| state.remove_name(&dir, &name, key, at))
+        self.submit(issuer, operation, move |state, now| state.remove_name(&dir, &name, key, now))
             .await
     }
 
@@ -352,7 +353,7 @@ impl Vfs for MemoryVolume {
     async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef> {
         let name = super::name_rules::DOCTOR_DIRECTORY.to_owned();
         let operation = StorageOperation::Create { dir: state::key_in(self.id, tree::ROOT), name };
-        self.submit(issuer, operation, |state, at| state.doctor_directory(at)).await
+        self.submit(issuer, operation, |state, now| state.doctor_directory(now)).await
     }
 
     async fn probe(&self, issuer: IoIssuer, _depth: ProbeDepth) -> VfsResult<()> {

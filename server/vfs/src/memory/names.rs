@@ -54,11 +54,11 @@ impl StorageState {
         if leaf.is_none() {
             self.check_not_reparse_point(id, ancestors.len())?;
         }
-        let found = leaf.as_ref().and_then(|leaf| self.node(StorageState::id(leaf.stat.key)).ok());
-        let found = found.map(|node| &node.metadata);
+        let found = leaf.as_ref().and_then(|leaf| self.inode(StorageState::id(leaf.stat.key)).ok());
+        let found = found.map(|inode| &inode.metadata);
         let security = PathSecurity {
             traversed: Vec::new(),
-            parent: self.node(id)?.metadata.security.clone(),
+            parent: self.inode(id)?.metadata.security.clone(),
             leaf: found.and_then(|metadata| metadata.security.clone()),
         };
         let reparse_point = found.and_then(|metadata| metadata.reparse_point.clone());
@@ -69,7 +69,7 @@ impl StorageState {
     /// directory that is a reparse point has no entries, so the component belongs to its target.
     fn check_not_reparse_point(&self, dir: InodeId, component: usize) -> VfsResult<()> {
         let Some(component) = component.checked_sub(1) else { return Ok(()) };
-        match self.node(dir)?.metadata.reparse_point.clone() {
+        match self.inode(dir)?.metadata.reparse_point.clone() {
             None => Ok(()),
             point => Err(VfsError::ReparsePointInPath { component, point }),
         }
@@ -77,7 +77,7 @@ impl StorageState {
 
     fn require_directory(&self, id: Option<InodeId>) -> VfsResult<InodeId> {
         let id = id.ok_or(VfsError::PathNotFound)?;
-        match self.node(id)?.kind() {
+        match self.inode(id)?.kind() {
             FileKind::Directory => Ok(id),
             _ => Err(VfsError::PathNotFound),
         }
@@ -88,19 +88,19 @@ impl StorageState {
         &mut self,
         dir: &DirRef,
         name: &str,
-        new: &CreateParams,
-        at: FileTime,
+        params: &CreateParams,
+        now: FileTime,
     ) -> VfsResult<FileKey> {
         let parent = self.dir(dir)?;
         StorageState::check_new_name(parent, name)?;
-        let node = new_inode(new, at)?;
+        let inode = new_inode(params, now)?;
         if self.trees.current.find_exact(parent, name).is_some() {
             return Err(VfsError::AlreadyExists);
         }
-        let id = self.add(node);
+        let id = self.add(inode);
         self.current_tree().link(id, parent, name);
-        self.current_tree().touch(parent, at);
-        if new.stable {
+        self.current_tree().touch(parent, now);
+        if params.stable {
             self.trees.sync(id);
         }
         Ok(self.key(id))
@@ -112,27 +112,27 @@ impl StorageState {
         file: &DirRef,
         name: &str,
         marker: Option<IntentMarker>,
-        at: FileTime,
+        now: FileTime,
     ) -> VfsResult<FileKey> {
         check_stream_name(name)?;
         let file = self.container_of(file, name)?;
         if self.trees.current.find_exact(file, name).is_some() {
             return Err(VfsError::AlreadyExists);
         }
-        let mut node = Inode { stream_of: Some(file), ..Inode::new(FileKind::File, at) };
-        node.metadata.marker = marker;
-        let id = self.add(node);
+        let mut inode = Inode { stream_of: Some(file), ..Inode::new(FileKind::File, now) };
+        inode.metadata.marker = marker;
+        let id = self.add(inode);
         self.current_tree().link(id, file, name);
-        self.node_mut(file)?.metadata.change = at;
+        self.inode_mut(file)?.metadata.change = now;
         Ok(self.key(id))
     }
 
     /// The directory for the storage tests of `holdfast doctor`, created if it is missing.
-    pub(super) fn doctor_directory(&mut self, at: FileTime) -> VfsResult<DirRef> {
+    pub(super) fn doctor_directory(&mut self, now: FileTime) -> VfsResult<DirRef> {
         let id = match self.trees.current.find_exact(ROOT, DOCTOR_DIRECTORY) {
             Some(id) => id,
             None => {
-                let id = self.add(Inode::new(FileKind::Directory, at));
+                let id = self.add(Inode::new(FileKind::Directory, now));
                 self.current_tree().link(id, ROOT, DOCTOR_DIRECTORY);
                 id
             }
@@ -145,23 +145,23 @@ impl StorageState {
     pub(super) fn stage(
         &mut self,
         marker: IntentMarker,
-        new: &CreateParams,
-        at: FileTime,
+        params: &CreateParams,
+        now: FileTime,
     ) -> VfsResult<StagedObject> {
-        let mut node = new_inode(new, at)?;
-        node.metadata.marker = Some(marker);
+        let mut inode = new_inode(params, now)?;
+        inode.metadata.marker = Some(marker);
         self.discard(marker);
-        let id = self.add(node);
+        let id = self.add(inode);
         self.current_tree().link(id, STAGING, &staged_name(marker));
-        if new.stable {
+        if params.stable {
             self.trees.sync(id);
         }
         Ok(StagedObject {
             marker,
             key: self.key(id),
-            kind: new.kind,
-            mode: new.mode,
-            stable: new.stable,
+            kind: params.kind,
+            mode: params.mode,
+            stable: params.stable,
         })
     }
 
@@ -171,7 +171,7 @@ impl StorageState {
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-        at: FileTime,
+        now: FileTime,
     ) -> VfsResult<FileKey> {
         let parent = self.dir(dir)?;
         StorageState::check_new_name(parent, name)?;
@@ -186,7 +186,7 @@ impl StorageState {
         }
         self.current_tree().unlink(STAGING, &staged_name(staged.marker));
         self.current_tree().link(id, parent, name);
-        self.current_tree().touch(parent, at);
+        self.current_tree().touch(parent, now);
         Ok(staged.key)
     }
 
@@ -199,15 +199,15 @@ impl StorageState {
             .find_exact(parent, name)
             .filter(|_| !StorageState::is_hidden(parent, name));
         let Some(id) = found else { return Ok(None) };
-        let node = self.node(id)?;
+        let inode = self.inode(id)?;
         let key = self.key(id);
-        let kind = node.kind();
-        Ok(node.metadata.marker.map(|marker| MarkedObject { marker, key, kind }))
+        let kind = inode.kind();
+        Ok(inode.metadata.marker.map(|marker| MarkedObject { marker, key, kind }))
     }
 
     /// The marker of the object at `location`.
     pub(super) fn marker_at(&self, location: &FileRef) -> VfsResult<Option<IntentMarker>> {
-        Ok(self.node(self.at_location(location)?)?.metadata.marker)
+        Ok(self.inode(self.at_location(location)?)?.metadata.marker)
     }
 
     /// Removes a marker, if it is the given one.
@@ -217,7 +217,7 @@ impl StorageState {
         marker: IntentMarker,
     ) -> VfsResult<()> {
         let id = self.at_location(location)?;
-        let metadata = &mut self.node_mut(id)?.metadata;
+        let metadata = &mut self.inode_mut(id)?.metadata;
         if metadata.marker == Some(marker) {
             metadata.marker = None;
         }
@@ -245,7 +245,7 @@ impl StorageState {
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-        at: FileTime,
+        now: FileTime,
     ) -> VfsResult<RenameResult> {
         let (old_dir, old_name, key) = from;
         if dir.key == key || dir.ancestors.contains(&key) {
@@ -273,7 +273,7 @@ impl StorageState {
         if target_is_source {
             // The file has both names.
             self.remove(old, old_name);
-            self.current_tree().touch(old, at);
+            self.current_tree().touch(old, now);
             return Ok(RenameResult::Moved);
         }
         if self.trees.current.is_ancestor_or_self(StorageState::id(key), new) {
@@ -287,13 +287,13 @@ impl StorageState {
         }
         self.current_tree().unlink(old, old_name);
         self.current_tree().link(StorageState::id(key), new, name);
-        let moved = self.node_mut(StorageState::id(key))?;
-        moved.metadata.change = at;
+        let moved = self.inode_mut(StorageState::id(key))?;
+        moved.metadata.change = now;
         if moved.kind() == FileKind::File {
             metadata::set_attribute_flag(&mut moved.metadata, FileAttributes::ARCHIVE, true);
         }
-        self.current_tree().touch(old, at);
-        self.current_tree().touch(new, at);
+        self.current_tree().touch(old, now);
+        self.current_tree().touch(new, now);
         Ok(RenameResult::Moved)
     }
 
@@ -304,7 +304,7 @@ impl StorageState {
         dir: &DirRef,
         name: &str,
         mode: RenameMode,
-        at: FileTime,
+        now: FileTime,
     ) -> VfsResult<()> {
         let (old_dir, old_name, key) = from;
         let old = self.dir(old_dir)?;
@@ -318,7 +318,7 @@ impl StorageState {
         if self.key(found) != key {
             return Err(VfsError::Replaced { expected: key, found: Some(self.key(found)) });
         }
-        if self.node(found)?.kind() == FileKind::Directory {
+        if self.inode(found)?.kind() == FileKind::Directory {
             return Err(VfsError::IsADirectory);
         }
         if let Some(target) = target {
@@ -328,8 +328,8 @@ impl StorageState {
             self.check_other_spellings((old, old_name), new, name)?;
         }
         self.current_tree().link(found, new, name);
-        self.node_mut(found)?.metadata.change = at;
-        self.current_tree().touch(new, at);
+        self.inode_mut(found)?.metadata.change = now;
+        self.current_tree().touch(new, now);
         Ok(())
     }
 
@@ -362,7 +362,7 @@ impl StorageState {
             RenameMode::Replace(expected) if found != expected => {
                 Err(VfsError::Replaced { expected, found: Some(found) })
             }
-            RenameMode::Replace(_) if self.node(target)?.kind() == FileKind::Directory => {
+            RenameMode::Replace(_) if self.inode(target)?.kind() == FileKind::Directory => {
                 Err(VfsError::IsADirectory)
             }
             RenameMode::Replace(_) => Ok(()),
@@ -375,7 +375,7 @@ impl StorageState {
         dir: &DirRef,
         name: &str,
         key: FileKey,
-        at: FileTime,
+        now: FileTime,
     ) -> VfsResult<RemoveResult> {
         let parent = self.container_of(dir, name)?;
         StorageState::check_new_name(parent, name)?;
@@ -389,27 +389,27 @@ impl StorageState {
             return Err(VfsError::DirectoryNotEmpty);
         }
         self.remove(parent, name);
-        self.current_tree().touch(parent, at);
+        self.current_tree().touch(parent, now);
         Ok(RemoveResult::Removed)
     }
 }
 
 /// Creates a new object with its metadata.
-fn new_inode(new: &CreateParams, at: FileTime) -> VfsResult<Inode> {
-    if new.kind.is_link_or_special() {
+fn new_inode(params: &CreateParams, now: FileTime) -> VfsResult<Inode> {
+    if params.kind.is_link_or_special() {
         return Err(VfsError::NotSupported);
     }
-    let mut node = Inode::new(new.kind, at);
-    metadata::set_attributes(&mut node.metadata, new.attributes);
-    node.metadata.creation = new.creation.unwrap_or(at);
-    node.metadata.security = new.security.clone();
-    if new.kind == FileKind::File {
-        node.metadata.allocation = new.allocation;
+    let mut inode = Inode::new(params.kind, now);
+    metadata::set_attributes(&mut inode.metadata, params.attributes);
+    inode.metadata.creation = params.creation.unwrap_or(now);
+    inode.metadata.security = params.security.clone();
+    if params.kind == FileKind::File {
+        inode.metadata.allocation = params.allocation;
     }
-    for (name, value) in &new.extended_attributes {
-        metadata::set_extended_attribute(&mut node.metadata, name, value)?;
+    for (name, value) in &params.extended_attributes {
+        metadata::set_extended_attribute(&mut inode.metadata, name, value)?;
     }
-    Ok(node)
+    Ok(inode)
 }
 
 /// Staged objects are named after their intent.

@@ -82,8 +82,12 @@ impl FilePages {
         }
     }
 
-    /// Copies those differences from `newer` that `keep` selects, like a disk that loses power while it writes.
-    pub(super) fn apply_torn_write(&mut self, newer: &FilePages, keep: &mut dyn FnMut() -> bool) {
+    /// Copies those differences from `newer` that `survives` selects, like a disk that loses power while it writes.
+    pub(super) fn apply_torn_write(
+        &mut self,
+        newer: &FilePages,
+        survives: &mut dyn FnMut() -> bool,
+    ) {
         let numbers: std::collections::BTreeSet<u64> =
             self.pages.keys().chain(newer.pages.keys()).copied().collect();
         for number in numbers {
@@ -92,7 +96,7 @@ impl FilePages {
                 (Some(old), Some(new)) => Arc::ptr_eq(old, new),
                 (old, new) => old.is_none() && new.is_none(),
             };
-            if same || !keep() {
+            if same || !survives() {
                 continue;
             }
             match new {
@@ -100,7 +104,7 @@ impl FilePages {
                 None => self.pages.remove(&number),
             };
         }
-        let len = if self.len != newer.len && keep() { newer.len } else { self.len };
+        let len = if self.len != newer.len && survives() { newer.len } else { self.len };
         self.set_len(len);
     }
 }

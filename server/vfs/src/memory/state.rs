@@ -60,10 +60,10 @@ pub(super) fn key_in(volume: VolumeId, id: InodeId) -> FileKey {
 }
 
 impl StorageState {
-    pub(super) fn new(volume: VolumeId, capacity: u64, at: FileTime) -> StorageState {
+    pub(super) fn new(volume: VolumeId, capacity: u64, now: FileTime) -> StorageState {
         StorageState {
             volume,
-            trees: VolumeTrees::new(at),
+            trees: VolumeTrees::new(now),
             next_id: STAGING + 1,
             capacity,
             used: 0,
@@ -95,27 +95,27 @@ impl StorageState {
 
     /// The file to which a stream belongs, or any other object itself. That object has the metadata.
     pub(super) fn file_of(&self, id: InodeId) -> InodeId {
-        self.trees.current.inodes.get(&id).and_then(|node| node.stream_of).unwrap_or(id)
+        self.trees.current.inodes.get(&id).and_then(|inode| inode.stream_of).unwrap_or(id)
     }
 
-    pub(super) fn node(&self, id: InodeId) -> VfsResult<&Inode> {
+    pub(super) fn inode(&self, id: InodeId) -> VfsResult<&Inode> {
         self.trees.current.inodes.get(&id).ok_or(VfsError::NotFound)
     }
 
     /// Metadata of an object. A stream has that of its file.
     pub(super) fn metadata_of(&self, id: InodeId) -> VfsResult<&InodeMetadata> {
-        Ok(&self.node(self.file_of(id))?.metadata)
+        Ok(&self.inode(self.file_of(id))?.metadata)
     }
 
-    pub(super) fn node_mut(&mut self, id: InodeId) -> VfsResult<&mut Inode> {
+    pub(super) fn inode_mut(&mut self, id: InodeId) -> VfsResult<&mut Inode> {
         self.trees.current.inodes.get_mut(&id).ok_or(VfsError::NotFound)
     }
 
     /// Adds an object that has no name yet.
-    pub(super) fn add(&mut self, node: Inode) -> InodeId {
+    pub(super) fn add(&mut self, inode: Inode) -> InodeId {
         let id = self.next_id;
         self.next_id += 1;
-        self.trees.current.inodes.insert(id, node);
+        self.trees.current.inodes.insert(id, inode);
         id
     }
 
@@ -139,7 +139,7 @@ impl StorageState {
     /// The id of a directory, if it still has the key of `dir`.
     pub(super) fn dir(&self, dir: &DirRef) -> VfsResult<InodeId> {
         let id = self.at_location(&dir.file_ref())?;
-        match self.node(id)?.kind() {
+        match self.inode(id)?.kind() {
             FileKind::Directory => Ok(id),
             _ => Err(VfsError::NotADirectory),
         }
@@ -171,19 +171,19 @@ impl StorageState {
     /// All metadata of an object.
     pub(super) fn stat(&self, id: InodeId) -> VfsResult<FileStat> {
         self.record_examined(id);
-        let node = self.node(id)?;
+        let inode = self.inode(id)?;
         let metadata = self.metadata_of(id)?;
-        let (len, allocated) = match &node.body {
+        let (len, allocated) = match &inode.body {
             InodeBody::File(pages) => {
-                (pages.len(), pages.allocated_bytes().max(node.metadata.allocation))
+                (pages.len(), pages.allocated_bytes().max(inode.metadata.allocation))
             }
             InodeBody::Directory(_) => (0, 0),
         };
-        let links = if id == ROOT { 1 } else { self.node(self.file_of(id))?.links.len() };
+        let links = if id == ROOT { 1 } else { self.inode(self.file_of(id))?.links.len() };
         Ok(FileStat {
             key: self.key(id),
             file_key: self.key(self.file_of(id)),
-            kind: node.kind(),
+            kind: inode.kind(),
             len,
             allocated,
             times: FileTimes {
@@ -192,7 +192,7 @@ impl StorageState {
                 write: metadata.write,
                 change: metadata.change,
             },
-            attributes: client_attributes(node.kind(), metadata.attributes),
+            attributes: client_attributes(inode.kind(), metadata.attributes),
             reparse_tag: metadata
                 .reparse_point
                 .as_ref()
@@ -232,21 +232,21 @@ impl StorageState {
         change: impl FnOnce(&mut super::pages::FilePages, &mut super::tree::InodeMetadata) -> T,
     ) -> VfsResult<T> {
         let free = self.capacity.saturating_sub(self.used);
-        let node = self.node_mut(id)?;
-        let InodeBody::File(pages) = &mut node.body else { return Err(VfsError::IsADirectory) };
+        let inode = self.inode_mut(id)?;
+        let InodeBody::File(pages) = &mut inode.body else { return Err(VfsError::IsADirectory) };
         if growth(pages) > free {
             return Err(VfsError::NoSpace);
         }
         let before = pages.allocated_bytes();
-        let result = change(pages, &mut node.metadata);
+        let result = change(pages, &mut inode.metadata);
         let after = pages.allocated_bytes();
-        let write = node.metadata.write;
-        let change = node.metadata.change;
+        let write = inode.metadata.write;
+        let change = inode.metadata.change;
         self.used = self.used + after - before;
         // A change of a stream counts as a change of its file.
         let file = self.file_of(id);
         if file != id
-            && let Ok(file) = self.node_mut(file)
+            && let Ok(file) = self.inode_mut(file)
         {
             file.metadata.write = write;
             file.metadata.change = change;
@@ -282,24 +282,24 @@ impl StorageState {
     /// Removes an object that has neither a name nor a descriptor.
     pub(super) fn remove_if_unreferenced(&mut self, id: InodeId) {
         let is_open = self.opens.get(&id).is_some_and(|count| *count > 0);
-        let Some(node) = self.trees.current.inodes.get(&id) else { return };
-        if is_open || !node.links.is_empty() || id == ROOT {
+        let Some(inode) = self.trees.current.inodes.get(&id) else { return };
+        if is_open || !inode.links.is_empty() || id == ROOT {
             return;
         }
-        if let InodeBody::File(pages) = &node.body {
+        if let InodeBody::File(pages) = &inode.body {
             self.used -= pages.allocated_bytes();
         }
         self.trees.forget(id);
     }
 
     /// Simulates a power cut; see [`VolumeTrees::power_cut`].
-    pub(super) fn power_cut(&mut self, keep: &mut dyn FnMut() -> bool) {
-        self.trees.power_cut(keep);
+    pub(super) fn power_cut(&mut self, survives: &mut dyn FnMut() -> bool) {
+        self.trees.power_cut(survives);
         self.opens.clear();
         self.caches = self.caches.take().map(|_| HostCaches::default());
         self.boot += 1;
         self.counters.power_cuts += 1;
-        let size = |node: &Inode| match &node.body {
+        let size = |inode: &Inode| match &inode.body {
             InodeBody::File(pages) => pages.allocated_bytes(),
             InodeBody::Directory(_) => 0,
         };

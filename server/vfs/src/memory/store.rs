@@ -92,25 +92,25 @@ impl SharedStorage {
         boot: BootCount,
         step: impl FnOnce(&mut StorageState, FileTime) -> VfsResult<T>,
     ) -> VfsResult<T> {
-        let at = self.environment.now();
+        let now = self.environment.now();
         let fault = self.environment.fault(submitted);
         let mut state = self.state.lock();
         end_in_flight(&mut state, submitted.issuer);
         if let Some((reason, refusal)) = refusal(&mut state, submitted, boot, fault) {
             drop(state);
             for observer in &self.observers.lock().0 {
-                observer.dropped(submitted, reason, at);
+                observer.dropped(submitted, reason, now);
             }
             return Err(refusal);
         }
-        let (result, recalled) = state.through_cache(submitted, |state| step(state, at));
+        let (result, recalled) = state.through_cache(submitted, |state| step(state, now));
         state.counters.applied += 1;
         drop(state);
         if !recalled.is_empty() {
             self.environment.recalled(submitted, recalled);
         }
         for observer in &self.observers.lock().0 {
-            observer.applied(submitted, result.as_ref().map(|_| ()), at);
+            observer.applied(submitted, result.as_ref().map(|_| ()), now);
         }
         result
     }
@@ -172,9 +172,9 @@ impl StorageControl {
     }
 
     /// Simulates a power cut of all hosts. Operations in flight are lost, and descriptors become invalid.
-    /// Of all changes that no sync has made stable, only those remain for which `keep` returns true.
-    pub fn power_cut(&self, mut keep: impl FnMut() -> bool) {
-        self.0.with_state(|state| state.power_cut(&mut keep));
+    /// Of all changes that no sync has made stable, only those remain for which `survives` returns true.
+    pub fn power_cut(&self, mut survives: impl FnMut() -> bool) {
+        self.0.with_state(|state| state.power_cut(&mut survives));
     }
 
     /// Gives each node's host a cache of its own.
@@ -182,16 +182,16 @@ impl StorageControl {
         self.0.with_state(|state| state.caches = Some(HostCaches::default()));
     }
 
-    /// Simulates a power cut of one host: the writes in its cache are lost, except in files for which `keep` returns true.
+    /// Simulates a power cut of one host: the writes in its cache are lost, except in files for which `survives` returns true.
     /// Returns the number of files that have lost writes.
-    pub fn lose_cache(&self, host: NodeId, mut keep: impl FnMut() -> bool) -> usize {
-        self.0.with_state(|state| state.lose_dirty_data(host, &mut keep))
+    pub fn lose_cache(&self, host: NodeId, mut survives: impl FnMut() -> bool) -> usize {
+        self.0.with_state(|state| state.lose_dirty_data(host, &mut survives))
     }
 
     /// Like [`Self::lose_cache`], and nothing is recalled from the host any more.
-    pub fn evict(&self, host: NodeId, keep: impl FnMut() -> bool) -> usize {
+    pub fn evict(&self, host: NodeId, survives: impl FnMut() -> bool) -> usize {
         self.0.with_state(|state| state.forget_cache(host));
-        self.lose_cache(host, keep)
+        self.lose_cache(host, survives)
     }
 
     /// Counts of operations and power cuts so far.

@@ -97,8 +97,8 @@ impl StorageObserver for OperationRecorder {
 
 #[tokio::test]
 async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
-    let world = Arc::new(PausingEnvironment::default());
-    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, world.clone());
+    let environment = Arc::new(PausingEnvironment::default());
+    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, environment.clone());
     let control = volume.control();
     let fixture = TestVolume::new(Arc::new(volume.clone())).await;
     let key = fixture.create_file(&fixture.root, "a", "....").await;
@@ -111,13 +111,13 @@ async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
     for incarnation in [old, new] {
         let file =
             volume.open(issuer(incarnation), &location, OpenAccess::READ_WRITE).await.unwrap();
-        world.hold();
+        environment.hold();
         start_and_drop(file.write_at(0, Bytes::from_static(b"late"), true));
         drop(file);
         assert_eq!(control.in_flight(NodeId(2), incarnation), 1);
         assert_eq!(fixture.content(&location).await, "....");
         control.fence(NodeId(2), old);
-        world.release();
+        environment.release();
         assert_eq!(control.in_flight(NodeId(2), incarnation), 0);
     }
     assert_eq!(fixture.content(&location).await, "late");
@@ -273,8 +273,8 @@ async fn random_power_cuts_leave_a_sound_tree() {
 
 #[tokio::test]
 async fn the_capacity_of_the_volume_is_limited() {
-    let world = Arc::new(ImmediateEnvironment::default());
-    let volume = MemoryVolume::with_environment(VolumeId(1), 8192, world);
+    let environment = Arc::new(ImmediateEnvironment::default());
+    let volume = MemoryVolume::with_environment(VolumeId(1), 8192, environment);
     let fixture = TestVolume::new(Arc::new(volume)).await;
     let key = fixture.create_file(&fixture.root, "a", "x").await;
     let file = fixture.open(&fixture.root.child("a", key)).await;
@@ -292,8 +292,8 @@ async fn queued_operations_run_after_their_issuer_has_ended() {
         let is_sync = matches!(submitted.operation, StorageOperation::SyncDir { .. });
         is_sync.then(|| VfsError::SyncFailed("disk".into()))
     });
-    let (world, service) = QueuedEnvironment::new(clock, faults);
-    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, Arc::new(world));
+    let (environment, service) = QueuedEnvironment::new(clock, faults);
+    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, Arc::new(environment));
     let latency = StorageLatency {
         until_applied: Duration::from_millis(5),
         until_replied: Duration::from_millis(5),

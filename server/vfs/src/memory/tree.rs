@@ -39,13 +39,13 @@ pub(super) struct InodeMetadata {
 }
 
 impl InodeMetadata {
-    pub(super) fn new(at: FileTime) -> InodeMetadata {
+    pub(super) fn new(now: FileTime) -> InodeMetadata {
         InodeMetadata {
             attributes: FileAttributes::NONE,
-            creation: at,
-            access: at,
-            write: at,
-            change: at,
+            creation: now,
+            access: now,
+            write: now,
+            change: now,
             security: None,
             reparse_point: None,
             extended_attributes: BTreeMap::new(),
@@ -77,14 +77,14 @@ pub(super) struct Inode {
 }
 
 impl Inode {
-    pub(super) fn new(kind: FileKind, at: FileTime) -> Inode {
+    pub(super) fn new(kind: FileKind, now: FileTime) -> Inode {
         let body = match kind {
             FileKind::Directory => InodeBody::Directory(BTreeMap::new()),
             _ => InodeBody::File(FilePages::default()),
         };
         let streams = BTreeMap::new();
         Inode {
-            metadata: InodeMetadata::new(at),
+            metadata: InodeMetadata::new(now),
             body,
             links: BTreeSet::new(),
             streams,
@@ -108,17 +108,17 @@ pub(super) struct InodeTree {
 
 impl InodeTree {
     /// A root with a staging directory.
-    pub(super) fn new(at: FileTime) -> InodeTree {
+    pub(super) fn new(now: FileTime) -> InodeTree {
         let mut tree = InodeTree::default();
-        tree.inodes.insert(ROOT, Inode::new(FileKind::Directory, at));
-        tree.inodes.insert(STAGING, Inode::new(FileKind::Directory, at));
+        tree.inodes.insert(ROOT, Inode::new(FileKind::Directory, now));
+        tree.inodes.insert(STAGING, Inode::new(FileKind::Directory, now));
         tree.link(STAGING, ROOT, crate::name_rules::STAGING_DIRECTORY);
         tree
     }
 
     /// The names in a directory. Other objects have none.
     pub(super) fn entries(&self, dir: InodeId) -> impl Iterator<Item = (&String, InodeId)> {
-        let entries = match self.inodes.get(&dir).map(|node| &node.body) {
+        let entries = match self.inodes.get(&dir).map(|inode| &inode.body) {
             Some(InodeBody::Directory(entries)) => Some(entries),
             _ => None,
         };
@@ -127,7 +127,7 @@ impl InodeTree {
 
     /// The named streams of an object.
     pub(super) fn streams(&self, id: InodeId) -> impl Iterator<Item = (&String, InodeId)> {
-        let streams = self.inodes.get(&id).map(|node| &node.streams);
+        let streams = self.inodes.get(&id).map(|inode| &inode.streams);
         streams.into_iter().flatten().map(|(name, id)| (name, *id))
     }
 
@@ -156,7 +156,7 @@ impl InodeTree {
 
     /// Directory and name for each name of an object.
     pub(super) fn links(&self, id: InodeId) -> BTreeSet<(InodeId, String)> {
-        self.inodes.get(&id).map(|node| node.links.clone()).unwrap_or_default()
+        self.inodes.get(&id).map(|inode| inode.links.clone()).unwrap_or_default()
     }
 
     /// The directory above a directory, or the file of a stream.
@@ -166,9 +166,9 @@ impl InodeTree {
 
     /// The map in `dir` that `name` belongs in: its streams or its entries.
     fn names_mut(&mut self, dir: InodeId, name: &str) -> Option<&mut BTreeMap<String, InodeId>> {
-        let node = self.inodes.get_mut(&dir)?;
-        match &mut node.body {
-            _ if is_stream(name) => Some(&mut node.streams),
+        let inode = self.inodes.get_mut(&dir)?;
+        match &mut inode.body {
+            _ if is_stream(name) => Some(&mut inode.streams),
             InodeBody::Directory(entries) => Some(entries),
             InodeBody::File(_) => None,
         }
@@ -179,25 +179,25 @@ impl InodeTree {
         let names = self.names_mut(dir, name).expect("names are given in directories");
         let before = names.insert(name.to_owned(), id);
         assert!(before.is_none(), "the name was taken");
-        if let Some(node) = self.inodes.get_mut(&id) {
-            node.links.insert((dir, name.to_owned()));
+        if let Some(inode) = self.inodes.get_mut(&id) {
+            inode.links.insert((dir, name.to_owned()));
         }
     }
 
     /// Removes a name, and returns the object that had it.
     pub(super) fn unlink(&mut self, dir: InodeId, name: &str) -> Option<InodeId> {
         let id = self.names_mut(dir, name)?.remove(name)?;
-        if let Some(node) = self.inodes.get_mut(&id) {
-            node.links.remove(&(dir, name.to_owned()));
+        if let Some(inode) = self.inodes.get_mut(&id) {
+            inode.links.remove(&(dir, name.to_owned()));
         }
         Some(id)
     }
 
     /// Records that the names of a directory have changed.
-    pub(super) fn touch(&mut self, dir: InodeId, at: FileTime) {
-        if let Some(node) = self.inodes.get_mut(&dir) {
-            node.metadata.write = at;
-            node.metadata.change = at;
+    pub(super) fn touch(&mut self, dir: InodeId, now: FileTime) {
+        if let Some(inode) = self.inodes.get_mut(&dir) {
+            inode.metadata.write = now;
+            inode.metadata.change = now;
         }
     }
 

@@ -162,7 +162,7 @@ fn a_file_of_another_account_is_overwritten_and_keeps_its_owner_and_mode() {
         VolumeState::open(scratch.path(), VolumeId(7), VolumeView::Current { snapshots: None })
             .unwrap();
     let file = File::options().read(true).write(true).open(&path).unwrap();
-    let what = OverwriteParams {
+    let params = OverwriteParams {
         attributes: FileAttributes::ARCHIVE,
         supersede: false,
         allocation: 0,
@@ -175,7 +175,7 @@ fn a_file_of_another_account_is_overwritten_and_keeps_its_owner_and_mode() {
             if rustix::process::geteuid().is_root() {
                 rustix::thread::set_thread_uid(rustix::fs::Uid::from_raw(65534)).unwrap();
             }
-            assert_eq!(volume.overwrite(file.as_fd(), &what), Ok(()));
+            assert_eq!(volume.overwrite(file.as_fd(), &params), Ok(()));
         });
     });
     assert_eq!(fs::read(&path).unwrap(), b"");

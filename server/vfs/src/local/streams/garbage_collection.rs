@@ -341,31 +341,31 @@ mod tests {
             open.write_at(0, Bytes::from(vec![7; 4000]), false).await.unwrap();
         }
         let at = |name: &str| scratch.path().join(name);
-        let kept = || fs::read_dir(at(STREAMS_DIRECTORY)).unwrap().count();
+        let directory_count = || fs::read_dir(at(STREAMS_DIRECTORY)).unwrap().count();
         fs::remove_file(at("gone")).unwrap();
         fs::create_dir(at("dir")).unwrap();
         fs::rename(at("moved"), at("dir/moved")).unwrap();
         let search = async |interval| volume.collect_streams(interval, || true).await.unwrap();
         for removed in [0, 0, 1] {
-            assert_eq!(kept(), 3);
+            assert_eq!(directory_count(), 3);
             assert_eq!(search(Duration::ZERO).await, removed);
         }
-        assert_eq!(kept(), 2);
+        assert_eq!(directory_count(), 2);
         // The file that was moved is found at its new path from now on.
-        assert!(volume.0.displaced_owners().unwrap().is_empty());
+        assert!(volume.state.displaced_owners().unwrap().is_empty());
         fs::remove_file(at("stays")).unwrap();
         assert_eq!(search(Duration::from_secs(3600)).await, 0, "a short while ago");
-        let missed = volume.0.displaced_owners().unwrap();
-        assert_eq!(volume.0.record_misses(&missed), Ok(0));
-        assert_eq!(volume.0.record_misses(&missed), Ok(0));
+        let missed = volume.state.displaced_owners().unwrap();
+        assert_eq!(volume.state.record_misses(&missed), Ok(0));
+        assert_eq!(volume.state.record_misses(&missed), Ok(0));
         // Another process is just storing a stream in that directory.
         let directory = at(&stream_directory_path(*missed.first().unwrap()));
         let stream = fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
         let stream = fs::File::options().write(true).open(stream).unwrap();
         try_lock_file(stream.as_fd()).unwrap();
-        assert_eq!(volume.0.record_misses(&missed), Ok(0));
+        assert_eq!(volume.state.record_misses(&missed), Ok(0));
         drop(stream);
-        assert_eq!(volume.0.record_misses(&missed), Ok(1));
-        assert_eq!(kept(), 1);
+        assert_eq!(volume.state.record_misses(&missed), Ok(1));
+        assert_eq!(directory_count(), 1);
     }
 }

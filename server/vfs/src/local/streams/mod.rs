@@ -94,8 +94,8 @@ impl VolumeState {
         for_update: bool,
     ) -> VfsResult<(StreamOwner<'_>, &'p str)> {
         let (path, name) = location.stream().ok_or(VfsError::InvalidPath)?;
-        let gone = VfsError::Replaced { expected: location.key, found: None };
-        let (handle, statx, key) = self.handle_at(&path)?.ok_or(gone)?;
+        let missing = VfsError::Replaced { expected: location.key, found: None };
+        let (handle, statx, key) = self.handle_at(&path)?.ok_or(missing)?;
         Ok((self.owner_from_handle(handle.as_fd(), &statx, key, for_update)?, name))
     }
 
