@@ -86,14 +86,16 @@ impl UnixRights {
     pub fn descriptor(&self, server_account: UnixAccount) -> Bytes {
         if self.is_unassigned(server_account) {
             let other = self.permissions_of(AclTag::Other);
-            return match other & READ != 0 {
-                true => full_access_descriptor(
-                    self.is_directory,
-                    other & WRITE != 0 && self.mode & STICKY == 0,
-                ),
-                false => private_descriptor(self),
-            }
-            .to_bytes();
+            let descriptor = if other & READ == 0 {
+                private_descriptor(self)
+            } else if !self.is_directory {
+                shared_file_descriptor()
+            } else if other & WRITE != 0 && self.mode & STICKY == 0 {
+                shared_directory_descriptor(ForeignFiles::Deletable)
+            } else {
+                shared_directory_descriptor(ForeignFiles::Protected)
+            };
+            return descriptor.to_bytes();
         }
         let dacl = Acl::new(self.aces());
         // If the list is too long for a descriptor, only administrators get access.
@@ -253,18 +255,26 @@ impl UnixRights {
 /// Flags of an entry that files and directories below inherit.
 const INHERITABLE: AceFlags = AceFlags(AceFlags::OBJECT_INHERIT.0 | AceFlags::CONTAINER_INHERIT.0);
 
-/// Grants full access to everybody. Without `may_delete_foreign_files`, the files of Unix users in a directory
-/// cannot be deleted by others.
-fn full_access_descriptor(
-    is_directory: bool,
-    may_delete_foreign_files: bool,
-) -> SecurityDescriptor {
-    let flags = if is_directory { INHERITABLE } else { AceFlags::NONE };
-    let everybody = Ace { flags, ..Ace::allow(Sid::everyone(), AccessMask::FILE_ALL) };
-    let protection = if is_directory && !may_delete_foreign_files {
-        PROTECTS_FOREIGN_FILES
-    } else {
-        SecurityControl::NONE
+/// Whether everybody with full access to a directory may delete the files of Unix users in it.
+#[derive(Clone, Copy)]
+enum ForeignFiles {
+    Deletable,
+    Protected,
+}
+
+/// Grants everybody full access to a file.
+fn shared_file_descriptor() -> SecurityDescriptor {
+    let everybody =
+        Ace { flags: AceFlags::NONE, ..Ace::allow(Sid::everyone(), AccessMask::FILE_ALL) };
+    administrators_descriptor(SecurityControl::DACL_AUTO_INHERITED, vec![everybody])
+}
+
+/// Grants everybody full access to a directory, and to new objects in it.
+fn shared_directory_descriptor(foreign_files: ForeignFiles) -> SecurityDescriptor {
+    let everybody = Ace { flags: INHERITABLE, ..Ace::allow(Sid::everyone(), AccessMask::FILE_ALL) };
+    let protection = match foreign_files {
+        ForeignFiles::Deletable => SecurityControl::NONE,
+        ForeignFiles::Protected => PROTECTS_FOREIGN_FILES,
     };
     administrators_descriptor(SecurityControl::DACL_AUTO_INHERITED | protection, vec![everybody])
 }
@@ -292,7 +302,7 @@ fn administrators_descriptor(control: SecurityControl, aces: Vec<Ace>) -> Securi
 pub fn share_root_descriptor(found: Option<Bytes>) -> Option<Bytes> {
     match found {
         Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => {
-            Some(full_access_descriptor(true, false).to_bytes())
+            Some(shared_directory_descriptor(ForeignFiles::Protected).to_bytes())
         }
         found => found,
     }

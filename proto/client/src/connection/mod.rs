@@ -7,8 +7,7 @@ mod receive;
 mod socket;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -91,14 +90,10 @@ struct SharedConnection {
     state: Mutex<ConnectionState>,
     frames: mpsc::UnboundedSender<Bytes>,
     /// How the connection was closed; unset while it is open. The first close wins.
-    ended: AtomicU8,
+    close_mode: OnceLock<CloseMode>,
     closing: Notify,
     credits_granted: Notify,
 }
-
-const OPEN: u8 = 0;
-const ENDED: u8 = 1;
-const ENDED_SILENTLY: u8 = 2;
 
 impl ClientConnection {
     /// A connection over `stream` that acknowledges no break. `observer` gets every response and break notification,
@@ -119,10 +114,7 @@ impl ClientConnection {
 
     /// Closes the connection in the given mode.
     pub fn close_with(&self, mode: CloseMode) {
-        self.0.end(match mode {
-            CloseMode::Normal => ENDED,
-            CloseMode::Silent => ENDED_SILENTLY,
-        });
+        self.0.close_with(mode);
     }
 
     pub fn is_closed(&self) -> bool {
@@ -208,7 +200,7 @@ impl SharedConnection {
             break_handler,
             state: Mutex::new(state),
             frames,
-            ended: AtomicU8::new(OPEN),
+            close_mode: OnceLock::new(),
             closing: Notify::new(),
             credits_granted: Notify::new(),
         };
@@ -216,16 +208,15 @@ impl SharedConnection {
     }
 
     fn is_closed(&self) -> bool {
-        self.ended.load(Ordering::SeqCst) != OPEN
+        self.close_mode.get().is_some()
     }
 
     fn close(&self) {
-        self.end(ENDED);
+        self.close_with(CloseMode::Normal);
     }
 
-    fn end(&self, how: u8) {
-        let first = self.ended.compare_exchange(OPEN, how, Ordering::SeqCst, Ordering::SeqCst);
-        if first.is_ok() {
+    fn close_with(&self, mode: CloseMode) {
+        if self.close_mode.set(mode).is_ok() {
             self.state.lock().pending.clear();
             self.closing.notify_waiters();
             self.credits_granted.notify_waiters();
@@ -365,7 +356,7 @@ impl SharedConnection {
     async fn read(self: Arc<Self>, mut reader: impl AsyncRead + Unpin) {
         self.read_frames(&mut reader).await;
         self.close();
-        if self.ended.load(Ordering::SeqCst) == ENDED_SILENTLY {
+        if self.close_mode.get() == Some(&CloseMode::Silent) {
             self.drain_after_silent_close(&mut reader).await;
         }
     }

@@ -14,6 +14,7 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::name_cache::MissPolicy;
+use super::node_staging::FlushTiming;
 use super::security::replace_descriptor;
 use super::volume::{DIRECTORY_MODE, FILE_MODE, VolumeState, open_beneath};
 use super::walk::for_each_name;
@@ -117,7 +118,9 @@ impl VolumeState {
             created.inspect_err(|_| remove_leftover(staging.fd(), &temporary_name, params.kind))?;
         // The caller syncs the directory of a stable object, which has the same effect.
         if !params.stable {
-            staging.flush_journal_later(params.in_own_directory);
+            let timing =
+                if params.in_own_directory { FlushTiming::Batched } else { FlushTiming::Immediate };
+            staging.flush_journal_later(timing);
         }
         Ok((key, fd))
     }

@@ -23,7 +23,7 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
 use super::metadata;
-use super::open_fd::{OpenFd, reopen};
+use super::open_fd::{FdAccess, OpenFd, reopen};
 use super::reparse;
 use super::security;
 use super::sparse;
@@ -61,12 +61,12 @@ pub(super) fn open(
     let fd = match kind {
         // Links and special files keep their `O_PATH` handle. Opening a pipe would wait for a writer.
         kind if kind.is_link_or_special() => handle,
-        _ => reopen(handle.as_fd(), kind, access.write).map_err(os_error("open"))?,
+        _ => reopen(handle.as_fd(), kind, access.into()).map_err(os_error("open"))?,
     };
     if kind == FileKind::File {
         volume.avoid_stale_data(fd.as_fd(), &statx).map_err(os_error("open"))?;
     }
-    Ok(LocalFile::new(volume, fd, &statx, location.key, kind, access.write))
+    Ok(LocalFile::new(volume, fd, &statx, location.key, kind, access.into()))
 }
 
 impl LocalFile {
@@ -76,10 +76,10 @@ impl LocalFile {
         fd: OwnedFd,
         key: FileKey,
         kind: FileKind,
-        writable: bool,
+        access: FdAccess,
     ) -> VfsResult<LocalFile> {
         let statx = volume.statx_after_lookup(&FsObject::Open(fd.as_fd()), StatFields::Identity)?;
-        Ok(LocalFile::new(volume, fd, &statx, key, kind, writable))
+        Ok(LocalFile::new(volume, fd, &statx, key, kind, access))
     }
 
     fn new(
@@ -88,7 +88,7 @@ impl LocalFile {
         statx: &Statx,
         key: FileKey,
         kind: FileKind,
-        writable: bool,
+        access: FdAccess,
     ) -> LocalFile {
         LocalFile(Arc::new(OpenFd {
             volume: Arc::clone(volume),
@@ -97,7 +97,7 @@ impl LocalFile {
             fd: volume.close_queues.adopt(fd, statx),
             key,
             kind,
-            writable,
+            access,
             stat_in_memory: OnceLock::new(),
             data_syncs: SyncGroup::default(),
             full_syncs: SyncGroup::default(),
@@ -212,7 +212,7 @@ impl LocalFile {
 
     fn require_writable(&self) -> VfsResult<()> {
         self.require_kind(FileKind::File)?;
-        if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
+        self.0.access.require_writable()
     }
 
     async fn sync_data(&self) -> VfsResult<()> {

@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::fs_object::FsObject;
 use super::node_staging::NodeStaging;
-use super::open_fd::reopen;
+use super::open_fd::{FdAccess, reopen};
 use super::posix_acl::{self, ACCESS_ACL_ATTRIBUTE, DEFAULT_ACL_ATTRIBUTE};
 use super::volume::{DIRECTORY_MODE, FILE_MODE};
 use crate::FileKind;
@@ -94,7 +94,11 @@ impl NewObject<'_> {
         if !matches!(self.site, CreationSite::Staging(staging) if staging.has_chattr_flags) {
             return Ok(false);
         }
-        let flags = match rustix::fs::ioctl_getflags(reopen(parent, FileKind::Directory, false)?) {
+        let flags = match rustix::fs::ioctl_getflags(reopen(
+            parent,
+            FileKind::Directory,
+            FdAccess::ReadOnly,
+        )?) {
             Err(errno) if NO_CHATTR_FLAGS.contains(&errno) => IFlags::empty(),
             flags => flags?.intersection(INHERITED_FLAGS),
         };

@@ -72,6 +72,7 @@ use file::LocalFile;
 use fs_object::FsObject;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
+use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
 use snapshots::VolumeSnapshots;
 use sync_group::{SyncGroup, sync_failed};
@@ -367,7 +368,8 @@ impl Vfs for LocalVolume {
             if let Some(fd) = &fd {
                 volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
             }
-            let opened = fd.map(|fd| LocalFile::adopt(volume, fd, key, FileKind::File, true));
+            let opened =
+                fd.map(|fd| LocalFile::adopt(volume, fd, key, FileKind::File, FdAccess::ReadWrite));
             let opened = opened.transpose()?.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
             Ok(CreatedFile { key, opened })
         })
@@ -503,7 +505,8 @@ impl Vfs for LocalVolume {
             let (handle, statx) = volume.open_handle_with(&location, StatFields::Identity)?;
             // A file can have names, too: those of its streams.
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
-            let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(os_error("open"))?;
+            let fd = open_fd::reopen(handle.as_fd(), kind, FdAccess::ReadOnly)
+                .map_err(os_error("open"))?;
             rustix::fs::fsync(&fd).map_err(sync_failed)
         };
         group.sync(&self.state.dir_sync_failure, || self.state.pool.sync(sync)).await

@@ -117,12 +117,12 @@ impl VolumeState {
                 Ok(RenameResult::Moved)
             }
             (None, _) | (Some(_), RenameMode::NeverReplace) => {
-                let is_dir = kind == Some(FileKind::Directory);
+                let kind = kind.unwrap_or(FileKind::Special);
                 let moved = match self.profile.has_silly_rename() {
                     // The file is open, so that removing its old name after a link would leave a hidden one.
                     true => rename_after_check(old.as_fd(), &from.name, new.as_fd(), name),
                     false => {
-                        move_without_replacing(old.as_fd(), &from.name, new.as_fd(), name, is_dir)
+                        move_without_replacing(old.as_fd(), &from.name, new.as_fd(), name, kind)
                     }
                 };
                 moved.map_err(os_error("rename")).map(|()| RenameResult::Moved)
@@ -143,10 +143,12 @@ impl VolumeState {
     ) -> Result<(), Errno> {
         let temporary_name = new_temporary_name()?;
         rustix::fs::renameat(new, &*encode_name(name), self.staging(), &*temporary_name)?;
-        let moved = move_without_replacing(old, from, new, name, true);
+        let moved = move_without_replacing(old, from, new, name, FileKind::Directory);
         match moved {
             Ok(()) => remove_leftover(self.staging(), &temporary_name, FileKind::File),
-            Err(_) => move_without_replacing(self.staging(), &temporary_name, new, name, false)?,
+            Err(_) => {
+                move_without_replacing(self.staging(), &temporary_name, new, name, FileKind::File)?
+            }
         }
         moved
     }
@@ -352,11 +354,11 @@ pub(super) fn move_without_replacing(
     old: &str,
     to: BorrowedFd<'_>,
     new: &str,
-    is_dir: bool,
+    kind: FileKind,
 ) -> Result<(), Errno> {
     match rename_no_replace(from, old, to, new)? {
         NoReplaceResult::Renamed => Ok(()),
-        NoReplaceResult::Unsupported => move_by_links(from, old, to, new, is_dir),
+        NoReplaceResult::Unsupported => move_by_links(from, old, to, new, kind),
     }
 }
 
@@ -387,9 +389,9 @@ pub(super) fn move_by_links(
     old: &str,
     to: BorrowedFd<'_>,
     new: &str,
-    is_dir: bool,
+    kind: FileKind,
 ) -> Result<(), Errno> {
-    if is_dir {
+    if kind == FileKind::Directory {
         return rename_after_check(from, old, to, new);
     }
     match rustix::fs::linkat(from, &*encode_name(old), to, &*encode_name(new), AtFlags::empty()) {
@@ -447,13 +449,13 @@ mod tests {
         std::fs::write(scratch.path().join("b"), "b").unwrap();
         std::fs::create_dir(scratch.path().join("d")).unwrap();
         std::fs::create_dir(scratch.path().join("e")).unwrap();
-        assert_eq!(move_by_links(root, "a", root, "b", false), Err(Errno::EXIST));
-        assert_eq!(move_by_links(root, "a", root, "c", false), Ok(()));
+        assert_eq!(move_by_links(root, "a", root, "b", FileKind::File), Err(Errno::EXIST));
+        assert_eq!(move_by_links(root, "a", root, "c", FileKind::File), Ok(()));
         std::fs::write(scratch.path().join("half"), "half").unwrap();
         std::fs::hard_link(scratch.path().join("half"), scratch.path().join("way")).unwrap();
-        assert_eq!(move_by_links(root, "half", root, "way", false), Ok(()));
-        assert_eq!(move_by_links(root, "d", root, "e", true), Err(Errno::EXIST));
-        assert_eq!(move_by_links(root, "d", root, "f", true), Ok(()));
+        assert_eq!(move_by_links(root, "half", root, "way", FileKind::File), Ok(()));
+        assert_eq!(move_by_links(root, "d", root, "e", FileKind::Directory), Err(Errno::EXIST));
+        assert_eq!(move_by_links(root, "d", root, "f", FileKind::Directory), Ok(()));
         let mut names: Vec<_> = std::fs::read_dir(scratch.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())

@@ -42,6 +42,14 @@ const STALE_AGE: u64 = 24 * 60 * 60 * 10_000_000;
 /// The directories that this process has opened. Outside tests, there is at most one.
 pub(super) type OpenStagings = Mutex<BTreeMap<NodeId, Arc<NodeStaging>>>;
 
+/// When the journal of CephFS is flushed after a create.
+#[derive(Clone, Copy)]
+pub(super) enum FlushTiming {
+    Immediate,
+    /// Together with later creates, because other hosts are not expected to look into the directory soon.
+    Batched,
+}
+
 /// The staging directory of one node.
 #[derive(Debug)]
 pub(super) struct NodeStaging {
@@ -61,9 +69,12 @@ impl NodeStaging {
 
     /// On CephFS, flushes the journal in the background, so that other hosts need not wait for an object that was moved
     /// out.
-    pub(super) fn flush_journal_later(self: &Arc<Self>, is_own_directory: bool) {
+    pub(super) fn flush_journal_later(self: &Arc<Self>, timing: FlushTiming) {
         let Some(flushers) = &self.journal_flushers else { return };
-        let flusher = if is_own_directory { &flushers.delayed } else { &flushers.immediate };
+        let flusher = match timing {
+            FlushTiming::Immediate => &flushers.immediate,
+            FlushTiming::Batched => &flushers.delayed,
+        };
         let staging = Arc::clone(self);
         flusher.request(move || {
             // No client depends on this sync. Syncs that clients wait for have their own descriptors.
@@ -88,9 +99,8 @@ impl NodeStaging {
                 NoReplaceResult::Unsupported => {}
             }
         }
-        let is_dir = kind == FileKind::Directory;
-        move_by_links(self.fd(), staged, parent, name, is_dir).map_err(os_error(OPERATION))?;
-        if !is_dir {
+        move_by_links(self.fd(), staged, parent, name, kind).map_err(os_error(OPERATION))?;
+        if kind != FileKind::Directory {
             self.moves_by_links.store(true, Ordering::Relaxed);
         }
         Ok(())

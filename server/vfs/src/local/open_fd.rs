@@ -21,7 +21,29 @@ use super::read_range::read_range;
 use super::reservation;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::volume::{VolumeState, retry};
-use crate::{FileKind, StreamInfo, VfsError, VfsResult};
+use crate::{FileKind, OpenAccess, StreamInfo, VfsError, VfsResult};
+
+/// Whether a descriptor may change the object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FdAccess {
+    ReadOnly,
+    ReadWrite,
+}
+
+impl FdAccess {
+    pub(super) fn require_writable(self) -> VfsResult<()> {
+        match self {
+            FdAccess::ReadOnly => Err(VfsError::AccessDenied),
+            FdAccess::ReadWrite => Ok(()),
+        }
+    }
+}
+
+impl From<OpenAccess> for FdAccess {
+    fn from(access: OpenAccess) -> FdAccess {
+        if access.write { FdAccess::ReadWrite } else { FdAccess::ReadOnly }
+    }
+}
 
 /// State that all operations on one open file or directory share.
 #[derive(Debug)]
@@ -30,7 +52,7 @@ pub(super) struct OpenFd {
     pub(super) fd: StorageFd,
     pub(super) key: FileKey,
     pub(super) kind: FileKind,
-    pub(super) writable: bool,
+    pub(super) access: FdAccess,
     /// The file system is on a disk of this host. Otherwise every call on the descriptor may wait for another host.
     pub(super) is_local: bool,
     /// Data was changed through this descriptor.
@@ -140,11 +162,11 @@ impl OpenFd {
 pub(super) fn reopen(
     handle: BorrowedFd<'_>,
     kind: FileKind,
-    write: bool,
+    access: FdAccess,
 ) -> Result<OwnedFd, Errno> {
     let flags = match kind {
         FileKind::Directory => OFlags::RDONLY | OFlags::DIRECTORY,
-        _ if write => OFlags::RDWR,
+        _ if access == FdAccess::ReadWrite => OFlags::RDWR,
         _ => OFlags::RDONLY,
     };
     let path = format!("/proc/self/fd/{}", handle.as_raw_fd());

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use super::errno::os_error;
 use super::file_system::profile_of;
 use super::fs_object::FsObject;
-use super::open_fd::reopen;
+use super::open_fd::{FdAccess, reopen};
 use super::reservation::{reserve, reserve_extension};
 use super::volume::{VolumeState, dos_attributes, retry};
 use crate::{FileKind, VfsError, VfsResult, zeros};
@@ -31,7 +31,7 @@ fn len(fd: BorrowedFd<'_>) -> VfsResult<u64> {
 /// clients need only the right to set attributes.
 pub(super) fn set_sparse(volume: &VolumeState, fd: BorrowedFd<'_>, sparse: bool) -> VfsResult<()> {
     if !sparse && is_sparse(fd)? {
-        let writable = reopen(fd, FileKind::File, true).map_err(os_error("open"))?;
+        let writable = reopen(fd, FileKind::File, FdAccess::ReadWrite).map_err(os_error("open"))?;
         reserve(writable.as_fd(), len(fd)?.max(1))?;
     }
     volume.set_attribute_flag(&FsObject::Open(fd), FileAttributes::SPARSE_FILE, sparse)

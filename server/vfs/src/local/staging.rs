@@ -15,7 +15,7 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::journal::device_of;
-use super::node_staging::{NodeStaging, remove_staged};
+use super::node_staging::{FlushTiming, NodeStaging, remove_staged};
 use super::sync_group::sync_failed;
 use super::volume::{VolumeState, kind_of, open_beneath};
 use super::walk::for_each_name;
@@ -83,7 +83,7 @@ impl VolumeState {
         self.inherit_staged(&staging, staged, parent)?;
         staging.move_out(&staged_name(staged.marker), staged.kind, parent.fd, name)?;
         if !staged.stable {
-            staging.flush_journal_later(false);
+            staging.flush_journal_later(FlushTiming::Immediate);
         }
         Ok(staged.key)
     }

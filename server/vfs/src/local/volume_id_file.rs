@@ -24,6 +24,7 @@ use super::identity::{FileIdScheme, has_birth_time, has_stored_id};
 use super::names::move_without_replacing;
 use super::profile::FileSystemProfile;
 use super::volume::{open_beneath, retry};
+use crate::FileKind;
 use crate::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
 /// Name of the volume id file in the staging directory.
@@ -109,7 +110,13 @@ impl VolumeIdFile {
         let id_file = VolumeIdFile { cluster, volume, random_id, adopted: false, id_scheme };
         let temporary_name = id_file.write_temporary(staging.as_fd())?;
         let staging = staging.as_fd();
-        match move_without_replacing(staging, &temporary_name, staging, ID_FILE_NAME, false) {
+        match move_without_replacing(
+            staging,
+            &temporary_name,
+            staging,
+            ID_FILE_NAME,
+            FileKind::File,
+        ) {
             Ok(()) => {}
             Err(Errno::EXIST) => {
                 rustix::fs::unlinkat(staging, temporary_name, AtFlags::empty())?;

@@ -17,7 +17,7 @@ use crate::local::copying;
 use crate::local::errno::os_error;
 use crate::local::fs_object::FsObject;
 use crate::local::identity::has_birth_time;
-use crate::local::open_fd::try_lock_file;
+use crate::local::open_fd::{FdAccess, try_lock_file};
 use crate::local::sync_group::sync_failed;
 use crate::local::volume::{
     DIRECTORY_MODE, FILE_MODE, VolumeState, birth_time, last_write, open_beneath, retry,
@@ -44,10 +44,13 @@ impl VolumeState {
         &self,
         owner: BorrowedFd<'_>,
         pointer: &StreamPointer,
-        write: bool,
+        access: FdAccess,
     ) -> VfsResult<OwnedFd> {
         const OPERATION: &str = "open an external stream";
-        let flags = if write { OFlags::RDWR } else { OFlags::RDONLY };
+        let flags = match access {
+            FdAccess::ReadOnly => OFlags::RDONLY,
+            FdAccess::ReadWrite => OFlags::RDWR,
+        };
         let path = match self.snapshot_of(owner).map_err(os_error(OPERATION))? {
             Some(snapshot) => format!("{snapshot}/{}", stream_file_path(pointer)),
             None => stream_file_path(pointer),

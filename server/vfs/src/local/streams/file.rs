@@ -15,6 +15,7 @@ use holdfast_proto::types::{FileAttributes, FileKey};
 use super::attribute::{StreamContent, StreamPointer};
 use super::{INLINE_LEN_MAX, StreamOwner};
 use crate::local::file::{LocalFile, checked_end};
+use crate::local::open_fd::FdAccess;
 use crate::local::volume::VolumeState;
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, OpenAccess, OverwriteParams, SetTimes,
@@ -32,7 +33,7 @@ struct OpenStream {
     key: FileKey,
     /// Name of the stream when it was opened.
     name: String,
-    writable: bool,
+    access: FdAccess,
     /// Descriptor of the stream's own file, once there is one.
     external_file: OnceLock<LocalFile>,
 }
@@ -43,16 +44,16 @@ pub(in crate::local) fn open(
     location: &FileRef,
     access: OpenAccess,
 ) -> VfsResult<Arc<dyn VfsFile>> {
-    let (owner, name) = volume.open_owner_at(location, false)?;
+    let (owner, name) = volume.open_owner_at(location, FdAccess::ReadOnly)?;
     owner.expect_stream(name, location.key)?;
     let StreamOwner { fd, key, kind, .. } = owner;
-    let file = LocalFile::adopt(volume, fd, key, kind, false)?;
+    let file = LocalFile::adopt(volume, fd, key, kind, FdAccess::ReadOnly)?;
     Ok(Arc::new(LocalStream(Arc::new(OpenStream {
         volume: Arc::clone(volume),
         file,
         key: location.key,
         name: name.to_owned(),
-        writable: access.write,
+        access: access.into(),
         external_file: OnceLock::new(),
     }))))
 }
@@ -84,14 +85,14 @@ impl OpenStream {
         // Content that came with a copy of the volume is replaced at the first write, through any
         // open. Its descriptor is therefore not kept.
         let is_own = owner.owns(pointer)?;
-        let writable = self.writable && is_own;
-        let fd = self.volume.open_external(owner.fd.as_fd(), pointer, writable)?;
-        let opened = LocalFile::adopt(&self.volume, fd, self.key, FileKind::File, writable)?;
+        let access = if is_own { self.access } else { FdAccess::ReadOnly };
+        let fd = self.volume.open_external(owner.fd.as_fd(), pointer, access)?;
+        let opened = LocalFile::adopt(&self.volume, fd, self.key, FileKind::File, access)?;
         Ok(if is_own { self.external_file.get_or_init(|| opened).clone() } else { opened })
     }
 
     fn content(&self) -> VfsResult<ContentLocation> {
-        let owner = self.volume.reopen_owner(self.file.fd(), false)?;
+        let owner = self.volume.reopen_owner(self.file.fd(), FdAccess::ReadOnly)?;
         match self.stream(&owner)?.content {
             StreamContent::Inline(content) => Ok(ContentLocation::Inline(content)),
             StreamContent::External(pointer) => {
@@ -107,7 +108,7 @@ impl OpenStream {
         len: u64,
         edit: impl FnOnce(&mut Vec<u8>) -> VfsResult<()>,
     ) -> VfsResult<Option<LocalFile>> {
-        let owner = self.volume.reopen_owner(self.file.fd(), true)?;
+        let owner = self.volume.reopen_owner(self.file.fd(), FdAccess::ReadWrite)?;
         let stream = self.stream(&owner)?;
         if let StreamContent::Inline(content) = &stream.content
             && len <= INLINE_LEN_MAX
@@ -133,7 +134,7 @@ impl OpenStream {
 
 impl LocalStream {
     fn require_writable(&self) -> VfsResult<()> {
-        if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
+        self.0.access.require_writable()
     }
 
     async fn content(&self) -> VfsResult<ContentLocation> {
@@ -273,7 +274,7 @@ impl VfsFile for LocalStream {
     async fn stat(&self) -> VfsResult<FileStat> {
         let opened = Arc::clone(&self.0);
         let read_stat = move || {
-            let owner = opened.volume.reopen_owner(opened.file.fd(), false)?;
+            let owner = opened.volume.reopen_owner(opened.file.fd(), FdAccess::ReadOnly)?;
             owner.stat(&opened.stream(&owner)?)
         };
         self.0.volume.pool.run(read_stat).await

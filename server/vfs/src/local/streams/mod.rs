@@ -34,7 +34,7 @@ use rustix::io::Errno;
 use super::closing::LockedFds;
 use super::errno::os_error;
 use super::fs_object::FsObject;
-use super::open_fd::{reopen, try_lock_file};
+use super::open_fd::{FdAccess, reopen, try_lock_file};
 use super::sync_group::sync_failed;
 use super::volume::{VolumeState, kind_of};
 use crate::{
@@ -69,34 +69,35 @@ struct NamedStream {
 impl VolumeState {
     /// Takes the lock that a node needs to change the streams of a file or directory.
     pub(in crate::local) fn lock_object(&self, object: &DirRef) -> VfsResult<StorageLock> {
-        let StreamOwner { fd, directory_lock, .. } = self.open_owner(object, true)?;
+        let StreamOwner { fd, directory_lock, .. } =
+            self.open_owner(object, FdAccess::ReadWrite)?;
         Ok(Box::new(LockedFds([fd].into_iter().chain(directory_lock).collect())))
     }
 
     /// Opens the file to which streams belong. With [`FdAccess::ReadWrite`], takes its lock, which is released with the
     /// descriptor.
-    fn open_owner(&self, file: &DirRef, for_update: bool) -> VfsResult<StreamOwner<'_>> {
+    fn open_owner(&self, file: &DirRef, access: FdAccess) -> VfsResult<StreamOwner<'_>> {
         let (handle, statx) = self.open_handle(&file.file_ref())?;
-        self.owner_from_handle(handle.as_fd(), &statx, file.key, for_update)
+        self.owner_from_handle(handle.as_fd(), &statx, file.key, access)
     }
 
     /// Opens the file `fd` again, like [`VolumeState::open_owner`].
-    fn reopen_owner(&self, fd: BorrowedFd<'_>, for_update: bool) -> VfsResult<StreamOwner<'_>> {
+    fn reopen_owner(&self, fd: BorrowedFd<'_>, access: FdAccess) -> VfsResult<StreamOwner<'_>> {
         let target = FsObject::Open(fd);
         let statx = target.statx().map_err(os_error("statx"))?;
-        self.owner_from_handle(fd, &statx, self.key_of(&target, &statx)?, for_update)
+        self.owner_from_handle(fd, &statx, self.key_of(&target, &statx)?, access)
     }
 
     /// Opens the file of the stream at `location`, like [`VolumeState::open_owner`]. Also returns the stream's name.
     fn open_owner_at<'p>(
         &self,
         location: &'p FileRef,
-        for_update: bool,
+        access: FdAccess,
     ) -> VfsResult<(StreamOwner<'_>, &'p str)> {
         let (path, name) = location.stream().ok_or(VfsError::InvalidPath)?;
         let missing = VfsError::Replaced { expected: location.key, found: None };
         let (handle, statx, key) = self.handle_at(&path)?.ok_or(missing)?;
-        Ok((self.owner_from_handle(handle.as_fd(), &statx, key, for_update)?, name))
+        Ok((self.owner_from_handle(handle.as_fd(), &statx, key, access)?, name))
     }
 
     fn owner_from_handle(
@@ -104,12 +105,13 @@ impl VolumeState {
         handle: BorrowedFd<'_>,
         statx: &Statx,
         key: FileKey,
-        for_update: bool,
+        access: FdAccess,
     ) -> VfsResult<StreamOwner<'_>> {
         let Some(kind @ (FileKind::File | FileKind::Directory)) = kind_of(statx) else {
             return Err(VfsError::NotAFile);
         };
-        let fd = reopen(handle, kind, for_update).map_err(os_error("open"))?;
+        let fd = reopen(handle, kind, access).map_err(os_error("open"))?;
+        let for_update = access == FdAccess::ReadWrite;
         if for_update {
             // Each operation has its own descriptor, so that the lock also serializes operations of one node. Older
             // releases take no other lock for a directory.
@@ -168,7 +170,7 @@ impl StreamOwner<'_> {
         if pointer.owner == self.key.file {
             return Ok(true);
         }
-        match self.volume.open_external(self.fd.as_fd(), pointer, false) {
+        match self.volume.open_external(self.fd.as_fd(), pointer, FdAccess::ReadOnly) {
             // A copy or a snapshot may have been made without the directory of the streams.
             Err(VfsError::NotFound) => Ok(false),
             content => Ok(external::is_copied(content?.as_fd())? || self.owns(pointer)?),
@@ -240,13 +242,14 @@ impl StreamOwner<'_> {
     /// Moves a stream to a file of its own, unless it has one that may be written. The pointer is stable when this
     /// returns. Otherwise the old attribute could come back after a crash and hide what was written to the file.
     fn move_to_external(&self, stream: &NamedStream) -> VfsResult<StreamPointer> {
-        let source = match &stream.content {
-            StreamContent::Inline(content) => ContentSource::Bytes(content),
-            StreamContent::External(pointer) if self.owns(pointer)? => return Ok(*pointer),
-            StreamContent::External(pointer) => {
-                ContentSource::File(self.volume.open_external(self.fd.as_fd(), pointer, false)?)
-            }
-        };
+        let source =
+            match &stream.content {
+                StreamContent::Inline(content) => ContentSource::Bytes(content),
+                StreamContent::External(pointer) if self.owns(pointer)? => return Ok(*pointer),
+                StreamContent::External(pointer) => ContentSource::File(
+                    self.volume.open_external(self.fd.as_fd(), pointer, FdAccess::ReadOnly)?,
+                ),
+            };
         let pointer = StreamPointer { owner: self.key.file, id: stream.id };
         // The lock of the new file keeps it from being collected before the pointer is written.
         let _external_lock = self.volume.create_external(self.fd.as_fd(), &pointer, &source)?;
@@ -263,7 +266,7 @@ impl StreamOwner<'_> {
                 (len, len.next_multiple_of(8))
             }
             StreamContent::External(pointer) => {
-                let fd = self.volume.open_external(self.fd.as_fd(), pointer, false)?;
+                let fd = self.volume.open_external(self.fd.as_fd(), pointer, FdAccess::ReadOnly)?;
                 let stat = rustix::fs::fstat(&fd).map_err(os_error("stat"))?;
                 (stat.st_size as u64, (stat.st_blocks as u64).saturating_mul(512))
             }

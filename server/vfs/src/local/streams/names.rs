@@ -10,6 +10,7 @@ use super::{NamedStream, StreamOwner, stream_attribute_error};
 use crate::local::errno::os_error;
 use crate::local::fs_object::FsObject;
 use crate::local::names::OwnedEntryRef;
+use crate::local::open_fd::FdAccess;
 use crate::local::staging::{decode_marker, encode_marker};
 use crate::local::volume::VolumeState;
 use crate::{
@@ -61,20 +62,20 @@ impl VolumeState {
         name: &str,
     ) -> VfsResult<Option<DirEntry>> {
         check_stream_name(name)?;
-        let owner = self.open_owner(file, false)?;
+        let owner = self.open_owner(file, FdAccess::ReadOnly)?;
         let Some(stream) = owner.find_ignoring_case(name)? else { return Ok(None) };
         Ok(Some(DirEntry { stat: owner.stat(&stream)?, name: stream.name, ea_size: 0 }))
     }
 
     /// Metadata of the stream at `location`.
     pub(in crate::local) fn stat_stream(&self, location: &FileRef) -> VfsResult<FileStat> {
-        let (owner, name) = self.open_owner_at(location, false)?;
+        let (owner, name) = self.open_owner_at(location, FdAccess::ReadOnly)?;
         owner.stat(&owner.expect_stream(name, location.key)?)
     }
 
     /// The named streams of an open file.
     pub(in crate::local) fn streams_of(&self, fd: BorrowedFd<'_>) -> VfsResult<Vec<StreamInfo>> {
-        let owner = self.reopen_owner(fd, false)?;
+        let owner = self.reopen_owner(fd, FdAccess::ReadOnly)?;
         owner.streams()?.iter().map(|stream| owner.info(stream)).collect()
     }
 
@@ -87,7 +88,7 @@ impl VolumeState {
         marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey> {
         check_stream_name(name)?;
-        let owner = self.open_owner(file, true)?;
+        let owner = self.open_owner(file, FdAccess::ReadWrite)?;
         let others = owner.streams()?;
         if others.iter().any(|other| other.name == name) {
             return Err(VfsError::AlreadyExists);
@@ -126,7 +127,7 @@ impl VolumeState {
         file: &DirRef,
         name: &str,
     ) -> VfsResult<Option<MarkedObject>> {
-        let owner = self.open_owner(file, false)?;
+        let owner = self.open_owner(file, FdAccess::ReadOnly)?;
         let Some(stream) = owner.find_exact(name)? else { return Ok(None) };
         let key = owner.key_of(&stream);
         let kind = FileKind::File;
@@ -138,7 +139,7 @@ impl VolumeState {
         &self,
         location: &FileRef,
     ) -> VfsResult<Option<IntentMarker>> {
-        let (owner, name) = self.open_owner_at(location, false)?;
+        let (owner, name) = self.open_owner_at(location, FdAccess::ReadOnly)?;
         owner.marker_of(&owner.expect_stream(name, location.key)?)
     }
 
@@ -148,7 +149,7 @@ impl VolumeState {
         location: &FileRef,
         marker: IntentMarker,
     ) -> VfsResult<()> {
-        let (owner, name) = self.open_owner_at(location, false)?;
+        let (owner, name) = self.open_owner_at(location, FdAccess::ReadOnly)?;
         let stream = owner.expect_stream(name, location.key)?;
         match owner.marker_of(&stream)? {
             Some(found) if found == marker => owner.remove_marker(stream.id),
@@ -168,7 +169,7 @@ impl VolumeState {
             return Err(VfsError::NotSupported);
         }
         check_stream_name(name)?;
-        let owner = self.open_owner(dir, true)?;
+        let owner = self.open_owner(dir, FdAccess::ReadWrite)?;
         let target = owner.find_exact(name)?;
         let target_is_source =
             target.as_ref().is_some_and(|target| owner.key_of(target) == from.key);
@@ -209,7 +210,7 @@ impl VolumeState {
 
     /// Removes a stream.
     pub(in crate::local) fn remove_stream(&self, entry: &OwnedEntryRef) -> VfsResult<RemoveResult> {
-        let owner = self.open_owner(&entry.dir, true)?;
+        let owner = self.open_owner(&entry.dir, FdAccess::ReadWrite)?;
         match owner.find_exact(&entry.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
@@ -241,7 +242,7 @@ impl VolumeState {
         if !attributes.iter().any(|attribute| attribute::stream_name(attribute).is_some()) {
             return Ok(());
         }
-        let owner = self.reopen_owner(fd, true)?;
+        let owner = self.reopen_owner(fd, FdAccess::ReadWrite)?;
         for stream in owner.streams()? {
             if !in_use.contains(&owner.key_of(&stream)) {
                 owner.remove(&stream)?;
