@@ -397,7 +397,7 @@ impl VfsFile for LocalFile {
         self.require_metadata_support()?;
         self.run(move |opened| {
             security::replace_descriptor(&opened.target(), &descriptor)?;
-            opened.volume.set_dos_attributes(&opened.target(), None, None, None)
+            opened.volume.touch_change_time(&opened.target())
         })
         .await
     }
@@ -445,7 +445,7 @@ impl VfsFile for LocalFile {
         let name = name.to_owned();
         self.run(move |opened| {
             metadata::set_extended_attribute(&opened.target(), &name, &value)?;
-            opened.volume.set_dos_attributes(&opened.target(), None, None, None)
+            opened.volume.touch_change_time(&opened.target())
         })
         .await
     }

@@ -80,6 +80,11 @@ impl VolumeState {
         })
     }
 
+    /// Sets ChangeTime to the current time.
+    pub(super) fn touch_change_time(&self, target: &FsObject<'_>) -> VfsResult<()> {
+        self.set_dos_attributes(target, None, None, None)
+    }
+
     /// Sets or clears one attribute.
     pub(super) fn set_attribute_flag(
         &self,

@@ -97,23 +97,7 @@ impl VolumeState {
                 Err(VfsError::IsADirectory)
             }
             (Some((replaced, _)), RenameMode::Replace(_)) => {
-                self.avoid_silly_rename(new.as_fd())?;
-                let is_last_link = is_only_link(new.as_fd(), name)?;
-                match kind {
-                    Some(FileKind::Directory) => {
-                        self.replace_by_directory(old.as_fd(), &from.name, new.as_fd(), name)
-                    }
-                    _ => rustix::fs::renameat(
-                        &old,
-                        &*encode_name(&from.name),
-                        new,
-                        &*encode_name(name),
-                    ),
-                }
-                .map_err(os_error("rename"))?;
-                if is_last_link {
-                    self.remove_streams_of_replaced(replaced);
-                }
+                self.rename_replacing(old.as_fd(), &from.name, new.as_fd(), name, kind, replaced)?;
                 Ok(RenameResult::Moved)
             }
             (None, _) | (Some(_), RenameMode::NeverReplace) => {
@@ -130,6 +114,29 @@ impl VolumeState {
         }?;
         self.touch_after_rename(new.as_fd(), name, kind);
         Ok(renamed)
+    }
+
+    /// Renames an object of this `kind` over the file `replaced`, and removes that file's streams with its last link.
+    fn rename_replacing(
+        &self,
+        old: BorrowedFd<'_>,
+        from: &str,
+        new: BorrowedFd<'_>,
+        name: &str,
+        kind: Option<FileKind>,
+        replaced: FileKey,
+    ) -> VfsResult<()> {
+        self.avoid_silly_rename(new)?;
+        let is_last_link = is_only_link(new, name)?;
+        match kind {
+            Some(FileKind::Directory) => self.replace_by_directory(old, from, new, name),
+            _ => rustix::fs::renameat(old, &*encode_name(from), new, &*encode_name(name)),
+        }
+        .map_err(os_error("rename"))?;
+        if is_last_link {
+            self.remove_streams_of_replaced(replaced);
+        }
+        Ok(())
     }
 
     /// Gives a directory the name of a file, which POSIX cannot do in one step. The file waits in the staging directory, so
@@ -168,7 +175,7 @@ impl VolumeState {
         let updated = match kind {
             // [MS-FSA] 2.1.5.15.12: a rename sets the ARCHIVE attribute of a file.
             Some(FileKind::File) => self.set_attribute_flag(&moved, FileAttributes::ARCHIVE, true),
-            Some(FileKind::Directory) => self.set_dos_attributes(&moved, None, None, None),
+            Some(FileKind::Directory) => self.touch_change_time(&moved),
             Some(FileKind::Symlink | FileKind::Special) | None => Ok(()),
         };
         if let Err(error) = updated {
@@ -248,8 +255,7 @@ impl VolumeState {
         };
         linked?;
         if kind == Some(FileKind::File)
-            && let Err(error) =
-                self.set_dos_attributes(&FsObject::Child(new.as_fd(), name), None, None, None)
+            && let Err(error) = self.touch_change_time(&FsObject::Child(new.as_fd(), name))
         {
             tracing::debug!(name, %error, "a link shows in no ChangeTime");
         }

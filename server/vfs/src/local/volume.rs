@@ -146,16 +146,7 @@ impl VolumeState {
         view: VolumeView,
     ) -> Result<VolumeState, VolumeOpenError> {
         let root_path = || path.to_path_buf();
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = rustix::fs::openat(CWD, path, flags, Mode::empty()).map_err(|errno| {
-            VolumeOpenError::Root { path: root_path(), reason: errno.to_string() }
-        })?;
-        open_beneath(root.as_fd(), ".", OFlags::PATH | OFlags::DIRECTORY, Mode::empty()).map_err(
-            |errno| VolumeOpenError::NoOpenat2 { path: root_path(), reason: errno.to_string() },
-        )?;
-        FsObject::Handle(root.as_fd())
-            .attribute_names()
-            .map_err(|errno| VolumeOpenError::NoProc { reason: errno.to_string() })?;
+        let root = open_root(path)?;
         let unusable =
             |errno: Errno| VolumeOpenError::Root { path: root_path(), reason: errno.to_string() };
         let no_attributes = |errno: Errno| VolumeOpenError::NoExtendedAttributes {
@@ -527,6 +518,21 @@ impl VolumeState {
     pub(super) fn open_dir_with_stat(&self, dir: &DirRef) -> VfsResult<(OwnedFd, Statx)> {
         require_directory(self.open_handle_with(&dir.file_ref(), StatFields::Permissions)?)
     }
+}
+
+/// Opens the root of a volume, and checks that `openat2` and `/proc` are available.
+fn open_root(path: &Path) -> Result<OwnedFd, VolumeOpenError> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let root = rustix::fs::openat(CWD, path, flags, Mode::empty()).map_err(|errno| {
+        VolumeOpenError::Root { path: path.to_path_buf(), reason: errno.to_string() }
+    })?;
+    open_beneath(root.as_fd(), ".", OFlags::PATH | OFlags::DIRECTORY, Mode::empty()).map_err(
+        |errno| VolumeOpenError::NoOpenat2 { path: path.to_path_buf(), reason: errno.to_string() },
+    )?;
+    FsObject::Handle(root.as_fd())
+        .attribute_names()
+        .map_err(|errno| VolumeOpenError::NoProc { reason: errno.to_string() })?;
+    Ok(root)
 }
 
 fn require_directory((handle, statx): (OwnedFd, Statx)) -> VfsResult<(OwnedFd, Statx)> {
