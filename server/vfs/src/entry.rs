@@ -3,6 +3,8 @@
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime};
 
+use crate::hash::mix;
+
 /// The kind of an object of the storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileKind {
@@ -93,12 +95,6 @@ impl FileStat {
 /// that remembers one would confuse the new file with the old one. 0 and `u64::MAX` mean that there is no number.
 /// Clients keep these numbers across upgrades of the server: the function must never change.
 fn index_number(file: FileKey) -> u64 {
-    // The finalizer of SplitMix64 spreads every bit over all others.
-    let mix = |mut bits: u64| {
-        bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ bits >> 31
-    };
     let high = (file.file >> 64) as u64;
     let low = file.file as u64;
     mix(mix(low.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ high).clamp(1, u64::MAX - 1)

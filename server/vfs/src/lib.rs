@@ -41,6 +41,7 @@ mod creation;
 mod entry;
 mod error;
 mod file;
+mod hash;
 mod host_change;
 mod issuer;
 mod lock_wait;

@@ -5,6 +5,8 @@
 
 use holdfast_proto::types::fold_char;
 
+use crate::hash::fnv1a;
+
 /// Position of the tilde in every short name.
 const TILDE_INDEX: usize = 6;
 /// Number of base-36 digits of the hash: five before the tilde and one after it.
@@ -86,11 +88,12 @@ fn first_char(name: &str) -> char {
 
 /// FNV-1a of the folded name. The upper half is mixed into the lower one.
 fn hash(name: &str) -> u64 {
-    let mut encoded = [0; 4];
-    let hash = name.chars().map(fold_char).fold(0xCBF2_9CE4_8422_2325, |hash: u64, c| {
-        let bytes = c.encode_utf8(&mut encoded).bytes();
-        bytes.fold(hash, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3))
-    });
+    let utf8 = |c: char| {
+        let mut encoded = [0; 4];
+        let len = c.encode_utf8(&mut encoded).len();
+        encoded.into_iter().take(len)
+    };
+    let hash = fnv1a(name.chars().map(fold_char).flat_map(utf8));
     hash ^ hash >> 32
 }
 

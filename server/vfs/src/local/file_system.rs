@@ -20,6 +20,7 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::profile::FileSystemProfile;
 use super::volume::VolumeState;
+use crate::hash::fnv1a;
 use crate::mount_table::mount_of;
 use crate::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
 
@@ -59,7 +60,7 @@ pub(super) fn id_of(target: &FsObject<'_>, statx: &Statx) -> Result<u64, Errno> 
     if let Some(id) = cache.ids.get(&device) {
         return Ok(*id);
     }
-    let id = mount_source(device)?.map_or(device, |source| fnv1a(&source));
+    let id = mount_source(device)?.map_or(device, |source| fnv1a(source.bytes()));
     cache.ids.insert(device, id);
     Ok(id)
 }
@@ -127,13 +128,6 @@ fn uuid_of(device: u64) -> Option<String> {
         std::fs::metadata(entry.path()).is_ok_and(|device_file| device_file.rdev() == device)
     })?;
     found.file_name().into_string().ok()
-}
-
-/// FNV-1a hash: equal on every node, whatever its version.
-fn fnv1a(text: &str) -> u64 {
-    text.bytes().fold(0xCBF2_9CE4_8422_2325, |fnv1a, byte| {
-        (fnv1a ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
-    })
 }
 
 /// The profile of the file system that contains an object, whose stat data is `statx`.

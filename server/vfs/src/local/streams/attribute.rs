@@ -2,6 +2,8 @@
 
 use holdfast_proto::types::FileKey;
 
+use crate::hash::{fnv1a, mix};
+
 /// Prefix and suffix that Samba's `streams_xattr` adds to the names of streams.
 const PREFIX: &str = "user.DosStream.";
 const SUFFIX: &str = ":$DATA";
@@ -48,13 +50,8 @@ pub(super) fn stream_name(attribute: &str) -> Option<String> {
 /// The id of a stream that is stored in its attribute. It is computed from the file and the name.
 pub(super) fn inline_stream_id(file: FileKey, name: &str) -> u64 {
     let bytes = file.file.to_le_bytes().into_iter().chain(name.bytes());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
     // FNV-1a mixes the last bytes poorly.
-    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ hash >> 31
+    mix(fnv1a(bytes))
 }
 
 /// The key of a stream. Its upper half, with the inode, is that of the file.
