@@ -245,46 +245,28 @@ pub(super) fn remove_orphans(staging: BorrowedFd<'_>) {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::Path;
-    use std::time::{Duration, SystemTime};
 
     use bytes::Bytes;
-    use holdfast_proto::types::{FileAttributes, VolumeId};
+    use holdfast_proto::types::FileAttributes;
 
-    use super::super::tests::ScratchDirectory;
-    use super::super::volume::VolumeView;
+    use super::super::tests::{ScratchDirectory, backdate, long_ago};
     use super::*;
+    use crate::NameError;
     use crate::name_rules::STAGING_DIRECTORY;
-    use crate::{NameError, VolumePath};
-
-    fn open(scratch: &ScratchDirectory) -> (VolumeState, DirRef) {
-        let view = VolumeView::Current { snapshots: None };
-        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
-        let root = volume.share_root(&VolumePath::root()).unwrap();
-        (volume, root)
-    }
 
     fn new(kind: FileKind) -> CreateParams {
         let security = Some(Bytes::from_static(b"descriptor"));
         CreateParams { security, ..CreateParams::new(kind, FileAttributes::HIDDEN) }
     }
 
-    fn long_ago() -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)
-    }
-
-    fn age(path: &Path) {
-        fs::File::open(path).unwrap().set_modified(long_ago()).unwrap();
-    }
-
     #[test]
     fn a_new_object_gets_its_name_only_when_complete() {
         let scratch = ScratchDirectory::new();
-        let (mut volume, root) = open(&scratch);
+        let (mut volume, root) = scratch.volume_state_with_root();
         for supports_tmpfile in [volume.supports_tmpfile, false] {
             volume.supports_tmpfile = supports_tmpfile;
             for kind in [FileKind::File, FileKind::Directory] {
-                age(scratch.path());
+                backdate(scratch.path());
                 let refused = vec![("a+b".to_owned(), Bytes::from_static(b"1"))];
                 let broken = CreateParams { extended_attributes: refused, ..new(kind) };
                 let failed = volume.create_exclusive(NodeId(1), &root, "a", &broken);
@@ -308,7 +290,7 @@ mod tests {
     #[test]
     fn an_object_created_in_place_has_its_security_descriptor() {
         let scratch = ScratchDirectory::new();
-        let (volume, _) = open(&scratch);
+        let (volume, _) = scratch.volume_state_with_root();
         for kind in [FileKind::File, FileKind::Directory] {
             let statx = &FsObject::Open(volume.root()).statx().unwrap();
             volume

@@ -120,16 +120,13 @@ pub(super) fn chown_to_volume_owner(root: BorrowedFd<'_>, name: &str) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use holdfast_proto::types::VolumeId;
-
     use super::super::tests::ScratchDirectory;
     use super::*;
 
     #[test]
     fn own_folders_are_hidden_on_storage_that_folds_names() {
         let scratch = ScratchDirectory::new();
-        let view = VolumeView::Current { snapshots: None };
-        let mut volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
+        let mut volume = scratch.volume_state();
         let root = volume.root_key;
         // One object under two names, as on storage that folds names.
         std::fs::write(scratch.path().join(DOCTOR_DIRECTORY), "").unwrap();

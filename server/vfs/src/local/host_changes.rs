@@ -142,10 +142,7 @@ fn change_kind(events: ReadFlags, name: String) -> Option<HostChangeKind> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_proto::types::VolumeId;
-
     use super::super::tests::ScratchDirectory;
-    use super::super::volume::VolumeView;
     use super::*;
     use crate::VolumePath;
 
@@ -158,8 +155,7 @@ mod tests {
     #[test]
     fn changes_made_on_the_host_are_reported() {
         let scratch = ScratchDirectory::new();
-        let view = VolumeView::Current { snapshots: None };
-        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
+        let volume = scratch.volume_state();
         let root = volume.share_root(&VolumePath::root()).unwrap();
         assert_eq!(volume.host_changes(), Ok(Vec::new()));
         volume.watch_host(&root).unwrap();

@@ -228,14 +228,12 @@ mod tests {
     use holdfast_proto::types::VolumeId;
 
     use super::super::tests::ScratchDirectory;
-    use super::super::volume::VolumeView;
     use super::*;
 
     #[test]
     fn cached_names_of_a_listing_are_freed_at_its_end_and_limited() {
         let scratch = ScratchDirectory::new();
-        let view = VolumeView::Current { snapshots: None };
-        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
+        let volume = scratch.volume_state();
         let path = scratch.path().join("directory");
         std::fs::create_dir(&path).unwrap();
         for n in 0..10 {
@@ -269,8 +267,7 @@ mod tests {
     #[test]
     fn a_window_contains_only_the_names_of_its_filter() {
         let scratch = ScratchDirectory::new();
-        let view = VolumeView::Current { snapshots: None };
-        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
+        let volume = scratch.volume_state();
         let path = scratch.path().join("directory");
         std::fs::create_dir(&path).unwrap();
         for name in ["a.txt", "b.xml", "c.txt", "d.xml", "e.txt", "f.xml"] {

@@ -58,18 +58,14 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use holdfast_proto::types::VolumeId;
-
     use super::super::tests::ScratchDirectory;
-    use super::super::volume::VolumeView;
     use super::*;
     use crate::VolumePath;
 
     #[test]
     fn a_directory_that_cannot_be_written_keeps_its_names() {
         let scratch = ScratchDirectory::new();
-        let view = VolumeView::Current { snapshots: None };
-        let volume = VolumeState::open(scratch.path(), VolumeId(7), view).unwrap();
+        let volume = scratch.volume_state();
         fs::create_dir(scratch.path().join("d")).unwrap();
         fs::write(scratch.path().join("d/f"), "").unwrap();
         let dir = volume.share_root(&VolumePath::parse("d").unwrap()).unwrap();

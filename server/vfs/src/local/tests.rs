@@ -4,7 +4,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use holdfast_proto::fsctl::ReparseTag;
@@ -16,12 +16,13 @@ use super::LocalVolume;
 use super::dos_attributes::DOS_ATTRIBUTE;
 use super::fs_object::FsObject;
 use super::listing::CACHED_NAMES_HARD_MAX;
+use super::volume::{VolumeState, VolumeView};
 use crate::conformance::{ISSUER, TestVolume, conformance_suite, entry_ref};
 use crate::name_rules::STREAMS_DIRECTORY;
 use crate::name_translation::to_client_name;
 use crate::{
-    CreateParams, FileKind, OverwriteParams, RemoveResult, RenameMode, RenameResult, SetTimes, Vfs,
-    VfsError, VolumePath, symlink_reparse_point,
+    CreateParams, DirRef, FileKind, OverwriteParams, RemoveResult, RenameMode, RenameResult,
+    SetTimes, Vfs, VfsError, VolumePath, symlink_reparse_point,
 };
 
 /// A directory with a volume. It is removed at the end of its test.
@@ -36,9 +37,31 @@ impl ScratchDirectory {
         self.0.path()
     }
 
+    /// Opens the directory as a volume, for tests below the [`Vfs`] trait.
+    pub(super) fn volume_state(&self) -> VolumeState {
+        VolumeState::open(self.path(), VolumeId(7), VolumeView::Current { snapshots: None })
+            .unwrap()
+    }
+
+    /// Like [`ScratchDirectory::volume_state`], with the volume's root.
+    pub(super) fn volume_state_with_root(&self) -> (VolumeState, DirRef) {
+        let volume = self.volume_state();
+        let root = volume.share_root(&VolumePath::root()).unwrap();
+        (volume, root)
+    }
+
     fn volume(&self) -> Arc<dyn Vfs> {
         Arc::new(LocalVolume::open(self.path(), VolumeId(7)).unwrap())
     }
+}
+
+pub(super) fn long_ago() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)
+}
+
+/// Sets the time of the last write to [`long_ago`].
+pub(super) fn backdate(path: &Path) {
+    std::fs::File::open(path).unwrap().set_modified(long_ago()).unwrap();
 }
 
 fn volume() -> (Arc<dyn Vfs>, ScratchDirectory) {

@@ -5,11 +5,10 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
-use holdfast_proto::types::{FileAttributes, VolumeId};
+use holdfast_proto::types::FileAttributes;
 
 use super::super::posix_acl::unix_rights;
 use super::super::tests::ScratchDirectory;
-use super::super::volume::{VolumeState, VolumeView};
 use super::*;
 use crate::{CreateParams, IntentMarker, OverwriteParams, VolumePath};
 
@@ -58,9 +57,7 @@ fn scratch() -> ScratchDirectory {
 
 /// Creates an object in `dir` in every way, and returns the rights that all of them have.
 fn create(scratch: &ScratchDirectory, kind: FileKind, mode: Option<u32>) -> UnixRights {
-    let volume =
-        VolumeState::open(scratch.path(), VolumeId(7), VolumeView::Current { snapshots: None })
-            .unwrap();
+    let volume = scratch.volume_state();
     let dir = volume.share_root(&VolumePath::parse("dir").unwrap()).unwrap();
     let new = CreateParams { mode, ..CreateParams::new(kind, FileAttributes::NONE) };
     let stable = CreateParams { stable: true, ..new.clone() };
@@ -158,9 +155,7 @@ fn a_file_of_another_account_is_overwritten_and_keeps_its_owner_and_mode() {
     fs::write(&path, "old").unwrap();
     fs::set_permissions(&path, Permissions::from_mode(0o777)).unwrap();
     let before = rights(&path);
-    let volume =
-        VolumeState::open(scratch.path(), VolumeId(7), VolumeView::Current { snapshots: None })
-            .unwrap();
+    let volume = scratch.volume_state();
     let file = File::options().read(true).write(true).open(&path).unwrap();
     let params = OverwriteParams {
         attributes: FileAttributes::ARCHIVE,

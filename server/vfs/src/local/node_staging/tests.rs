@@ -2,29 +2,19 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::path::PathBuf;
 
-use holdfast_proto::types::{FileAttributes, VolumeId};
+use holdfast_proto::types::FileAttributes;
 
-use super::super::tests::ScratchDirectory;
-use super::super::volume::VolumeView;
+use super::super::tests::{ScratchDirectory, backdate, long_ago};
 use super::*;
 use crate::name_rules::STAGING_DIRECTORY;
-use crate::{CreateParams, DirRef, IntentMarker, VolumePath};
+use crate::{CreateParams, IntentMarker};
 
 const LOST: NodeId = NodeId(1);
 const SURVIVOR: NodeId = NodeId(2);
 const MARKER: IntentMarker = IntentMarker(7);
 const STAGED_NAME: &str = "00000000000000000000000000000007";
-
-fn open(scratch: &ScratchDirectory) -> (VolumeState, DirRef) {
-    let volume =
-        VolumeState::open(scratch.path(), VolumeId(7), VolumeView::Current { snapshots: None })
-            .unwrap();
-    let root = volume.share_root(&VolumePath::root()).unwrap();
-    (volume, root)
-}
 
 fn new(kind: FileKind) -> CreateParams {
     CreateParams { stable: true, ..CreateParams::new(kind, FileAttributes::NONE) }
@@ -34,23 +24,15 @@ fn in_staging(scratch: &ScratchDirectory, path: &str) -> PathBuf {
     scratch.path().join(STAGING_DIRECTORY).join(path)
 }
 
-fn long_ago() -> SystemTime {
-    SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)
-}
-
-fn age(path: &Path) {
-    fs::File::open(path).unwrap().set_modified(long_ago()).unwrap();
-}
-
 #[test]
 fn creates_change_no_staging_directory_but_that_of_their_node() {
     let scratch = ScratchDirectory::new();
-    let (volume, root) = open(&scratch);
+    let (volume, root) = scratch.volume_state_with_root();
     for node in [LOST, SURVIVOR] {
         volume.staging_of(node).unwrap();
     }
     let others = ["", "staging-1"].map(|name| in_staging(&scratch, name));
-    others.iter().for_each(|path| age(path));
+    others.iter().for_each(|path| backdate(path));
     for kind in [FileKind::File, FileKind::Directory] {
         volume.create_exclusive(SURVIVOR, &root, &format!("a{kind:?}"), &new(kind)).unwrap();
         let staged = volume.stage(SURVIVOR, MARKER, &new(kind)).unwrap();
@@ -66,12 +48,12 @@ fn a_takeover_discards_what_a_lost_node_has_staged() {
     for kind in [FileKind::File, FileKind::Directory] {
         for is_older_program in [false, true] {
             let scratch = ScratchDirectory::new();
-            let _ = open(&scratch).0.stage(LOST, MARKER, &new(kind)).unwrap();
+            let _ = scratch.volume_state_with_root().0.stage(LOST, MARKER, &new(kind)).unwrap();
             if is_older_program {
                 let staged = in_staging(&scratch, "staging-1").join(STAGED_NAME);
                 fs::rename(staged, in_staging(&scratch, STAGED_NAME)).unwrap();
             }
-            let (survivor, _) = open(&scratch);
+            let (survivor, _) = scratch.volume_state_with_root();
             assert_eq!(survivor.staged_markers(10), Ok(vec![MARKER]));
             survivor.discard_staged(SURVIVOR, MARKER).unwrap();
             assert_eq!(survivor.staged_markers(10), Ok(Vec::new()));
@@ -83,10 +65,11 @@ fn a_takeover_discards_what_a_lost_node_has_staged() {
 fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
     for is_taken_over_by_older_program in [false, true] {
         let scratch = ScratchDirectory::new();
-        let staged = open(&scratch).0.stage(LOST, MARKER, &new(FileKind::File)).unwrap();
+        let staged =
+            scratch.volume_state_with_root().0.stage(LOST, MARKER, &new(FileKind::File)).unwrap();
         let path = scratch.path().join("file");
         fs::hard_link(in_staging(&scratch, "staging-1").join(STAGED_NAME), &path).unwrap();
-        let (volume, root) = open(&scratch);
+        let (volume, root) = scratch.volume_state_with_root();
         if is_taken_over_by_older_program {
             volume.remove_leftovers();
         } else {
@@ -101,7 +84,7 @@ fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
 #[test]
 fn only_old_remains_of_interrupted_creates_are_removed() {
     let scratch = ScratchDirectory::new();
-    let (volume, _) = open(&scratch);
+    let (volume, _) = scratch.volume_state_with_root();
     volume.staging_of(LOST).unwrap();
     let of_intent = format!("staging-1/{STAGED_NAME}");
     let removed = ["new-1", "staging-1/new-1", &of_intent].map(|name| in_staging(&scratch, name));
@@ -112,7 +95,7 @@ fn only_old_remains_of_interrupted_creates_are_removed() {
     }
     let directory = in_staging(&scratch, "new-3");
     fs::create_dir(&directory).unwrap();
-    removed.iter().chain(&of_others).chain([&directory]).for_each(|path| age(path));
+    removed.iter().chain(&of_others).chain([&directory]).for_each(|path| backdate(path));
     volume.remove_leftovers();
     assert!(!removed.iter().chain([&directory]).any(|path| path.exists()));
     assert!(young.iter().chain(&of_others).all(|path| path.exists()));
@@ -121,7 +104,7 @@ fn only_old_remains_of_interrupted_creates_are_removed() {
 #[test]
 fn a_staging_directory_that_was_removed_is_created_again() {
     let scratch = ScratchDirectory::new();
-    let (volume, root) = open(&scratch);
+    let (volume, root) = scratch.volume_state_with_root();
     volume.staging_of(LOST).unwrap();
     fs::remove_dir(in_staging(&scratch, "staging-1")).unwrap();
     volume.create_exclusive(LOST, &root, "a", &new(FileKind::Directory)).unwrap();
@@ -131,7 +114,7 @@ fn a_staging_directory_that_was_removed_is_created_again() {
 #[test]
 fn a_move_by_links_replaces_nothing() {
     let scratch = ScratchDirectory::new();
-    let (volume, root) = open(&scratch);
+    let (volume, root) = scratch.volume_state_with_root();
     volume.staging_of(LOST).unwrap().moves_by_links.store(true, Ordering::Relaxed);
     for kind in [FileKind::File, FileKind::Directory] {
         let name = format!("{kind:?}");
