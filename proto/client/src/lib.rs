@@ -194,8 +194,7 @@ fn decode_response(
     match Response::decode(&raw_response.header, &raw_response.message) {
         Ok(response) => Ok((raw_response.header.status, response)),
         Err(error) => {
-            connection
-                .report_violation(format!("{opcode:?} is answered by what is no message: {error}"));
+            connection.report_violation(format!("a malformed response to {opcode:?}: {error}"));
             connection.close();
             Err(NoResponse)
         }

@@ -279,7 +279,7 @@ impl LogonAttempt<'_> {
         let authenticate = logon
             .answer(NTLM_FLAGS, &negotiate, &challenge, self.time, &client_random)
             .map_err(|error| {
-                connection.report_violation(format!("a CHALLENGE that is none: {error}"));
+                connection.report_violation(format!("an invalid NTLM CHALLENGE: {error}"));
                 NoResponse
             })?;
         let last = self.send_session_setup(connection, &authenticate.message, id, preauth).await?;
@@ -303,7 +303,7 @@ impl LogonAttempt<'_> {
             && key.verify_message(crypto::Sender::Server, &last.message);
         if !signed {
             connection.report_violation(
-                "the last answer to SESSION_SETUP is not signed, or wrongly".to_owned(),
+                "the last response to SESSION_SETUP has no valid signature".to_owned(),
             );
         }
         let acknowledgment_envelope = Envelope { session: id, ..Envelope::default() };
@@ -379,7 +379,7 @@ fn refusal_error(
         NtStatus::INVALID_PARAMETER,
     ];
     if !matches!(response, Response::Error(_)) {
-        connection.report_violation(format!("{step_name} is answered by {response:?}"));
+        connection.report_violation(format!("an unexpected response to {step_name}: {response:?}"));
     } else if unexpected_statuses.contains(&status) {
         connection.report_violation(format!("{step_name} is refused: {status}"));
     }
@@ -392,10 +392,7 @@ fn decode(
     raw_response: &RawResponse,
 ) -> Result<Response, NoResponse> {
     Response::decode(&raw_response.header, &raw_response.message).map_err(|error| {
-        connection.report_violation(format!(
-            "{} is answered by what is no message: {error}",
-            step.name()
-        ));
+        connection.report_violation(format!("a malformed response to {}: {error}", step.name()));
         NoResponse
     })
 }

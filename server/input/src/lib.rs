@@ -35,7 +35,7 @@ impl SizeLimit {
     pub const USER_LIST: SizeLimit = SizeLimit { kind: "a list of users", bytes: 4 << 20 };
     pub const KEYTAB: SizeLimit = SizeLimit { kind: "a keytab", bytes: 1 << 20 };
     pub const PEM_FILE: SizeLimit = SizeLimit { kind: "a certificate file", bytes: 1 << 20 };
-    pub const VOLUME_ID_FILE: SizeLimit = SizeLimit { kind: "a volume's mark", bytes: 64 << 10 };
+    pub const VOLUME_ID_FILE: SizeLimit = SizeLimit { kind: "a volume id file", bytes: 64 << 10 };
     pub const PASSWORD: SizeLimit = SizeLimit { kind: "the line with a password", bytes: 4 << 10 };
     pub const TOKEN: SizeLimit = SizeLimit { kind: "the line with a token", bytes: 4 << 10 };
     pub const ANSWER: SizeLimit = SizeLimit { kind: "an answer", bytes: 4 << 10 };

@@ -140,7 +140,7 @@ pub(super) mod tests {
         let parsed = AppleDouble::parse(&file).expect("AppleDouble");
         assert_eq!(parsed.resource_fork, 170..174);
         assert_eq!(parsed.attributes, [("org.a:b".to_owned(), Bytes::from_static(b"value"))]);
-        let info = parsed.afp_info().expect("marks of the Finder");
+        let info = parsed.afp_info().expect("Finder metadata");
         assert_eq!(
             (info.len(), &info[..8], &info[16..24]),
             (60, &b"AFP\0\0\x01\0\0"[..], &b"TEXTttxt"[..])

@@ -29,7 +29,7 @@ enum PatternPart {
 pub enum SnapshotPatternError {
     /// The text is no path below the root, or does not begin with a directory for snapshots alone.
     #[error(
-        "write a path below the volume's root that begins with a folder that holds only snapshots"
+        "write a path below the volume's root that begins with a directory that holds only snapshots"
     )]
     Path,
     /// No component contains the time, several do, or year, month or day is missing.

@@ -390,7 +390,7 @@ impl SharedConnection {
                     Ok(Some(frame)) => self.process_frame(frame),
                     Ok(None) => break,
                     Err(error) => {
-                        self.report_violation(format!("a frame that is none: {error}"));
+                        self.report_violation(format!("a malformed frame: {error}"));
                         break 'connection;
                     }
                 }

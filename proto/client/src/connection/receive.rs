@@ -35,7 +35,7 @@ impl SharedConnection {
         let parts = match compound::split(&frame, 8) {
             Ok(parts) => parts,
             Err(error) => {
-                return self.report_violation(format!("a frame that is no messages: {error}"));
+                return self.report_violation(format!("a frame with malformed messages: {error}"));
             }
         };
         for part in parts {
@@ -61,7 +61,7 @@ impl SharedConnection {
         drop(state);
         self.credits_granted.notify_waiters();
         if !header.is_response() || command.is_some_and(|command| command != header.command) {
-            return self.report_violation(format!("{header:?} answers another request"));
+            return self.report_violation(format!("{header:?} does not match its request"));
         }
         let is_protected = match &protection {
             MessageProtection::None => true,
@@ -75,7 +75,7 @@ impl SharedConnection {
         if !is_protected {
             // A server without the session has no key to sign this status with.
             if header.status != NtStatus::USER_SESSION_DELETED {
-                self.report_violation(format!("{header:?} is not signed or encrypted, or wrongly"));
+                self.report_violation(format!("{header:?} lacks a valid signature or encryption"));
             }
             return self.close();
         }
@@ -109,7 +109,7 @@ impl SharedConnection {
             Ok(Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification))) => {
                 self.process_lease_break(leases, &notification);
             }
-            other => self.report_violation(format!("unasked for: {other:?}")),
+            other => self.report_violation(format!("an unexpected unsolicited message: {other:?}")),
         }
     }
 

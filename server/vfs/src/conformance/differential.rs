@@ -224,7 +224,7 @@ impl VolumeUnderTest {
     }
 
     fn index(&self, key: FileKey) -> usize {
-        self.keys.iter().position(|known| *known == key).expect("every key was told at birth")
+        self.keys.iter().position(|known| *known == key).expect("every key is recorded at creation")
     }
 
     fn describe<T: Debug>(&self, result: VfsResult<T>) -> String {

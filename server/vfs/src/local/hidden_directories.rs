@@ -64,7 +64,7 @@ impl VolumeState {
 
     /// The directory for the storage tests of `holdfast doctor`, created if it is missing.
     pub(super) fn doctor_directory(&self) -> VfsResult<DirRef> {
-        const OPERATION: &str = "make the folder for trials";
+        const OPERATION: &str = "create the directory for storage tests";
         match rustix::fs::mkdirat(self.root(), DOCTOR_DIRECTORY, DIRECTORY_MODE) {
             Ok(()) => {
                 chown_to_volume_owner(self.root(), DOCTOR_DIRECTORY).map_err(os_error(OPERATION))?
@@ -74,7 +74,7 @@ impl VolumeState {
         }
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let fd = open_beneath(self.root(), DOCTOR_DIRECTORY, flags, Mode::empty())
-            .map_err(os_error("open the folder for trials"))?;
+            .map_err(os_error("open the directory for storage tests"))?;
         let root = DirRef { key: self.root_key, path: VolumePath::root(), ancestors: Vec::new() };
         Ok(root.child_dir(DOCTOR_DIRECTORY, self.key_of_open(fd.as_fd())?))
     }

@@ -16,7 +16,7 @@ pub enum VolumeOpenError {
         reason: String,
     },
     /// The staging directory cannot be made or used.
-    #[error("{path}/.holdfast: the staging folder cannot be used: {reason}")]
+    #[error("{path}/.holdfast: the staging directory cannot be used: {reason}")]
     Staging {
         /// The root.
         path: PathBuf,
@@ -26,7 +26,7 @@ pub enum VolumeOpenError {
     /// The file system does not support `user.*` extended attributes.
     #[error(
         "{path}: the file system keeps no extended attributes (user.*), which attributes of files \
-         and marks of creates need: {reason}"
+         and intent markers need: {reason}"
     )]
     NoExtendedAttributes {
         /// The root.
@@ -35,7 +35,7 @@ pub enum VolumeOpenError {
         reason: String,
     },
     /// The volume id file cannot be read.
-    #[error("{path}: the mark of the volume cannot be read: {reason}")]
+    #[error("{path}: the volume id file cannot be read: {reason}")]
     IdFile {
         /// The root.
         path: PathBuf,

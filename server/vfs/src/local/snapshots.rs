@@ -53,7 +53,7 @@ impl VolumeSnapshots {
         let directory = match self.volume.open_path(self.pattern.directory(), flags) {
             Ok(directory) => directory,
             Err(Errno::NOENT) => return Ok(Vec::new()),
-            Err(errno) => return Err(os_error("open the folder of snapshots")(errno)),
+            Err(errno) => return Err(os_error("open the directory of snapshots")(errno)),
         };
         let mut times = BTreeSet::new();
         for_each_name(directory.as_fd(), |name| times.extend(self.pattern.time_of(name)))?;

@@ -51,7 +51,7 @@ impl VolumeState {
             let key = self.key_of_new(&target, &statx)?;
             target
                 .set_attribute(MARKER_ATTRIBUTE, &encode_marker(marker, key), XattrFlags::empty())
-                .map_err(os_error("mark a new file"))?;
+                .map_err(os_error("store an intent marker"))?;
             self.store_initial_metadata(&fd, &statx, params)?;
             Ok(StagedObject {
                 marker,
@@ -153,7 +153,9 @@ impl VolumeState {
         let (handle, _) = self.open_handle(location)?;
         let target = FsObject::Handle(handle.as_fd());
         if self.marker_of(&target, location.key)? == Some(marker) {
-            target.remove_attribute(MARKER_ATTRIBUTE).map_err(os_error("clear a mark"))?;
+            target
+                .remove_attribute(MARKER_ATTRIBUTE)
+                .map_err(os_error("clear an intent marker"))?;
         }
         Ok(())
     }
@@ -189,7 +191,8 @@ impl VolumeState {
     }
 
     fn marker_of(&self, target: &FsObject<'_>, key: FileKey) -> VfsResult<Option<IntentMarker>> {
-        let value = target.attribute(MARKER_ATTRIBUTE).map_err(os_error("read a mark"))?;
+        let value =
+            target.attribute(MARKER_ATTRIBUTE).map_err(os_error("read an intent marker"))?;
         Ok(value.and_then(|value| decode_marker(&value, key)))
     }
 }

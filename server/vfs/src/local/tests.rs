@@ -337,7 +337,7 @@ async fn an_unusable_volume_is_refused_with_the_reason() {
     assert!(refused.unwrap_err().to_string().contains("/nonexistent/holdfast"));
     // A file system without `user.*` attributes.
     if let Err(refusal) = LocalVolume::open(Path::new("/proc"), VolumeId(1)) {
-        assert!(refusal.to_string().contains("staging folder"));
+        assert!(refusal.to_string().contains("staging directory"));
     }
 }
 

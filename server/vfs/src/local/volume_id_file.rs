@@ -284,7 +284,7 @@ mod tests {
         assert!(other.adopted && other.cluster == Guid([4; 16]));
         assert_eq!(other.id_scheme, first.id_scheme);
         let remaining = std::fs::read_dir(root.join(STAGING_DIRECTORY)).unwrap().count();
-        assert_eq!(remaining, 1, "nothing but the mark");
+        assert_eq!(remaining, 1, "nothing but the id file");
         assert!(VolumeIdFile::read(&root.join("nowhere")).is_err());
         std::fs::write(root.join(STAGING_DIRECTORY).join(ID_FILE_NAME), "cluster = 1").unwrap();
         assert_eq!(VolumeIdFile::read(root).unwrap_err().kind(), ErrorKind::InvalidData);

@@ -43,7 +43,7 @@ impl VolumeState {
         loop {
             let fd = handle.map_err(|errno| match errno {
                 Errno::NOENT | Errno::NOTDIR | Errno::LOOP => VfsError::PathNotFound,
-                other => os_error("open a share's folder")(other),
+                other => os_error("open a share's directory")(other),
             })?;
             let target = FsObject::Handle(fd.as_fd());
             let statx = target.statx().map_err(os_error("statx"))?;

@@ -96,7 +96,7 @@ impl VolumeTrees {
             let stable = &self.stable;
             let mut chain = std::iter::successors(Some(dir), |at| current.parent(*at));
             let moved = chain.find(|at| current.links(*at) != stable.links(*at));
-            self.sync_links(moved.expect("what is seen has no cycle"));
+            self.sync_links(moved.expect("the current tree has no cycle"));
         }
     }
 
@@ -145,7 +145,7 @@ impl VolumeTrees {
 /// The stable copy of an object. If there is none, an empty one is added.
 fn stable_inode<'a>(current: &InodeTree, stable: &'a mut InodeTree, id: InodeId) -> &'a mut Inode {
     stable.inodes.entry(id).or_insert_with(|| {
-        let inode = current.inodes.get(&id).expect("only what is seen becomes stable");
+        let inode = current.inodes.get(&id).expect("only current inodes become stable");
         let mut stable_copy = Inode::new(inode.kind(), inode.metadata.creation);
         // A stream and its marker are attributes of one file, and the marker is written first.
         stable_copy.metadata.marker = inode.metadata.marker.filter(|_| inode.stream_of.is_some());

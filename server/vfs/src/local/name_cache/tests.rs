@@ -66,7 +66,7 @@ fn the_name_cache_follows_reported_changes() {
         assert_eq!(large.find("other"), None);
     }
     large.create("Other");
-    assert_eq!(large.find("other"), None, "nobody has said so");
+    assert_eq!(large.find("other"), None, "the change was not reported");
     large.report_change("Other", true);
     assert_eq!(large.find("other").as_deref(), Some("Other"));
     large.remove("Other");
@@ -99,7 +99,7 @@ fn a_missing_name_is_final_only_if_the_directory_is_unchanged() {
     let started_at = Instant::now();
     while !large.is_settled() {
         assert_eq!(find("other"), None);
-        assert!(started_at.elapsed() < Duration::from_secs(30), "it never comes to rest");
+        assert!(started_at.elapsed() < Duration::from_secs(30), "the directory never settles");
     }
     assert_eq!(find("other"), None);
     // The name was removed and created again before the directory was read. Only the removal has been reported yet.

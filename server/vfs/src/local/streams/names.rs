@@ -30,12 +30,14 @@ impl StreamOwner<'_> {
         let value = self
             .target()
             .attribute(&marker_attribute(stream.id))
-            .map_err(os_error("read a mark"))?;
+            .map_err(os_error("read an intent marker"))?;
         Ok(value.and_then(|value| decode_marker(&value, self.key_of(stream))))
     }
 
     fn remove_marker(&self, id: u64) -> VfsResult<()> {
-        self.target().remove_attribute(&marker_attribute(id)).map_err(os_error("clear a mark"))
+        self.target()
+            .remove_attribute(&marker_attribute(id))
+            .map_err(os_error("clear an intent marker"))
     }
 
     /// Removes a stream with its content and its marker.
@@ -112,7 +114,7 @@ impl VolumeState {
             owner
                 .target()
                 .set_attribute(&attribute, &value, XattrFlags::empty())
-                .map_err(stream_attribute_error("mark a stream"))?;
+                .map_err(stream_attribute_error("store an intent marker"))?;
         }
         match is_taken {
             true => owner.move_to_external(&stream).map(drop)?,
