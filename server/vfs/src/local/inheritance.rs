@@ -94,11 +94,8 @@ impl NewObject<'_> {
         if !matches!(self.site, CreationSite::Staging(staging) if staging.has_chattr_flags) {
             return Ok(false);
         }
-        let flags = match rustix::fs::ioctl_getflags(reopen(
-            parent,
-            FileKind::Directory,
-            FdAccess::ReadOnly,
-        )?) {
+        let readable = reopen(parent, FileKind::Directory, FdAccess::ReadOnly)?;
+        let flags = match rustix::fs::ioctl_getflags(readable) {
             Err(errno) if NO_CHATTR_FLAGS.contains(&errno) => IFlags::empty(),
             flags => flags?.intersection(INHERITED_FLAGS),
         };

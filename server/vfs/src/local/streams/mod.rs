@@ -242,14 +242,14 @@ impl StreamOwner<'_> {
     /// Moves a stream to a file of its own, unless it has one that may be written. The pointer is stable when this
     /// returns. Otherwise the old attribute could come back after a crash and hide what was written to the file.
     fn move_to_external(&self, stream: &NamedStream) -> VfsResult<StreamPointer> {
-        let source =
-            match &stream.content {
-                StreamContent::Inline(content) => ContentSource::Bytes(content),
-                StreamContent::External(pointer) if self.owns(pointer)? => return Ok(*pointer),
-                StreamContent::External(pointer) => ContentSource::File(
-                    self.volume.open_external(self.fd.as_fd(), pointer, FdAccess::ReadOnly)?,
-                ),
-            };
+        let source = match &stream.content {
+            StreamContent::Inline(content) => ContentSource::Bytes(content),
+            StreamContent::External(pointer) if self.owns(pointer)? => return Ok(*pointer),
+            StreamContent::External(pointer) => {
+                let fd = self.volume.open_external(self.fd.as_fd(), pointer, FdAccess::ReadOnly)?;
+                ContentSource::File(fd)
+            }
+        };
         let pointer = StreamPointer { owner: self.key.file, id: stream.id };
         // The lock of the new file keeps it from being collected before the pointer is written.
         let _external_lock = self.volume.create_external(self.fd.as_fd(), &pointer, &source)?;
