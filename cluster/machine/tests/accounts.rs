@@ -1,38 +1,29 @@
 //! Groups, imported users and access lists of shares: refused before their version begins, and kept in snapshots.
 
-use holdfast_machine::command::{
-    ClusterTimers, Command, FenceProof, KerberosKeys, NodeIdentity, ShareEntry, ShareSettings,
-    SubmitId, UserSettings,
-};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::{Command, KerberosKeys, ShareEntry, ShareSettings, UserSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry, limits};
+use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::NEWEST;
-use holdfast_proto::types::{AccessMask, Guid, Incarnation, NodeId, Sid, VolumeId};
+use holdfast_proto::types::{AccessMask, Sid, VolumeId};
+
+use common::{apply_as, bootstrap, join_command, through_snapshot};
 
 const DONE: Outcome = Outcome::Done;
 
+#[derive(Default)]
 struct TestCluster {
     state: ClusterState,
     index: u64,
-    incarnation: Incarnation,
 }
 
 impl TestCluster {
     /// A cluster with one node, in which `version` has begun.
     fn new(version: u32) -> TestCluster {
-        let mut cluster =
-            TestCluster { state: ClusterState::default(), index: 0, incarnation: Incarnation(0) };
-        let name = "holdfast".to_owned();
-        let cluster_id = Guid([1; 16]);
-        let server_guid = Guid([2; 16]);
-        let timers = ClusterTimers::default();
-        cluster.apply(Command::BootstrapCluster { cluster_id, server_guid, name, timers });
-        let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-        let proof = FenceProof::Rejoined;
-        let joined = cluster.apply(Command::JoinNode { node: NodeId(1), identity, proof });
-        let Outcome::Joined { incarnation, .. } = joined else { panic!("{joined:?}") };
-        cluster.incarnation = incarnation;
+        let mut cluster = TestCluster::default();
+        cluster.apply(bootstrap());
+        assert!(matches!(cluster.apply(join_command(1)), Outcome::Joined { .. }));
         assert_eq!(cluster.apply(Command::ActivateVersion { version }), DONE);
         let settings = ShareSettings {
             name: "plans".to_owned(),
@@ -46,13 +37,8 @@ impl TestCluster {
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let submit =
-            SubmitId { node: NodeId(1), incarnation: self.incarnation, sequence: self.index };
-        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-        let read = decode_entry(&encode_entry(&entry)).unwrap();
-        assert_eq!(read, entry);
-        let outcome = self.state.apply(self.index, &read).outcome;
-        self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        let outcome = apply_as(&mut self.state, self.index, 1, command);
+        self.state = through_snapshot(&self.state);
         outcome
     }
 

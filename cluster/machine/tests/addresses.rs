@@ -1,13 +1,16 @@
 //! Floating addresses. Each has one holder, which must give it up, or have certainly ended, before another begins. They
 //! are spread evenly, and moved under connected clients only if an administrator asks for it.
 
+mod common;
+
 use std::net::IpAddr;
 
 use holdfast_machine::command::*;
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{AddressDestination, ClusterState, CommandEntry, limits};
 use holdfast_proto::types::*;
+
+use common::{apply_encoded, bootstrap, through_snapshot};
 
 const PROCESS_ENDED: FenceProof = FenceProof::ProcessEnded { pid: 1, lock_dropped: true };
 const FENCE_COMMAND_SUCCEEDED: FenceProof = FenceProof::Command { exit_status: 0 };
@@ -28,12 +31,7 @@ impl TestCluster {
             disabled: false,
             ..UserSettings::default()
         };
-        cluster.administer(Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
-        });
+        cluster.administer(bootstrap());
         cluster.administer(Command::PutUser { settings: user, replace: false });
         for node in 1..=nodes {
             cluster.join(node);
@@ -48,11 +46,9 @@ impl TestCluster {
         let NodeIncarnation { node, number } = incarnation;
         let submit = SubmitId { node, incarnation: number, sequence: self.index };
         let entry = CommandEntry { elapsed_nanos: nanos, submit, command };
-        let read = decode_entry(&encode_entry(&entry)).unwrap();
-        assert_eq!(read, entry);
-        let outcome = self.state.apply(self.index, &read).outcome;
+        let outcome = apply_encoded(&mut self.state, self.index, &entry);
         self.state.check_invariants().unwrap_or_else(|error| panic!("{entry:?}: {error}"));
-        let restored = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        let restored = through_snapshot(&self.state);
         assert_eq!(restored, self.state);
         self.state = restored;
         outcome

@@ -1,13 +1,14 @@
 //! Several hosts serve a volume only after they have passed the coherence test.
 
-use holdfast_machine::command::{
-    ClusterTimers, CoherenceResult, Command, FenceProof, NodeIdentity, SubmitId,
-};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::{CoherenceResult, Command, FenceProof, NodeIdentity};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry, limits};
+use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::{COHERENCE, NEWEST};
-use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
+use holdfast_proto::types::{Guid, NodeId, VolumeId};
+
+use common::{apply_as, bootstrap, through_snapshot};
 
 const VOLUME: VolumeId = VolumeId(1);
 
@@ -23,13 +24,7 @@ impl TestCluster {
     /// A new cluster with a node on each of these hosts. Only the first version has begun.
     fn new(hosts: &[&str]) -> TestCluster {
         let mut cluster = TestCluster::default();
-        let bootstrap = Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
-        };
-        assert_eq!(cluster.apply(1, bootstrap), Outcome::Done);
+        assert_eq!(cluster.apply(1, bootstrap()), Outcome::Done);
         for (node, host) in (1..).zip(hosts) {
             cluster.join(node, host);
         }
@@ -49,14 +44,9 @@ impl TestCluster {
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
     fn apply(&mut self, node: u64, command: Command) -> Outcome {
         self.index += 1;
-        let node = NodeId(node);
-        let incarnation = self.state.node(node).map_or(Incarnation(0), |known| known.incarnation);
-        let submit = SubmitId { node, incarnation, sequence: self.index };
-        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-        assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
-        let outcome = self.state.apply(self.index, &entry).outcome;
+        let outcome = apply_as(&mut self.state, self.index, node, command);
         if !self.skips_snapshots {
-            self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+            self.state = through_snapshot(&self.state);
         }
         outcome
     }

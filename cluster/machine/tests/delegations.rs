@@ -1,13 +1,16 @@
 //! Directories that are delegated to one node: what other nodes may do there, and how the delegation ends.
 
+mod common;
+
 use std::sync::Arc;
 
 use holdfast_machine::command::*;
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
+
+use common::{apply_as, bootstrap, join_command, key, read_terms, through_snapshot};
 
 const DELEGATED: Outcome = Outcome::Refused(CommandRefusal::Delegated);
 const ROOT: u128 = 1;
@@ -26,28 +29,17 @@ impl TestCluster {
 
     fn in_version(version: u32) -> TestCluster {
         let mut cluster = TestCluster { state: ClusterState::default(), index: 0 };
-        let bootstrap = Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
-        };
         let user = UserSettings { name: "user".to_owned(), ..UserSettings::default() };
         let share = ShareSettings {
             name: "data".to_owned(),
             volume: VolumeId(1),
             ..ShareSettings::default()
         };
-        let join = |node| Command::JoinNode {
-            node: NodeId(node),
-            identity: NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() },
-            proof: FenceProof::Rejoined,
-        };
-        cluster.submit(1, bootstrap);
+        cluster.submit(1, bootstrap());
         cluster.submit(1, Command::PutUser { settings: user, replace: false });
         cluster.submit(1, Command::PutShare { settings: share, replace: false });
         for node in [1, 2] {
-            assert!(matches!(cluster.submit(node, join(node)), Outcome::Joined { .. }));
+            assert!(matches!(cluster.submit(node, join_command(node)), Outcome::Joined { .. }));
         }
         assert_eq!(cluster.submit(1, Command::ActivateVersion { version }), Outcome::Done);
         for node in [1, 2] {
@@ -67,10 +59,7 @@ impl TestCluster {
     }
 
     fn incarnation_of(&self, node: u64) -> NodeIncarnation {
-        let unjoined = NodeIncarnation { node: NodeId(node), number: Incarnation(0) };
-        self.state
-            .node(NodeId(node))
-            .map_or(unjoined, |record| record.node_incarnation(NodeId(node)))
+        common::incarnation_of(&self.state, node)
     }
 
     fn session(&self, node: u64) -> SessionId {
@@ -80,51 +69,20 @@ impl TestCluster {
     /// Applies a command of a node after encoding and decoding it, and goes on with the state that a snapshot restores.
     fn submit(&mut self, node: u64, command: Command) -> Outcome {
         self.index += 1;
-        let NodeIncarnation { node, number } = self.incarnation_of(node);
-        let submit = SubmitId { node, incarnation: number, sequence: self.index };
-        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-        let read = decode_entry(&encode_entry(&entry)).unwrap();
-        assert_eq!(read, entry);
-        let outcome = self.state.apply(self.index, &read).outcome;
-        self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        let outcome = apply_as(&mut self.state, self.index, node, command);
+        self.state = through_snapshot(&self.state);
         assert_eq!(self.state.check_invariants(), Ok(()));
         outcome
     }
 
     fn open(&self, node: u64, file: u128, location: FileLocation) -> Command {
-        let terms = OpenTerms {
-            session: self.session(node),
-            client_guid: client(node),
-            owner: Sid::new(5, &[18]),
-            share: ShareId(1),
-            desired_access_raw: AccessMask::READ_DATA,
-            access: AccessMask::READ_DATA,
-            share_access: ShareAccess::READ,
-            disposition: CreateDisposition::OPEN,
-            create_options_raw: CreateOptions::NONE,
-            create_options: CreateOptions::NONE,
-            file_attributes: FileAttributes::NORMAL,
-            durability: OpenDurability::None,
-            create_guid: None,
-            replay: false,
-            lease: None,
-            oplock: 0,
-            channel_sequence: 0,
-            continuously_available: false,
-            app_instance: None,
-            may_read: true,
-            has_hard_links: false,
-        };
+        let terms = read_terms(self.session(node), client(node));
         Command::OpenFile { terms, file: key(file), location, directory: file < 10 }
     }
 }
 
 fn client(node: u64) -> ClientGuid {
     Guid([node as u8 + 10; 16])
-}
-
-fn key(file: u128) -> FileKey {
-    FileKey { volume: VolumeId(1), file }
 }
 
 /// The place of the directory that is delegated.

@@ -1,39 +1,29 @@
 //! Membership in a domain, and sessions of domain users: since version 6, kept in snapshots, and bounded.
 
-use holdfast_machine::command::{
-    ClusterTimers, Command, DomainSettings, FenceProof, Keytab, NodeIdentity, NodeIncarnation,
-    NtlmRule, SubmitId,
-};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::{Command, DomainSettings, Keytab, NtlmRule};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry, limits};
+use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::{DOMAIN, NEWEST};
-use holdfast_proto::types::{Guid, Incarnation, NodeId, SessionId, Sid};
+use holdfast_proto::types::{Guid, NodeId, SessionId, Sid};
+
+use common::{apply_as, bootstrap, incarnation_of, join_command, through_snapshot};
 
 const NODE: NodeId = NodeId(1);
 
+#[derive(Default)]
 struct TestCluster {
     state: ClusterState,
     index: u64,
-    incarnation: NodeIncarnation,
 }
 
 impl TestCluster {
     /// A new cluster with one node, on which this version has begun.
     fn new(version: u32) -> TestCluster {
-        let incarnation = NodeIncarnation { node: NODE, number: Incarnation(0) };
-        let mut cluster = TestCluster { state: ClusterState::default(), index: 0, incarnation };
-        let bootstrap = Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
-        };
-        assert_eq!(cluster.apply(bootstrap), Outcome::Done);
-        let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-        let join = Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined };
-        assert!(!matches!(cluster.apply(join), Outcome::Refused(_)));
-        cluster.incarnation = cluster.state.node(NODE).unwrap().node_incarnation(NODE);
+        let mut cluster = TestCluster::default();
+        assert_eq!(cluster.apply(bootstrap()), Outcome::Done);
+        assert!(matches!(cluster.apply(join_command(NODE.0)), Outcome::Joined { .. }));
         assert_eq!(cluster.apply(Command::ActivateVersion { version }), Outcome::Done);
         cluster
     }
@@ -41,18 +31,13 @@ impl TestCluster {
     /// Applies a command after encoding and decoding it.
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let incarnation = self.incarnation.number;
-        let submit = SubmitId { node: NODE, incarnation, sequence: self.index };
-        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-        let read = decode_entry(&encode_entry(&entry)).unwrap();
-        assert_eq!(read, entry);
-        self.state.apply(self.index, &read).outcome
+        apply_as(&mut self.state, self.index, NODE.0, command)
     }
 
     fn log_on(&mut self, number: u32, name: &str) -> Outcome {
         let prefix = self.state.node(NODE).unwrap().session_prefix;
         self.apply(Command::LogOn {
-            incarnation: self.incarnation,
+            incarnation: incarnation_of(&self.state, NODE.0),
             session: SessionId::new(prefix, number),
             user: name.to_owned(),
             client_guid: Guid([3; 16]),
@@ -96,7 +81,7 @@ fn domain_users_log_on_while_the_cluster_is_a_member() {
     assert_eq!(cluster.apply(set(settings())), Outcome::Done);
     assert_eq!(cluster.log_on(1, r"EXAMPLE\jane"), Outcome::Done);
     assert_eq!(cluster.log_on(2, ""), Outcome::Refused(CommandRefusal::InvalidParameter));
-    let restored = decode_snapshot(&encode_snapshot(&cluster.state)).unwrap();
+    let restored = through_snapshot(&cluster.state);
     assert_eq!(restored, cluster.state);
     assert_eq!(restored.domain(), Some(&settings()));
     assert_eq!(restored.domain_user(&sid(1)), Some(r"EXAMPLE\jane"));

@@ -1,6 +1,8 @@
 //! Accepts what is as large as allowed, and refuses anything larger. Commands about thousands of locks or opens must go
 //! through them only once.
 
+mod common;
+
 use std::cell::RefCell;
 
 use holdfast_machine::command::*;
@@ -8,6 +10,8 @@ use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry, Contender, LeaseId, ShareMode, limits};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
+
+use common::{bootstrap_named, key, read_terms};
 
 const INVALID: Outcome = Outcome::Refused(CommandRefusal::InvalidParameter);
 const CLIENT: ClientGuid = Guid([7; 16]);
@@ -25,7 +29,7 @@ impl TestCluster {
         let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
         let mut cluster =
             TestCluster { state: ClusterState::default(), index: 0, incarnation: unjoined };
-        for command in [bootstrap("holdfast"), user("user"), share("data"), join("node")] {
+        for command in [bootstrap_named("holdfast"), user("user"), share("data"), join("node")] {
             assert!(!matches!(cluster.apply(command), Outcome::Refused(_)));
         }
         cluster.incarnation = cluster.state.node(NodeId(1)).unwrap().node_incarnation(NodeId(1));
@@ -73,33 +77,7 @@ impl TestCluster {
 }
 
 fn terms() -> OpenTerms {
-    OpenTerms {
-        session: SESSION,
-        client_guid: CLIENT,
-        owner: Sid::new(5, &[18]),
-        share: ShareId(1),
-        desired_access_raw: AccessMask::READ_DATA,
-        access: AccessMask::READ_DATA,
-        share_access: ShareAccess::READ,
-        disposition: CreateDisposition::OPEN,
-        create_options_raw: CreateOptions::NONE,
-        create_options: CreateOptions::NONE,
-        file_attributes: FileAttributes::NORMAL,
-        durability: OpenDurability::None,
-        create_guid: None,
-        replay: false,
-        lease: None,
-        oplock: 0,
-        channel_sequence: 0,
-        continuously_available: true,
-        app_instance: None,
-        may_read: true,
-        has_hard_links: false,
-    }
-}
-
-fn key(file: u128) -> FileKey {
-    FileKey { volume: VolumeId(1), file }
+    OpenTerms { continuously_available: true, ..read_terms(SESSION, CLIENT) }
 }
 
 fn at(path: String) -> FileLocation {
@@ -108,15 +86,6 @@ fn at(path: String) -> FileLocation {
 
 fn open(file: u128, path: String) -> Command {
     Command::OpenFile { terms: terms(), file: key(file), location: at(path), directory: false }
-}
-
-fn bootstrap(name: &str) -> Command {
-    Command::BootstrapCluster {
-        cluster_id: Guid([1; 16]),
-        server_guid: Guid([2; 16]),
-        name: name.to_owned(),
-        timers: ClusterTimers::default(),
-    }
 }
 
 fn user_settings(name: &str) -> UserSettings {
@@ -166,7 +135,7 @@ fn settings_are_bounded() {
     let bytes = limits::TEXT_BYTES;
     let unjoined = NodeIncarnation { number: Incarnation(0), ..cluster.incarnation };
     let fresh = TestCluster { state: ClusterState::default(), index: 0, incarnation: unjoined };
-    fresh.assert_bounded(bytes, "a cluster's name", |size| bootstrap(&text(size)));
+    fresh.assert_bounded(bytes, "a cluster's name", |size| bootstrap_named(&text(size)));
     cluster.assert_bounded(bytes, "a user's name", |size| user(&text(size)));
     cluster.assert_bounded(bytes, "a share's name", |size| share(&text(size)));
     let share = |settings| Command::PutShare { settings, replace: false };

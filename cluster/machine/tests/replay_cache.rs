@@ -1,11 +1,13 @@
 //! A Kerberos authenticator is accepted once in the whole cluster, also after a snapshot.
 
-use holdfast_machine::command::{ClusterTimers, Command, FenceProof, NodeIdentity, SubmitId};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::Command;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry};
-use holdfast_machine::version::{NEWEST, REPLAY_CACHE};
-use holdfast_proto::types::{Guid, Incarnation, NodeId};
+use holdfast_machine::state::ClusterState;
+use holdfast_machine::version::REPLAY_CACHE;
+
+use common::{apply_as, bootstrap, join_command, through_snapshot};
 
 const NOW: u64 = 1_700_000_000;
 
@@ -19,17 +21,9 @@ impl TestCluster {
     /// A cluster of two nodes, in which this version has begun.
     fn new(version: u32) -> TestCluster {
         let mut cluster = TestCluster::default();
-        let bootstrap = Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
-        };
-        cluster.apply(1, bootstrap);
+        cluster.apply(1, bootstrap());
         for node in [1, 2] {
-            let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-            let proof = FenceProof::Rejoined;
-            cluster.apply(node, Command::JoinNode { node: NodeId(node), identity, proof });
+            cluster.apply(node, join_command(node));
         }
         assert_eq!(cluster.apply(1, Command::ActivateVersion { version }), Outcome::Done);
         cluster
@@ -37,12 +31,7 @@ impl TestCluster {
 
     fn apply(&mut self, node: u64, command: Command) -> Outcome {
         self.index += 1;
-        let node = NodeId(node);
-        let incarnation = self.state.node(node).map_or(Incarnation(0), |record| record.incarnation);
-        let submit = SubmitId { node, incarnation, sequence: self.index };
-        let entry =
-            decode_entry(&encode_entry(&CommandEntry { elapsed_nanos: 0, submit, command }));
-        self.state.apply(self.index, &entry.unwrap()).outcome
+        apply_as(&mut self.state, self.index, node, command)
     }
 
     fn record(&mut self, node: u64, time: u64, number: u128) -> Outcome {
@@ -51,7 +40,7 @@ impl TestCluster {
     }
 
     fn restore_from_snapshot(&mut self) {
-        self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        self.state = through_snapshot(&self.state);
     }
 }
 

@@ -4,12 +4,12 @@
 
 #[path = "replicas/addresses.rs"]
 mod addresses;
-#[path = "replicas/dice.rs"]
-mod dice;
 #[path = "replicas/fences.rs"]
 mod fences;
-#[path = "replicas/kept.rs"]
-mod kept;
+#[path = "replicas/open_metadata.rs"]
+mod open_metadata;
+#[path = "replicas/rng.rs"]
+mod rng;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +24,8 @@ use holdfast_machine::state::{
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
-use dice::{SeededRng, guid, location};
 use fences::file;
+use rng::{SeededRng, guid, location};
 
 struct RandomWorkload {
     rng: SeededRng,
@@ -206,23 +206,23 @@ impl RandomWorkload {
                 }
             }
             8..=13 => {
-                let place = location(&mut self.rng);
-                let target = self.rng.chance(40).then(|| self.file_at(&place, false));
+                let location = location(&mut self.rng);
+                let target = self.rng.chance(40).then(|| self.file_at(&location, false));
                 Command::BeginCreate {
                     terms: self.terms(session),
-                    location: place,
+                    location,
                     target,
                     directory: false,
                 }
             }
             _ => {
-                let place = location(&mut self.rng);
+                let location = location(&mut self.rng);
                 let directory = self.rng.chance(10);
                 let file = match directory {
-                    true => file(2 - place.parent.volume.0 % 2),
-                    false => self.file_at(&place, false),
+                    true => file(2 - location.parent.volume.0 % 2),
+                    false => self.file_at(&location, false),
                 };
-                Command::OpenFile { terms: self.terms(session), file, location: place, directory }
+                Command::OpenFile { terms: self.terms(session), file, location, directory }
             }
         };
         (incarnation, command)
@@ -274,34 +274,36 @@ impl RandomWorkload {
             15..=16 => {
                 Command::AckOplockBreak { open, level: [0, 1, 1, 8, 255][rng.below(5) as usize] }
             }
-            12..=13 => {
-                let volume = self.state.file_of_open(id).unwrap().volume;
-                let to = loop {
-                    let to = location(rng);
-                    if to.parent.volume == volume {
-                        break to;
-                    }
-                };
-                let replace = self.rng.chance(30).then(|| self.file_at(&to, false));
-                let replace_if_exists = self.rng.chance(80);
-                let hidden_location = replace
-                    .filter(|_| self.uses_per_name_operations())
-                    .map(|_| dice::hidden_location(volume));
-                let link = self.uses_per_name_operations() && self.index.is_multiple_of(3);
-                let moves_own_opens = self.uses_per_name_operations();
-                Command::BeginRename {
-                    open,
-                    to,
-                    replace,
-                    replace_if_exists,
-                    hidden_location,
-                    link,
-                    moves_own_opens,
-                }
-            }
+            12..=13 => self.rename_command(open),
             _ => self.metadata_command(open),
         };
         (incarnation, command)
+    }
+
+    fn rename_command(&mut self, open: OpenRef) -> Command {
+        let volume = self.state.file_of_open(open.open).unwrap().volume;
+        let to = loop {
+            let to = location(&mut self.rng);
+            if to.parent.volume == volume {
+                break to;
+            }
+        };
+        let replace = self.rng.chance(30).then(|| self.file_at(&to, false));
+        let replace_if_exists = self.rng.chance(80);
+        let hidden_location = replace
+            .filter(|_| self.uses_per_name_operations())
+            .map(|_| rng::hidden_location(volume));
+        let link = self.uses_per_name_operations() && self.index.is_multiple_of(3);
+        let moves_own_opens = self.uses_per_name_operations();
+        Command::BeginRename {
+            open,
+            to,
+            replace,
+            replace_if_exists,
+            hidden_location,
+            link,
+            moves_own_opens,
+        }
     }
 
     fn lease_command(&mut self, incarnation: NodeIncarnation) -> (NodeIncarnation, Command) {
@@ -397,14 +399,14 @@ impl RandomWorkload {
             assert_eq!(self.restored_replica, self.state);
             assert_eq!(encode_snapshot(&self.restored_replica), bytes);
         }
-        self.count_outcome(&entry, &applied.outcome);
+        self.count_outcome(&applied.outcome);
         for effect in &applied.effects {
             if let Effect::WaitResolved { wait, outcome } = effect {
                 assert!(
                     self.waiting.remove(wait) || entry.submit == *wait,
                     "{wait:?} is settled twice"
                 );
-                self.count_outcome(&entry, outcome);
+                self.count_outcome(outcome);
             }
         }
         if matches!(applied.outcome, Outcome::Waiting(_)) && self.state.wait(submit).is_some() {
@@ -417,7 +419,7 @@ impl RandomWorkload {
         self.check_fence(&before, &entry);
     }
 
-    fn count_outcome(&mut self, entry: &CommandEntry, outcome: &Outcome) {
+    fn count_outcome(&mut self, outcome: &Outcome) {
         let name = match outcome {
             Outcome::Done => "done",
             Outcome::Refused(_) => "refused",
@@ -434,7 +436,6 @@ impl RandomWorkload {
             _ => "other",
         };
         *self.outcomes.entry(name).or_default() += 1;
-        let _ = entry;
     }
 
     /// Checks what must hold between one state and the next.
@@ -480,7 +481,8 @@ impl RandomWorkload {
             let gone = self.state.open(open.id).is_none();
             if let (true, OpenBinding::Disconnected { deadline }) = (gone, open.binding) {
                 assert!(
-                    !kept::is_protected_until_deadline(open) || deadline <= self.state.time(),
+                    !open_metadata::is_protected_until_deadline(open)
+                        || deadline <= self.state.time(),
                     "{} was closed before its deadline",
                     open.id
                 );
@@ -490,10 +492,8 @@ impl RandomWorkload {
             for (id, lease) in file.leases() {
                 if let Some((_, earlier)) = before.lease(id) {
                     let risen = lease.epoch.wrapping_sub(earlier.epoch);
-                    let changed = earlier.state != lease.state;
                     // An acknowledgement and a withdrawal change only the state. A lease that ended and was granted
                     // again begins with its client's epoch.
-                    let _ = changed;
                     assert!(risen <= 3 || lease.epoch <= 3, "{id:?}: epoch fell");
                 }
             }
@@ -575,7 +575,7 @@ pub fn run(seed: u64, steps: u64, check_interval: u64) -> BTreeMap<&'static str,
         activate_newest_version(&mut state);
     }
     let mut cluster = RandomWorkload {
-        rng: SeededRng(seed),
+        rng: SeededRng::new(seed),
         decoded_replica: state.clone(),
         restored_replica: state.clone(),
         state,

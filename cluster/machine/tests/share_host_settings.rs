@@ -1,13 +1,16 @@
 //! Modes and directory leases of a share wait for their version, are checked, and survive a snapshot.
 
+mod common;
+
 use holdfast_machine::command::{
-    ClusterTimers, Command, DirectoryLeases, FenceProof, NodeIdentity, ShareSettings, SubmitId,
+    Command, DirectoryLeases, FenceProof, NodeIdentity, ShareSettings,
 };
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry};
+use holdfast_machine::state::ClusterState;
 use holdfast_machine::version::HOST_ACCESS;
-use holdfast_proto::types::{Guid, Incarnation, NodeId};
+use holdfast_proto::types::NodeId;
+
+use common::{apply_as, bootstrap, through_snapshot};
 
 const NODE: NodeId = NodeId(1);
 
@@ -20,12 +23,7 @@ struct TestReplica {
 impl TestReplica {
     fn at_version(version: u32) -> TestReplica {
         let mut replica = TestReplica::default();
-        replica.apply(Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "files".to_owned(),
-            timers: ClusterTimers::default(),
-        });
+        replica.apply(bootstrap());
         let identity = NodeIdentity { machine_version: version, ..NodeIdentity::default() };
         replica.apply(Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined });
         assert_eq!(replica.apply(Command::ActivateVersion { version }), Outcome::Done);
@@ -35,12 +33,8 @@ impl TestReplica {
     /// Applies the decoded entry, and continues with the state that a snapshot restores.
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let life = self.state.node(NODE).map(|record| record.node_incarnation(NODE));
-        let incarnation = life.map_or(Incarnation(0), |life| life.number);
-        let submit = SubmitId { node: NODE, incarnation, sequence: self.index };
-        let encoded = encode_entry(&CommandEntry { elapsed_nanos: 0, submit, command });
-        let outcome = self.state.apply(self.index, &decode_entry(&encoded).unwrap()).outcome;
-        self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        let outcome = apply_as(&mut self.state, self.index, NODE.0, command);
+        self.state = through_snapshot(&self.state);
         outcome
     }
 }

@@ -1,20 +1,19 @@
 //! The result of a volume's examination is kept in snapshots, and until the next examination.
 
-use holdfast_machine::command::{ClusterTimers, Command, ShareSettings, SubmitId};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::{Command, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry, limits};
-use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
+use holdfast_machine::state::{ClusterState, limits};
+use holdfast_proto::types::VolumeId;
+
+use common::{apply_as, bootstrap, through_snapshot};
 
 /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
 fn apply(state: &mut ClusterState, index: u64, command: Command) -> Outcome {
-    let submit = SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: index };
-    let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-    let read = decode_entry(&encode_entry(&entry)).unwrap();
-    assert_eq!(read, entry);
-    let outcome = state.apply(index, &read).outcome;
+    let outcome = apply_as(state, index, 1, command);
     state.check_invariants().unwrap();
-    let restored = decode_snapshot(&encode_snapshot(state)).unwrap();
+    let restored = through_snapshot(state);
     assert_eq!(restored.unfit_volumes(), state.unfit_volumes());
     *state = restored;
     outcome
@@ -32,15 +31,6 @@ fn share(name: &str, volume: u64, continuously_available: bool) -> Command {
 
 fn fitness_result(volume: u64, unfit: Option<&str>) -> Command {
     Command::JudgeVolume { volume: VolumeId(volume), unfit: unfit.map(str::to_owned) }
-}
-
-fn bootstrap() -> Command {
-    Command::BootstrapCluster {
-        cluster_id: Guid([1; 16]),
-        server_guid: Guid([2; 16]),
-        name: "holdfast".to_owned(),
-        timers: ClusterTimers::default(),
-    }
 }
 
 #[test]

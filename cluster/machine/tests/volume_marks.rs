@@ -1,46 +1,35 @@
 //! The mark of a volume is kept in snapshots, and until it is replaced explicitly.
 
-use holdfast_machine::command::{
-    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
-};
-use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
+mod common;
+
+use holdfast_machine::command::Command;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::{ClusterState, CommandEntry, limits};
+use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::NEWEST;
-use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
+use holdfast_proto::types::{Guid, VolumeId};
 
-const NODE: NodeId = NodeId(1);
+use common::{apply_as, bootstrap, join_command, through_snapshot};
 
+#[derive(Default)]
 struct TestCluster {
     state: ClusterState,
     index: u64,
-    incarnation: Incarnation,
 }
 
 impl TestCluster {
     /// A new cluster with one node. Only the first version has begun.
     fn new() -> TestCluster {
-        let number = Incarnation(0);
-        let mut cluster =
-            TestCluster { state: ClusterState::default(), index: 0, incarnation: number };
-        assert_eq!(cluster.bootstrap(), Outcome::Done);
-        let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-        let join = Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined };
-        assert!(!matches!(cluster.apply(join), Outcome::Refused(_)));
-        let NodeIncarnation { number, .. } =
-            cluster.state.node(NODE).unwrap().node_incarnation(NODE);
-        TestCluster { incarnation: number, ..cluster }
+        let mut cluster = TestCluster::default();
+        assert_eq!(cluster.apply(bootstrap()), Outcome::Done);
+        assert!(matches!(cluster.apply(join_command(1)), Outcome::Joined { .. }));
+        cluster
     }
 
     /// Applies a command after encoding and decoding it, and continues with the state that a snapshot restores.
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let submit = SubmitId { node: NODE, incarnation: self.incarnation, sequence: self.index };
-        let entry = CommandEntry { elapsed_nanos: 0, submit, command };
-        let read = decode_entry(&encode_entry(&entry)).unwrap();
-        assert_eq!(read, entry);
-        let outcome = self.state.apply(self.index, &read).outcome;
-        self.state = decode_snapshot(&encode_snapshot(&self.state)).unwrap();
+        let outcome = apply_as(&mut self.state, self.index, 1, command);
+        self.state = through_snapshot(&self.state);
         outcome
     }
 
@@ -49,15 +38,6 @@ impl TestCluster {
             volume: VolumeId(volume),
             guid: Guid([guid; 16]),
             replace,
-        })
-    }
-
-    fn bootstrap(&mut self) -> Outcome {
-        self.apply(Command::BootstrapCluster {
-            cluster_id: Guid([1; 16]),
-            server_guid: Guid([2; 16]),
-            name: "holdfast".to_owned(),
-            timers: ClusterTimers::default(),
         })
     }
 }
@@ -77,9 +57,9 @@ fn the_first_mark_of_a_volume_counts_until_it_is_replaced() {
     assert_eq!(cluster.record_guid(2, 9, true), Outcome::Done);
     assert_eq!(guids(&cluster), [Some(Guid([8; 16])), Some(Guid([9; 16])), None]);
     assert_eq!(
-        cluster.bootstrap(),
+        cluster.apply(bootstrap()),
         Outcome::Done,
-        "a cluster that has marks is still the same cluster"
+        "a cluster that has volume GUIDs is still the same cluster"
     );
 }
 

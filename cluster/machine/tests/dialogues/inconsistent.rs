@@ -6,7 +6,7 @@ use holdfast_proto::pb::snapshot::binding::{Bound, Disconnected, Kind as Binding
 use holdfast_proto::pb::snapshot::{self as pb, Snapshot};
 use prost::Message;
 
-use crate::world::TestCluster;
+use crate::test_cluster::TestCluster;
 
 /// One file that two clients read and lock, a lock that waits, and a file that is being made.
 const SETUP_COMMANDS: [&str; 12] = [

@@ -4,17 +4,17 @@
 //! `REWRITE=1 cargo test -p holdfast-machine --test dialogues` writes the results anew.
 
 mod inconsistent;
-mod kept;
+mod open_metadata;
 mod reads;
 mod settings;
 mod show;
+mod test_cluster;
 mod words;
-mod world;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use world::TestCluster;
+use test_cluster::TestCluster;
 
 fn collect_dialogue_files(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut entries: Vec<PathBuf> =

@@ -23,7 +23,7 @@ pub fn query(state: &ClusterState, words: &CommandLine) -> Option<String> {
         "deleting" => {
             let file = words::file(words.numbered('f'));
             let location = words::location(words.text("path")?);
-            output(&[("it is being deleted", state.is_being_deleted(file, &location))])
+            list_true_facts(&[("it is being deleted", state.is_being_deleted(file, &location))])
         }
         "opens" => format!("{}\n", state.open_count()),
         "settings" => settings::show(state),
@@ -42,7 +42,7 @@ fn io(state: &ClusterState, words: &CommandLine) -> String {
     let offset = range.0.parse().unwrap();
     let length = range.1.parse().unwrap();
     let locked = state.lock_conflict(file, open, offset, length, words.has("write"));
-    output(&[
+    list_true_facts(&[
         ("locked", locked),
         ("others cache", state.has_read_leases_to_break(file, open)),
         ("others are untold", state.has_unsent_read_breaks(file, open)),
@@ -73,7 +73,7 @@ fn breaks(state: &ClusterState, file: FileKey) -> String {
 
 fn volume(state: &ClusterState, volume: VolumeId) -> String {
     let mut shares = state.shares().filter(|share| share.settings.volume == volume);
-    output(&[
+    list_true_facts(&[
         ("unfit", state.unfit_volume(volume).is_some()),
         ("available", shares.any(|share| state.is_continuously_available(&share.settings))),
         ("timed", state.is_timed(volume)),
@@ -88,7 +88,7 @@ fn incarnation(state: &ClusterState, node: NodeId) -> String {
     };
     let held =
         state.volumes_used_by(incarnation).into_iter().map(|volume| format!("v{} ", volume.0));
-    let facts = output(&[
+    let facts = list_true_facts(&[
         ("ended", state.has_ended(incarnation)),
         ("counts", state.is_active(incarnation)),
         ("over by time", state.can_be_fenced_by_time(incarnation)),
@@ -96,7 +96,7 @@ fn incarnation(state: &ClusterState, node: NodeId) -> String {
     held.collect::<String>() + &facts
 }
 
-fn output(facts: &[(&str, bool)]) -> String {
+fn list_true_facts(facts: &[(&str, bool)]) -> String {
     let true_facts: Vec<&str> =
         facts.iter().filter(|(_, holds)| *holds).map(|(what, _)| *what).collect();
     if true_facts.is_empty() { "nothing\n".to_owned() } else { true_facts.join(", ") + "\n" }

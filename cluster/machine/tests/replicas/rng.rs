@@ -2,19 +2,21 @@
 
 use holdfast_machine::command::FileLocation;
 use holdfast_proto::types::*;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use super::fences::file;
 
-/// SplitMix64: equal seeds give equal runs.
-pub struct SeededRng(pub u64);
+/// Equal seeds give equal runs.
+pub struct SeededRng(SplitMix64);
 
 impl SeededRng {
+    pub fn new(seed: u64) -> SeededRng {
+        SeededRng(SplitMix64::seed_from_u64(seed))
+    }
+
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % bound
+        self.0.next_u64() % bound
     }
 
     pub fn chance(&mut self, percent: u64) -> bool {

@@ -10,7 +10,7 @@ use holdfast_proto::types::*;
 
 use crate::settings;
 use crate::words::{self, CommandLine};
-use crate::{kept, reads, show};
+use crate::{open_metadata, reads, show};
 
 pub struct TestCluster {
     pub state: ClusterState,
@@ -179,7 +179,7 @@ impl TestCluster {
             oplock: words.text("oplock").map_or(0, words::oplock),
             channel_sequence: words.number("channel").unwrap_or(0) as u16,
             continuously_available: !words.has("ordinary"),
-            app_instance: kept::app_instance(words),
+            app_instance: open_metadata::app_instance(words),
             may_read: !words.has("unreadable"),
             has_hard_links: false,
         }
@@ -195,8 +195,11 @@ impl TestCluster {
             return (self.submit(incarnation, words), command);
         }
         let (incarnation, command) = match words.name {
-            "join" | "leave" | "remove" | "suspect" | "fencing" | "clear" | "fence" | "logon"
-            | "endsession" => self.cluster_command(words),
+            "join" | "leave" | "remove" | "suspect" | "fencing" | "clear" | "fence" => {
+                self.cluster_command(words)
+            }
+            "logon" => self.log_on_command(words),
+            "endsession" => self.end_session_command(words),
             "storage" => self.storage_command(words),
             "share" => {
                 (self.incarnation_of(words.number("by").unwrap_or(1)), words::put_share(words))
@@ -211,41 +214,35 @@ impl TestCluster {
         (self.submit(incarnation, words), command)
     }
 
-    fn cluster_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
-        if words.name == "endsession" {
-            let (session, _) = self.session(words);
-            let reason = match (words.has("logoff"), words.has("closed")) {
-                (true, _) => SessionEndReason::LogOff,
-                (_, true) => SessionEndReason::Closed,
-                _ => SessionEndReason::ConnectionLost,
-            };
-            return (self.session_server(words), Command::EndSession { session, reason });
-        }
-        if words.name == "logon" {
-            let name = words.bare[0];
-            let (client, node) = name.split_once('@').unwrap();
-            let incarnation = self.incarnation_of(node.parse().unwrap());
-            let prefix =
-                self.state.node(incarnation.node).map_or(0, |record| record.session_prefix);
-            self.counter += 1;
-            let session = SessionId::new(prefix, self.counter);
-            let client_guid = words::guid(client.trim_end_matches('\''));
-            self.sessions.insert(name.to_owned(), (session, client_guid));
-            let dialect = words.number("dialect").unwrap_or(0x311) as u16;
-            let user = words.text("user").unwrap_or("USER").to_owned();
-            let path = None;
-            let domain_sid = None;
-            let log_on = Command::LogOn {
-                incarnation,
-                session,
-                user,
-                client_guid,
-                dialect,
-                path,
-                domain_sid,
-            };
-            return (incarnation, log_on);
-        }
+    fn end_session_command(&self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let (session, _) = self.session(words);
+        let reason = match (words.has("logoff"), words.has("closed")) {
+            (true, _) => SessionEndReason::LogOff,
+            (_, true) => SessionEndReason::Closed,
+            _ => SessionEndReason::ConnectionLost,
+        };
+        (self.session_server(words), Command::EndSession { session, reason })
+    }
+
+    fn log_on_command(&mut self, words: &CommandLine) -> (NodeIncarnation, Command) {
+        let name = words.bare[0];
+        let (client, node) = name.split_once('@').unwrap();
+        let incarnation = self.incarnation_of(node.parse().unwrap());
+        let prefix = self.state.node(incarnation.node).map_or(0, |record| record.session_prefix);
+        self.counter += 1;
+        let session = SessionId::new(prefix, self.counter);
+        let client_guid = words::guid(client.trim_end_matches('\''));
+        self.sessions.insert(name.to_owned(), (session, client_guid));
+        let dialect = words.number("dialect").unwrap_or(0x311) as u16;
+        let user = words.text("user").unwrap_or("USER").to_owned();
+        let path = None;
+        let domain_sid = None;
+        let log_on =
+            Command::LogOn { incarnation, session, user, client_guid, dialect, path, domain_sid };
+        (incarnation, log_on)
+    }
+
+    fn cluster_command(&self, words: &CommandLine) -> (NodeIncarnation, Command) {
         let node = words.numbered('n');
         let incarnation = self.incarnation_of(node);
         let by = self.incarnation_of(words.number("by").unwrap_or(node));
@@ -448,7 +445,7 @@ impl TestCluster {
                 link: words.has("link"),
                 moves_own_opens: words.has("with-opens"),
             },
-            _ => kept::command(open, words),
+            _ => open_metadata::command(open, words),
         };
         (self.server(words), command)
     }
