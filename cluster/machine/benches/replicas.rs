@@ -43,7 +43,7 @@ struct BenchArguments {
     /// Keep the seeds that went well in this file, and skip those that it has already
     #[arg(long, value_name = "FILE")]
     resume: Option<PathBuf>,
-    /// What cargo tells every benchmark.
+    /// Cargo passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -111,7 +111,7 @@ fn run_seeds(arguments: &BenchArguments) -> Result<bool, Box<dyn Error>> {
         let Ok(counts) =
             std::panic::catch_unwind(|| random::run(seed, COMMANDS_PER_SEED, CHECK_INTERVAL))
         else {
-            println!("seed {seed} fails, as told above; `--from {seed} --commands 1` repeats it");
+            println!("seed {seed} fails, as shown above; `--from {seed} --commands 1` repeats it");
             return Ok(false);
         };
         for (name, times) in counts {
@@ -129,7 +129,7 @@ fn run_seeds(arguments: &BenchArguments) -> Result<bool, Box<dyn Error>> {
     print_progress(done);
     let outcomes: Vec<String> =
         outcomes.iter().map(|(name, times)| format!("{name} {times}")).collect();
-    println!("what came of them: {}", outcomes.join(", "));
+    println!("outcomes: {}", outcomes.join(", "));
     Ok(true)
 }
 

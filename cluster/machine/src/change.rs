@@ -20,14 +20,15 @@ pub enum DirectoryChange {
     Removed { location: FileLocation, directory: bool },
     /// A file or directory was renamed. `replaced`: another file had the new name before.
     Renamed { from: FileLocation, to: FileLocation, directory: bool, replaced: bool },
-    /// The file at that place was changed in the ways that `filter` lists.
+    /// The file at `location` was modified. `filter` lists the kinds of change.
     Modified { location: FileLocation, filter: CompletionFilter },
-    /// The directory is to be deleted. Watches on it report that, and nothing after it.
+    /// The directory is delete pending. Watches on it report that, and nothing after it.
     DeletePending { dir: FileKey },
-    /// A node has returned a delegated directory. Other nodes have not heard of its changes there, and had no watches.
+    /// The holder has returned the delegation of `dir`. Its changes there were not reported to other nodes, which had
+    /// no watches on it.
     DelegationReturned { dir: FileKey },
-    /// Changes that no node can report exactly, for example because their node is lost. Anything in `parents` may have
-    /// changed in the ways that `filter` lists; `ancestors` are the directories above these.
+    /// Changes that no node can report exactly, for example because their node has failed. Anything in `parents` may
+    /// have had the kinds of change in `filter`. `ancestors` are the directories above `parents`.
     Unknown { parents: BTreeSet<FileKey>, ancestors: BTreeSet<FileKey>, filter: CompletionFilter },
 }
 
@@ -52,7 +53,7 @@ impl ChangeFeed {
         assert!(self.listener.set(listener).is_ok(), "a replica has one listener");
     }
 
-    /// Passes on what entries have changed that were applied and published.
+    /// Notifies the listener of the changes of entries that were applied and published.
     pub fn notify(&self, changes: &[DirectoryChange]) {
         if !changes.is_empty()
             && let Some(listener) = self.listener.get()
@@ -90,7 +91,7 @@ mod tests {
 
     impl ChangeListener for CountingListener {
         fn on_changes(&self, changes: &[DirectoryChange]) {
-            assert!(!changes.is_empty(), "told of nothing");
+            assert!(!changes.is_empty(), "notified without changes");
             self.changes.fetch_add(changes.len(), Ordering::Relaxed);
         }
 

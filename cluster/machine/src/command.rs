@@ -1,4 +1,4 @@
-//! What a node may ask the cluster to decide. Each variant is applied by a file of its own in `apply/`.
+//! The commands that a node submits to the cluster. Each variant is applied by a file of its own in `apply/`.
 //!
 //! A command is a request, not a fact: `apply` refuses a command whose conditions do not hold when its turn comes.
 //! Variants and fields are only added, never removed.
@@ -74,7 +74,7 @@ pub struct ClientPath {
 }
 
 /// Number of an intent: a CREATE that creates or overwrites a file. Taken from a counter in the state and never reused.
-/// The staged file carries the number as its mark.
+/// The staged file carries the number as its intent marker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct IntentId(pub u64);
 
@@ -141,7 +141,7 @@ pub struct OpenTerms {
     /// SMB2_FLAGS_REPLAY_OPERATION.
     pub replay: bool,
     pub lease: Option<LeaseRequest>,
-    /// RequestedOplockLevel, unless the CREATE asks for a lease: 0, 1, 8 or 9.
+    /// RequestedOplockLevel, unless the CREATE requests a lease: 0, 1, 8 or 9.
     pub oplock: u8,
     /// The CREATE header's ChannelSequence.
     pub channel_sequence: u16,
@@ -151,8 +151,8 @@ pub struct OpenTerms {
     pub app_instance: Option<AppInstance>,
     /// True if the user may read the file, whatever access the CREATE requests.
     pub may_read: bool,
-    /// The file has further names, perhaps in directories of other nodes. It is therefore always decided in the log.
-    /// Set only since version 5.
+    /// The file has several hard links, perhaps in directories that are delegated to other nodes. It is therefore
+    /// always decided in the log. Set only since version 5.
     pub has_hard_links: bool,
 }
 
@@ -173,7 +173,7 @@ pub struct LockSequence {
     pub number: u8,
 }
 
-/// An open and its generation. The reference is void once the open was taken over, which raises the generation.
+/// An open and its generation. The reference is invalid once the open was taken over, which raises the generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OpenRef {
     pub open: OpenId,
@@ -204,15 +204,15 @@ pub struct ShareSettings {
     pub read_only: bool,
     /// CATimeout: how long a persistent open waits for its client, in milliseconds.
     pub ca_timeout_millis: u64,
-    /// Other nodes take over the opens of a lost node as soon as its lease has expired, without a proof that it can do
-    /// no more. All shares of a volume have the same value.
+    /// Other nodes take over the opens of a failed node as soon as its node lease has expired, without a fence proof.
+    /// All shares of a volume have the same value.
     pub timed: bool,
     /// Clients that do not sign their requests may use the share, unless it is encrypted.
     pub accept_unsigned: bool,
     /// The server follows symbolic links whose target lies in the share. Otherwise it reports each link to the client,
     /// which follows the link itself.
     pub follow_links: bool,
-    /// Durable opens are in the log before their clients get the answer. Otherwise they are recorded soon after.
+    /// Durable opens are in the log before their clients get the response. Otherwise they are recorded soon after.
     pub record_durable_first: bool,
     /// Listings leave out what the user may not read.
     pub hide_unreadable: bool,
@@ -237,44 +237,45 @@ pub enum Command {
         name: String,
         timers: ClusterTimers,
     },
-    /// Begins a version of the state machine: from now on its entries are allowed. Submitted by the leader once all
+    /// Activates a version of the state machine: from now on its entries are allowed. Submitted by the leader once all
     /// members support the version.
     ActivateVersion {
         version: u32,
     },
-    /// Begins a new incarnation of a node. `proof` shows that an earlier one, if any, can do no more.
+    /// Starts a new incarnation of a node. `proof` shows that the previous one, if any, can no longer access the
+    /// storage.
     JoinNode {
         node: NodeId,
         identity: NodeIdentity,
         proof: FenceProof,
     },
-    /// Ends an incarnation in order: the node has sealed its gate and drained its I/O.
+    /// Ends an incarnation gracefully: the node has sealed its gate and drained its I/O.
     LeaveNode {
         incarnation: NodeIncarnation,
     },
-    /// Removes a node from the cluster. Its id is never used again. Submitted by an administrator once the node's life
-    /// has ended, or by the drained node itself as its end.
+    /// Removes a node from the cluster. Its id is never used again. Submitted by an administrator once the node's
+    /// incarnation has ended, or by the drained node itself as its end.
     RemoveNode {
         node: NodeId,
     },
-    /// Suspects a node that does not respond. `fencer` must bring the proof of its end. Nothing is taken over yet.
+    /// Suspects a node that does not respond. `fencer` must obtain a fence proof. Nothing is taken over yet.
     SuspectNode {
         incarnation: NodeIncarnation,
         fencer: NodeId,
     },
-    /// Records that `fencer` is about to cut a life off from its storage, or has failed to. Meanwhile the life gets no
-    /// node lease: its process may run on and answer from memory.
+    /// Records that `fencer` is about to fence an incarnation (`in_progress`), or has failed to. Meanwhile the
+    /// incarnation gets no node lease: its process may keep running, and would respond from memory.
     RecordFencing {
         incarnation: NodeIncarnation,
         fencer: NodeId,
         in_progress: bool,
     },
-    /// Ends the suspicion of a node that responds again. Refused once a fencer has begun to cut it off.
+    /// Ends the suspicion of a node that responds again. Refused while a fencer is at work.
     ClearSuspicion {
         incarnation: NodeIncarnation,
     },
-    /// Ends a life by a proof: other nodes may take over what it owned. With `volumes`, only what it owned on these;
-    /// the rest waits for proofs of its own.
+    /// Ends an incarnation by a fence proof: other nodes may take over what it owned. With `volumes`, the proof covers
+    /// only these, and the incarnation stays partially fenced until its other volumes have proofs, too.
     FenceNode {
         incarnation: NodeIncarnation,
         proof: FenceProof,
@@ -331,8 +332,8 @@ pub enum Command {
         added: Vec<String>,
         removed: Vec<String>,
     },
-    /// Creates a share or changes it, together with who may use it and what is audited. There is no moment at which every
-    /// user may use it.
+    /// Creates a share or changes it, together with who may use it and what is audited. There is no moment at which
+    /// every user may use it.
     ImportShare {
         settings: ShareSettings,
         /// Replace all entries.
@@ -341,7 +342,8 @@ pub enum Command {
         audit: u32,
         replace: bool,
     },
-    /// Creates a group that keeps its SID from another cluster, or gives the group this SID. Access control lists name it.
+    /// Creates a group that keeps its SID from another cluster, or gives the group this SID. Access control lists name
+    /// it.
     ImportGroup {
         name: String,
         sid: Sid,
@@ -365,8 +367,8 @@ pub enum Command {
         volume: VolumeId,
         result: Option<CoherenceResult>,
     },
-    /// Records the id in the mark file at the root of a volume. A node serves the volume only if it finds that id
-    /// there. A different id is refused unless `replace` is set.
+    /// Records the GUID in a volume's id file. A node serves the volume only if it finds that GUID there. A different
+    /// GUID is refused unless `replace` is set.
     RecordVolumeGuid {
         volume: VolumeId,
         guid: Guid,
@@ -376,17 +378,17 @@ pub enum Command {
     ReportVolumes {
         troubles: Vec<VolumeTrouble>,
     },
-
-    // Floating addresses.
     /// Sets the domain in which the cluster is a member; none: the cluster is in no domain.
     SetDomain {
         settings: Option<DomainSettings>,
     },
-    /// Adds a floating address, which the cluster gives to a fit node.
+
+    // Floating addresses.
+    /// Adds a floating address, which the cluster assigns to an eligible node.
     AddAddress {
         address: IpAddr,
     },
-    /// Removes a floating address, once its holder has given it up.
+    /// Removes a floating address, once its holder has released it.
     RemoveAddress {
         address: IpAddr,
     },
@@ -398,12 +400,12 @@ pub enum Command {
     /// Spreads the floating addresses evenly, also those through which clients are connected. Submitted for an
     /// administrator.
     SpreadAddresses,
-    /// Records whether a node takes floating addresses. A node does while it serves and has an interface for them.
+    /// Records whether a node is eligible to hold floating addresses: it serves clients and has an interface for them.
     SetAddressEligibility {
         incarnation: NodeIncarnation,
         eligible: bool,
     },
-    /// Reports that the holder has taken an address off its interface that it had to give up.
+    /// Reports that the holder has removed an address from its interface, as it was required to.
     ReleaseAddress {
         incarnation: NodeIncarnation,
         address: IpAddr,
@@ -423,7 +425,7 @@ pub enum Command {
         /// The wall clock of the submitting node, in seconds since 1970.
         now: u64,
     },
-    /// Records a successful logon on `life.node`.
+    /// Records a successful logon on `incarnation.node`.
     LogOn {
         incarnation: NodeIncarnation,
         session: SessionId,
@@ -508,7 +510,7 @@ pub enum Command {
         /// What was changed through the open ([MS-FSA] 2.1.5.5, phase 5).
         changed: CompletionFilter,
     },
-    /// Closes an open whose client is away, so that the open does not wait for it any longer.
+    /// Closes an open whose client is disconnected, so that the open does not wait for it any longer.
     CloseDisconnected {
         open: OpenRef,
     },
@@ -576,7 +578,7 @@ pub enum Command {
     BreakDirectoryLeases {
         dir: FileKey,
     },
-    /// Takes lease bits back whose grant did not become effective on all nodes.
+    /// Withdraws lease bits whose grant barrier could not be passed.
     WithdrawLease {
         client_guid: ClientGuid,
         key: LeaseName,
@@ -596,7 +598,7 @@ pub enum Command {
         ranges: Vec<LockRange>,
         sequence: Option<LockSequence>,
     },
-    /// Takes a lock back whose barrier could not be passed.
+    /// Withdraws a lock whose grant barrier could not be passed.
     WithdrawLock {
         open: OpenRef,
         ranges: Vec<LockRange>,
@@ -620,8 +622,8 @@ pub enum Command {
         to: FileLocation,
         replace: Option<FileKey>,
         replace_if_exists: bool,
-        /// Name in a hidden directory for a replaced file that is still open. The duty's number completes the name.
-        /// Without `hidden_location`, an open file is not replaced.
+        /// Where a replaced file goes if it is still open: a name in a hidden directory, to which the duty's number is
+        /// appended. `None`: an open file is not replaced.
         hidden_location: Option<FileLocation>,
         /// The file keeps its name and gets the new one in addition (FileLinkInformation).
         link: bool,
@@ -635,16 +637,18 @@ pub enum Command {
     },
 
     // Delegations.
-    /// Has the submitting node decide alone about the files in a directory. Submitted again, it gives the node further ids.
+    /// Delegates a directory to the submitting node, which then decides about the files in it without the log. If the
+    /// holder submits it again, it gets a new range of ids.
     Delegate {
         dir: FileKey,
-        /// The place of the directory itself.
+        /// The location of the directory itself.
         location: FileLocation,
     },
-    /// Records what the submitting node has decided about files. From then on they are decided in the log.
+    /// Moves the state of files from the submitting node's delegated state into the log, which decides about them from
+    /// then on.
     RecordFiles {
         files: Vec<RecordedFile>,
-        /// A directory that the node returns with this entry.
+        /// A directory whose delegation the node returns with this entry.
         returned_directory: Option<FileKey>,
     },
     /// Records that a client watches a directory with everything beneath it.

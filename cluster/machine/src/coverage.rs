@@ -1,14 +1,14 @@
-//! Coverage marks: rare situations that simulated runs must meet.
+//! Coverage points: rare situations that simulated runs must reach.
 //!
-//! A run without a broken promise shows little if no rare situation put a promise to the test. Code therefore marks
-//! such situations by name: `sometimes!("scavenger_lost_the_race")`. The simulator counts how often each mark is
-//! reached. It reads the list of marks from the sources, so it also finds those that no run reaches. In other builds,
-//! not even a mark's condition is evaluated.
+//! A passing run shows little unless it has reached the rare situations. Code therefore names them:
+//! `sometimes!("scavenger_lost_the_race")`. The simulator counts the hits of each coverage point. It reads the list of
+//! points from the sources, so it also finds those that no run reaches. In other builds, not even a point's condition
+//! is evaluated.
 //!
-//! Invariant: a mark changes no behaviour, so the state machine may contain marks.
+//! Invariant: a coverage point changes no behaviour, so the state machine may contain them.
 
-/// Marks a situation. With a condition, the mark is reached only if the condition holds. The name is a unique literal
-/// in `snake_case`.
+/// Declares a coverage point. With a condition, the point is hit only if the condition holds. The name is a unique
+/// literal in `snake_case`.
 #[macro_export]
 macro_rules! sometimes {
     ($name:literal) => {
@@ -21,15 +21,15 @@ macro_rules! sometimes {
     };
 }
 
-/// True if marks are counted.
+/// True if hits are counted.
 pub const ENABLED: bool = cfg!(madsim);
 
-/// Records that a mark was reached: only in builds for the simulator.
+/// Records a hit of a coverage point. Does nothing outside the simulator.
 #[cfg(not(madsim))]
 #[inline(always)]
 pub fn record_hit(_name: &'static str) {}
 
-/// Runs a trial whose marks are not counted.
+/// Runs `action` without recording its hits.
 #[cfg(not(madsim))]
 #[inline(always)]
 pub fn without_recording<T>(action: impl FnOnce() -> T) -> T {
@@ -52,13 +52,13 @@ mod simulated {
         static OBSERVER: RefCell<Option<Rc<dyn Fn(&'static str, u64)>>> = const { RefCell::new(None) };
     }
 
-    /// Sets the function that is called at each mark, with its name and how often it was reached. The function
-    /// must not wait for anything that a node could hold.
+    /// Sets the function that is called at each hit, with the name of the coverage point and its number of hits. The
+    /// function must not wait for anything that a node could hold.
     pub fn set_hit_observer(observer: Rc<dyn Fn(&'static str, u64)>) {
         OBSERVER.set(Some(observer));
     }
 
-    /// Records that a mark was reached.
+    /// Records a hit of a coverage point.
     pub fn record_hit(name: &'static str) {
         if SUPPRESSED.get() {
             return;
@@ -73,7 +73,7 @@ mod simulated {
         }
     }
 
-    /// Runs a trial whose marks are not counted.
+    /// Runs `action` without recording its hits.
     pub fn without_recording<T>(action: impl FnOnce() -> T) -> T {
         let before = SUPPRESSED.replace(true);
         let result = action();
@@ -81,7 +81,7 @@ mod simulated {
         result
     }
 
-    /// The marks that were reached so far, and how often.
+    /// The number of hits so far of each coverage point that was reached.
     pub fn hit_counts() -> BTreeMap<&'static str, u64> {
         HIT_COUNTS.with_borrow(Clone::clone)
     }

@@ -20,7 +20,7 @@ pub struct BreakNotification {
     pub key: LeaseName,
     pub current: LeaseState,
     pub new: LeaseState,
-    /// One more than the last epoch that the client was told. Ignored by the client of a version 1 lease.
+    /// One more than the last epoch that was sent to the client. Ignored by the client of a version 1 lease.
     pub epoch: u16,
     pub ack_required: bool,
 }
@@ -29,16 +29,16 @@ pub struct BreakNotification {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// Send the notification over any connection of its client, then submit [`crate::command::Command::BreakSent`]. An
-    /// incarnation sends each epoch once, unless the open was given back since.
+    /// incarnation sends each epoch once, unless the open was reattached since.
     SendBreak { to: NodeIncarnation, notification: BreakNotification },
-    /// Answer the waiting request of that submit: it is decided.
+    /// Respond to the waiting request of that submit: it is decided.
     WaitResolved { wait: SubmitId, outcome: Outcome },
     /// Carry out a duty: the node owns it now.
     RunDuty { to: NodeId, duty: Duty },
-    /// Resolve an intent that the node owns now: look for its mark on the storage, then grant or drop it.
+    /// Resolve an intent that the node owns now: check the storage for its intent marker, then grant or drop it.
     ResolveIntent { to: NodeId, intent: IntentId },
-    /// Bring the proof that a suspected incarnation has ended. `fencer` is to do so.
+    /// `fencer` must obtain a fence proof for the suspected incarnation.
     Fence { fencer: NodeId, incarnation: NodeIncarnation },
-    /// Stop waiting for the incarnation at barriers: it can do nothing any more.
+    /// Stop waiting for the incarnation at grant barriers: it has ended.
     IncarnationEnded { incarnation: NodeIncarnation },
 }

@@ -29,7 +29,7 @@ pub enum CommandRefusal {
     OtherDialect,
     /// The share mode of another open excludes the request, or the request's excludes that open.
     SharingViolation,
-    /// An open whose client is away holds the file ([MS-SMB2] 3.3.5.9).
+    /// An open whose client is disconnected holds the file ([MS-SMB2] 3.3.5.9).
     FileNotAvailable,
     AccessDenied,
     ObjectNameNotFound,
@@ -75,11 +75,11 @@ pub enum CommandRefusal {
     UnfitVolume,
     /// Other shares of the volume have a different `timed` setting and reach the same files.
     OtherFencing,
-    /// Another node decides alone about the place, and must return the directory first. Or the command was submitted
-    /// before the submitting node got that directory, and has to be submitted again.
+    /// The location is in a directory that is delegated to another node, so the delegation must be recalled first. Or
+    /// the command was submitted before the submitting node got that delegation, and has to be submitted again.
     Delegated,
-    /// Not every node supports the required version of the state machine, or the joining node does not support the one
-    /// that has begun.
+    /// Not every node supports the required version of the state machine, or the joining node does not support the
+    /// active one.
     OldVersion,
 }
 
@@ -107,7 +107,7 @@ pub struct GrantBarrier {
     pub nodes: Vec<NodeIncarnation>,
 }
 
-/// An open that was granted, or given back to its client.
+/// An open that was granted, or reattached to its client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct OpenGrant {
     pub open: OpenRef,
@@ -144,7 +144,7 @@ pub struct BrokenLease {
     pub key: LeaseName,
     /// The epoch that the notification carries.
     pub epoch: u16,
-    /// The node that sends the notification; none if the client is away.
+    /// The node that sends the notification; none if the client is disconnected.
     pub notifier: Option<NodeIncarnation>,
 }
 
@@ -153,8 +153,8 @@ pub struct BrokenLease {
 pub enum DutyKind {
     /// Remove the name, if it still denotes `file`.
     Delete { file: FileKey, location: FileLocation, directory: bool },
-    /// Move `file` from one name to the other, and replace `replace` if that is there. With `hidden_location`, `replace` is open:
-    /// it gets that name before it loses its own.
+    /// Move `file` from one name to the other, and replace `replace` if that is there. With `hidden_location`,
+    /// `replace` is open: it gets that name before it loses its own.
     Rename {
         file: FileKey,
         from: FileLocation,
@@ -176,7 +176,7 @@ pub struct Duty {
 }
 
 impl Duty {
-    /// The places whose names the duty reserves.
+    /// The locations whose names the duty reserves.
     pub fn locations(&self) -> Vec<&FileLocation> {
         match &self.kind {
             DutyKind::Delete { location, .. } => vec![location],
@@ -216,13 +216,13 @@ pub enum Outcome {
     },
     Granted(Box<OpenGrant>),
     /// Carry out the storage step, then submit [`crate::command::Command::GrantCreate`]. Before the CREATE is answered,
-    /// each teller of `broken` must have sent its notification, as for [`Outcome::LeasesBroken`].
+    /// each notifier of `broken` must have sent its notification, as for [`Outcome::LeasesBroken`].
     Intent {
         intent: IntentId,
         index: u64,
         broken: Vec<BrokenLease>,
     },
-    /// The open is still bound to `owner`: ask that life to release it, or wait until it is fenced.
+    /// The open is still bound to `owner`: request that it releases the open, or wait until it is fenced.
     OwnedBy {
         open: OpenRef,
         owner: NodeIncarnation,
@@ -235,14 +235,14 @@ pub enum Outcome {
         owner: NodeIncarnation,
         session: SessionId,
     },
-    /// The lock is held once the barrier is passed and each teller of `broken` has sent its notification. `replayed`:
+    /// The lock is held once the barrier is passed and each notifier of `broken` has sent its notification. `replayed`:
     /// the LOCK was carried out before, as its LockSequence shows.
     Locked {
         barrier: GrantBarrier,
         replayed: bool,
         broken: Vec<BrokenLease>,
     },
-    /// The leases that lose READ. Each teller must have sent its notification before the I/O is answered.
+    /// The leases that lose READ. Each notifier must have sent its notification before the I/O is answered.
     LeasesBroken {
         index: u64,
         leases: Vec<BrokenLease>,
@@ -268,7 +268,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Approximate size of the places and lists in the outcome, in bytes.
+    /// Approximate size of the locations and lists in the outcome, in bytes.
     pub(crate) fn approximate_size(&self) -> usize {
         match self {
             Outcome::Granted(grant) => grant.location.approximate_size(),

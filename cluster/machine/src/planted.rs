@@ -30,7 +30,8 @@ pub enum PlantedBug {
     EnableLeaderRestore,
     /// The success of a site's fence command counts while the node's lease still lets the node answer.
     ProofBeforeLeaseEnd,
-    /// A restarted process proves the end of its earlier life, although the storage may still carry out old operations.
+    /// A restarted process proves the end of its earlier incarnation, although the storage may still carry out old
+    /// operations.
     RejoinBeforeFence,
     /// A proof about one volume counts for every volume that a node served.
     ProofForAnotherVolume,
@@ -50,9 +51,9 @@ pub enum PlantedBug {
     OpenIdsUsedAgain,
     /// A session ends in the log while its operations are still on their way to the storage.
     NoDrainAtRelease,
-    /// The timer of a break's acknowledgement runs on while the client is away.
+    /// The timer of a break's acknowledgement runs on while the client is disconnected.
     BreakTimerRunsOn,
-    /// A break whose client is away counts as done, even if its open is persistent.
+    /// A break whose client is disconnected counts as done, even if its open is persistent.
     AbsentBreakEnds,
     /// A write breaks no leases that clients have through other nodes.
     ForeignWritesBreakNothing,
@@ -64,11 +65,11 @@ pub enum PlantedBug {
     EpochPerNode,
     /// A deletion is answered before it is carried out, and removes whatever file has the name by then.
     DeletionByPath,
-    /// Storage steps that a lost node had begun are never finished.
+    /// Storage steps that a failed node had begun are never finished.
     BegunStepsDie,
     /// The share mode of an open counts only while its client is connected.
     AbsentOpensShareAll,
-    /// An open is given back to any client that asks for it.
+    /// An open is reattached to any client that asks for it.
     AnybodyReclaims,
     /// What an application left open at another client is closed without asking the node that serves it.
     ApplicationClosedUnasked,
@@ -76,7 +77,7 @@ pub enum PlantedBug {
     ListingChangesBreakNothing,
     /// A client that watches a directory is not notified that it missed changes while its open moved.
     WatchMovesSilently,
-    /// A life that is being cut off from its storage gets node leases.
+    /// An incarnation that is being fenced gets node leases.
     HeardWhileCutOff,
     /// The result of one read from a socket is treated as a whole frame.
     FramePerRead,
@@ -90,22 +91,23 @@ pub enum PlantedBug {
     EpochBeforeAcknowledgement,
     /// A deletion applies to the file instead of the name, so that another of its names is removed.
     DeletionByFile,
-    /// An open does not wait until another client has given up its WRITE lease, and with it what only that client's cache
-    /// has.
+    /// An open does not wait until another client has given up its WRITE lease, and with it what only that client's
+    /// cache has.
     WriteLeaseNotAwaited,
-    /// A node confirms that it knows of a grant before it has applied the log that far.
+    /// A node confirms a grant barrier before it has applied the log up to the grant.
     BarrierBeforeApplied,
     /// The leader does not wait until it has applied the entries that a read index covers.
     ReadIndexNotAwaited,
     /// A directory is delegated although another node uses it.
     DelegatedWhileUsed,
-    /// What a node has decided alone is recorded in the log without byte-range locks.
+    /// The delegated state of a file is recorded in the log without its byte-range locks.
     RecordedWithoutLocks,
-    /// A node goes on deciding alone about a file while its state is being recorded in the log.
+    /// The holder of a delegation goes on deciding about a file while its state is being recorded in the log.
     DecidedWhileRecorded,
     /// A node lease counts from the leader's reply, not from the request.
     LeaseFromReply,
-    /// Where time alone fences, opens are taken over as soon as the node lease is over, although operations may be under way.
+    /// Where time alone fences, opens are taken over as soon as the node lease is over, although operations may be
+    /// under way.
     TimedTakeoverAtOnce,
     /// A new segment of the log gets its name before its beginning is durable.
     SegmentNamedBeforeSync,
@@ -123,7 +125,8 @@ pub enum PlantedBug {
     LeaderLeaseWhole,
     /// Watches are not notified that a snapshot has taken the place of changes.
     SnapshotHidesChanges,
-    /// If the command for one volume fails, a node counts as not being fenced, although the command for another one is under way.
+    /// If the command for one volume fails, a node counts as not being fenced, although the command for another one is
+    /// under way.
     FailedFenceForgetsOthers,
     /// A new segment of the log does not begin with the last vote, which is lost with the older segments.
     NewSegmentWithoutVote,
@@ -137,9 +140,9 @@ pub enum PlantedBug {
     RemovalNotSynced,
     /// A request that its client cancels is answered as cancelled, although it may have been granted just before.
     CancelAnsweredAtOnce,
-    /// The gate is not asked again after a file descriptor was opened, which takes time.
+    /// The gate is not checked again after a file descriptor was opened, which takes time.
     GateNotAskedAfterOpening,
-    /// The mark that tells which CREATE made a file is removed before the log has the open.
+    /// The intent marker, which shows which CREATE made a file, is removed before the log has the open.
     MarkRemovedBeforeGrant,
     /// A deletion waits for the clients that cache the listing before it is carried out, and not after that.
     ListingToldBeforeDeletion,
@@ -153,33 +156,33 @@ pub enum PlantedBug {
     LeaseBreaksBeforeGrant,
     /// A request for changes that arrives while its directory is being closed is never answered.
     WatchOutlivesOpen,
-    /// A node decides alone about a file for which one of its requests waits in the log.
+    /// A file stays in the delegated state although one of the node's requests for it waits in the log.
     WaitingRequestUnpinned,
-    /// A node changes a directory by itself although another client caches its listing.
+    /// The holder of a delegation changes the directory without the log, although another client caches its listing.
     ListingChangedAlone,
     /// The recorded position of a listing is behind a response that may get lost.
     ListingPositionAhead,
     /// After the loss of a channel, only the first repeated request waits for those that are still under way.
     OneRepeatChecked,
-    /// A grant does not wait for nodes that are suspected and not cut off yet.
+    /// A grant does not wait for nodes that are suspected and not fenced yet.
     GrantSkipsSuspected,
-    /// A deletion or rename counts as failed if the storage does not say what has become of it.
+    /// A deletion or rename counts as failed if the storage does not report its result.
     UnansweredStepFails,
     /// A node leaves the cluster although some of its operations are still on their way to the storage.
     LeavesUndrained,
     /// A transient open is allowed by a replica that may lag behind the log.
     TransientOpenOnOldState,
-    /// A transient open is allowed in a directory in which another node decides alone.
+    /// A transient open is allowed in a directory that is delegated to another node.
     TransientOpenIgnoresHolder,
-    /// A node that decides alone grants a persistent open before the log has it.
+    /// The holder of a delegation grants a persistent open before the log has it.
     PersistentDecidedAlone,
-    /// A directory stays delegated to a life that was fenced.
+    /// A directory stays delegated to an incarnation that was fenced.
     DelegationOutlivesFence,
-    /// A node decides alone about a file that has a further name in another directory.
+    /// A file with a hard link in another directory is decided under a delegation.
     SecondNameUnnoticed,
     /// A delegated directory is returned while a storage step is under way in it.
     ReturnedDuringStep,
-    /// A node opens a file by itself while the log renames a directory above the file.
+    /// A node opens a file under a delegation while the log renames a directory above the file.
     OpenedAloneBeneathRename,
     /// A CLOSE is answered before the end of its deletion is in the log, although clients cache the directory.
     DeletionEndsLaterEverywhere,
@@ -193,7 +196,7 @@ pub enum PlantedBug {
     BreakSkipsSuspected,
     /// A reader uses a read index that was requested before it came.
     ReadIndexReused,
-    /// A file moves from its node into the log while a storage step changes it.
+    /// A file moves from the delegated state into the log while a storage step changes it.
     RecordedDuringStep,
     /// A write waits for the leases that it has broken itself, and not for those that were granted and broken since.
     LaterBreaksOverlooked,
@@ -423,7 +426,7 @@ mod chosen {
     use super::PlantedBug;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// One bit per bug, at the place of its discriminant.
+    /// One bit per bug, at the position of its discriminant.
     static CHOSEN: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
     /// Whether `bug` is planted in this process.

@@ -1,8 +1,8 @@
 //! Versions of the state machine: how a cluster is updated one node after the other.
 //!
 //! Each node reports the newest version that it supports. Commands of a newer version are refused until every member
-//! supports it. The leader then begins the version by a log entry, for good. After that, a node without support for it
-//! cannot join. Therefore no node receives an entry that it cannot read.
+//! supports it. The leader then activates the version by a log entry, permanently. After that, a node without support
+//! for it cannot join. Therefore no node receives an entry that it cannot read.
 
 use crate::command::Command;
 use crate::planted::{self, PlantedBug};
@@ -12,26 +12,26 @@ pub const FIRST: u32 = 1;
 /// The newest version that this program supports.
 ///
 /// - 2: users with SIDs and groups of their own.
-/// - 3: administrators close opens whose clients are away.
-/// - 4: shares that accept unsigned requests, or whose symbolic links the server follows. Volumes that have a mark.
-///   Names that are deleted, moved and replaced one by one, also while the file is open. 180 s to write back what is
-///   cached through persistent opens, whose CREATE can be replayed after an acknowledgement.
-/// - 5: directories beneath which one node decides alone.
-/// - 6: membership in a domain, and sessions of its users. Who may use a share, groups of users, shares that hide what a
-///   user may not read or record durable opens before they answer, and audit logs. Shares and groups that are imported
-///   with everything that belongs to them. Kerberos keys of users.
+/// - 3: administrators close opens whose clients are disconnected.
+/// - 4: shares that accept unsigned requests, or whose symbolic links the server follows. Volume id files. Names that
+///   are deleted, moved and replaced one by one, also while the file is open. 180 s to write back what is cached
+///   through persistent opens, whose CREATE can be replayed after an acknowledgement.
+/// - 5: delegations of directory trees.
+/// - 6: membership in a domain, and sessions of its users. Who may use a share, groups of users, shares that hide what
+///   a user may not read or record durable opens before they respond, and audit logs. Shares and groups that are
+///   imported with everything that belongs to them. Kerberos keys of users.
 /// - 7: opens that their clients find again by an old name, however often the file was renamed.
 /// - 8: renames of directories that wait for deletions beneath them.
 /// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
-/// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with DELETE
-///   access that wait for the create of a stream.
+/// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with
+///   DELETE access that wait for the create of a stream.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
-/// The version since which one node may decide alone beneath a directory.
+/// The version since which directories can be delegated.
 pub const DELEGATION: u32 = 5;
 /// The version since which the cluster can be a member of a domain.
 pub const DOMAIN: u32 = 6;
@@ -99,7 +99,7 @@ impl Command {
         }
     }
 
-    /// The version that introduced this kind of command. A new kind has to be added here: the compiler asks for it.
+    /// The version that introduced this kind of command. A new kind has to be added here: the match is exhaustive.
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn introduced_in(&self) -> u32 {
         match self {
@@ -177,7 +177,7 @@ impl Command {
         }
     }
 
-    /// True if every node can read the command once version `active_version` has begun.
+    /// True if every node can read the command while `active_version` is active.
     pub fn is_supported_in(&self, active_version: u32) -> bool {
         self.required_version() <= active_version
             || matches!(self, Command::ActivateVersion { .. })

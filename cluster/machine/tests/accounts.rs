@@ -1,4 +1,4 @@
-//! Groups, imported users and access lists of shares: refused before their version begins, and kept in snapshots.
+//! Groups, imported users and access lists of shares: refused before their version is active, and kept in snapshots.
 
 mod common;
 
@@ -19,7 +19,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A cluster with one node, in which `version` has begun.
+    /// A cluster with one node, in which `version` is active.
     fn new(version: u32) -> TestCluster {
         let mut cluster = TestCluster::default();
         cluster.apply(bootstrap());

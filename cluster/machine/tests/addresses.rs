@@ -1,4 +1,4 @@
-//! Floating addresses. Each has one holder, which must give it up, or have certainly ended, before another begins. They
+//! Floating addresses. Each has one holder, which must release it, or have certainly ended, before another begins. They
 //! are spread evenly, and moved under connected clients only if an administrator asks for it.
 
 mod common;
@@ -22,7 +22,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A founded cluster in which nodes 1 to `nodes` take addresses.
+    /// A bootstrapped cluster in which nodes 1 to `nodes` are eligible to hold addresses.
     fn new(nodes: u64) -> TestCluster {
         let mut cluster = TestCluster::default();
         let user = UserSettings {

@@ -21,7 +21,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A new cluster with a node on each of these hosts. Only the first version has begun.
+    /// A new cluster with a node on each of these hosts. Only the first version is active.
     fn new(hosts: &[&str]) -> TestCluster {
         let mut cluster = TestCluster::default();
         assert_eq!(cluster.apply(1, bootstrap()), Outcome::Done);

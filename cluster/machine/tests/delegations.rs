@@ -85,7 +85,7 @@ fn client(node: u64) -> ClientGuid {
     Guid([node as u8 + 10; 16])
 }
 
-/// The place of the directory that is delegated.
+/// The location of the directory that is delegated.
 fn dir() -> FileLocation {
     FileLocation { parent: key(ROOT), ancestors: Vec::new(), path: "dir".to_owned() }
 }
@@ -111,7 +111,7 @@ fn other_nodes_are_refused_until_the_directory_is_returned() {
     // The holder may still have files decided in the log.
     assert!(matches!(cluster.submit(1, cluster.open(1, 12, in_dir("c"))), Outcome::Granted(_)));
 
-    // What the holder has decided alone is recorded, under an id that came with the delegation.
+    // The holder's delegated state is recorded, under an id that came with the delegation.
     let first = cluster.state.delegation(key(DIR)).unwrap().first_id;
     let mut delegated = ClusterState::default();
     delegated.copy_shared_tables_from(&cluster.state);
@@ -231,7 +231,7 @@ fn a_file_that_another_node_has_open_is_not_moved_into_a_delegated_directory() {
     }
 }
 
-/// The place of a file in `dir/inner`, which has the key 3.
+/// The location of a file in `dir/inner`, which has the key 3.
 fn in_inner(name: &str) -> FileLocation {
     let ancestors = vec![key(ROOT), key(DIR)];
     FileLocation { parent: key(3), ancestors, path: format!("dir/inner/{name}") }

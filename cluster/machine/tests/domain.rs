@@ -19,7 +19,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A new cluster with one node, on which this version has begun.
+    /// A new cluster with one node, on which this version is active.
     fn new(version: u32) -> TestCluster {
         let mut cluster = TestCluster::default();
         assert_eq!(cluster.apply(bootstrap()), Outcome::Done);

@@ -125,7 +125,7 @@ fn a_snapshot_that_contradicts_itself_is_refused() {
     let bytes = encode_snapshot(&empty);
     assert_eq!(hex(&bytes), "08012203 38e807".replace(' ', ""));
     assert_eq!(decode_snapshot(&bytes).unwrap(), empty);
-    // A session of a life that never existed.
+    // A session of an incarnation that never existed.
     let mut session = bytes.to_vec();
     let row =
         [&[0x08, 0x01, 0x12, 0x04, 0x08, 0x01, 0x10, 0x01, 0x22, 0x10][..], &[0; 16]].concat();

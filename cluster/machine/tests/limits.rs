@@ -51,7 +51,7 @@ impl TestCluster {
     fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
         let NodeIncarnation { node, number } = match &command {
-            // A node joins by itself, and has no life yet.
+            // A node submits its own join, and has no incarnation yet.
             Command::JoinNode { node, .. } => {
                 NodeIncarnation { node: *node, number: Incarnation(0) }
             }
@@ -290,7 +290,7 @@ fn rename_command(open: OpenRef, to: FileLocation) -> Command {
     }
 }
 
-/// The file has two names, and one open is renamed to the place of the other.
+/// The file has two names, and one open is renamed to the location of the other.
 #[test]
 fn a_rename_to_another_name_of_the_file_counts_its_path_once() {
     let mut cluster = TestCluster::new();

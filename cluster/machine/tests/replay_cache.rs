@@ -18,7 +18,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A cluster of two nodes, in which this version has begun.
+    /// A cluster of two nodes, in which this version is active.
     fn new(version: u32) -> TestCluster {
         let mut cluster = TestCluster::default();
         cluster.apply(1, bootstrap());

@@ -103,7 +103,7 @@ impl RandomWorkload {
         }
     }
 
-    /// True if deletions and renames concern single names of a file. Some nodes offer no place for replaced files.
+    /// True if deletions and renames concern single names of a file. Some nodes offer no location for replaced files.
     fn uses_per_name_operations(&self) -> bool {
         self.state.version() >= NEWEST && !self.index.is_multiple_of(5)
     }
@@ -442,7 +442,7 @@ impl RandomWorkload {
     fn check_transition(&mut self, before: &ClusterState) {
         assert!(self.state.time() >= before.time());
         for (address, record) in self.state.addresses().iter() {
-            // An address changes its holder only after the holder has given it up, or has ended.
+            // An address changes its holder only after the holder has released it, or has ended.
             let then = before.address_holder(address);
             let requested =
                 before.addresses().get(address).is_some_and(|then| then.moving_to.is_some());
@@ -459,7 +459,7 @@ impl RandomWorkload {
                     let made = self.created_opens.insert((open.client_guid, create_guid), open.id);
                     assert!(
                         made.and_then(|other| self.state.open(other))
-                            // The open may have been given back under another ClientGuid, or have been used. In both
+                            // The open may have been reattached under another ClientGuid, or have been used. In both
                             // cases the CREATE is a new one.
                             .is_none_or(|other| {
                                 other.client_guid != open.client_guid || other.used
@@ -552,7 +552,7 @@ fn bootstrap(state: &mut ClusterState) {
     }
 }
 
-/// Begins the newest version, as the first node of a cluster does.
+/// Activates the newest version, as the first node of a cluster does.
 fn activate_newest_version(state: &mut ClusterState) {
     let node = NodeId(1);
     let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
@@ -609,7 +609,7 @@ fn drain(cluster: &mut RandomWorkload) {
     let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
     for incarnation in cluster.incarnations() {
         apply(cluster, incarnation, 0, Command::LeaveNode { incarnation });
-        // A doomed life cannot leave.
+        // A partially fenced incarnation cannot leave.
         let proof = FenceProof::Command { exit_status: 0 };
         let volumes = Vec::new();
         apply(cluster, unjoined, 0, Command::FenceNode { incarnation, proof, volumes });

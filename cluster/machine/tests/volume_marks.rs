@@ -1,4 +1,4 @@
-//! The mark of a volume is kept in snapshots, and until it is replaced explicitly.
+//! The GUID of a volume's id file is kept in snapshots, and until it is replaced explicitly.
 
 mod common;
 
@@ -17,7 +17,7 @@ struct TestCluster {
 }
 
 impl TestCluster {
-    /// A new cluster with one node. Only the first version has begun.
+    /// A new cluster with one node. Only the first version is active.
     fn new() -> TestCluster {
         let mut cluster = TestCluster::default();
         assert_eq!(cluster.apply(bootstrap()), Outcome::Done);

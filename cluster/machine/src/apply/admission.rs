@@ -60,7 +60,7 @@ impl StateTransition<'_> {
         let is_refused = matches!(outcome, Outcome::Refused(_));
         let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. })
             || is_refused && planted::is(PlantedBug::RefusalForgotten);
-        // A decision of the node alone is never submitted again.
+        // A delegated step is never submitted again.
         if repeatable || self.write_set.is_some() || !self.state.is_active(incarnation) {
             return;
         }

@@ -2,8 +2,8 @@
 //! share.
 //!
 //! A command first checks its refusals in their order of precedence. Then it waits or changes the state. A change that
-//! affects what a file or a name allows marks it. At the end of the entry, the requests that wait there are decided
-//! again ([`settlement`]).
+//! affects what a file or a name allows marks it as dirty. At the end of the entry, the requests that wait there are
+//! decided again ([`wait_resolution`]).
 
 mod addresses;
 mod admission;
@@ -40,6 +40,7 @@ use admission::EntryAdmission;
 /// One entry being applied.
 pub(crate) struct StateTransition<'a> {
     state: &'a mut ClusterState,
+    /// The log index of the entry.
     index: u64,
     submit: SubmitId,
     effects: Vec<Effect>,
@@ -48,7 +49,7 @@ pub(crate) struct StateTransition<'a> {
     dirty_files: BTreeSet<FileKey>,
     /// Names that are free again, with the requests that waited for them.
     freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
-    /// Present if a node decides this alone: the entry is in no log.
+    /// Present during a delegated step, whose entry is in no log.
     write_set: Option<WriteSet>,
     /// The sorted locks of the file for which many ranges were tested last.
     sorted_locks: Option<(FileKey, SortedLocks)>,
@@ -104,7 +105,7 @@ impl<'a> StateTransition<'a> {
         ApplyResult { outcome, effects: take(&mut self.effects), changes: take(&mut self.changes) }
     }
 
-    /// Carries the command out for a node that decides alone, and traces what it touches.
+    /// Executes the command as a delegated step, and returns what it has written.
     pub(crate) fn run_delegated(mut self, command: &Command) -> (ApplyResult, WriteSet) {
         self.write_set = Some(WriteSet::default());
         let applied = self.run(command);
@@ -278,7 +279,7 @@ impl<'a> StateTransition<'a> {
         }
     }
 
-    /// The life that submitted this entry.
+    /// The incarnation that submitted this entry.
     fn submitter(&self) -> NodeIncarnation {
         submitter_of(self.submit)
     }
@@ -288,7 +289,7 @@ impl<'a> StateTransition<'a> {
     }
 }
 
-/// The life that a submit belongs to.
+/// The incarnation that a submit belongs to.
 fn submitter_of(submit: SubmitId) -> NodeIncarnation {
     NodeIncarnation { node: submit.node, number: submit.incarnation }
 }

@@ -14,7 +14,7 @@ impl StateTransition<'_> {
     pub(super) fn file_mut(&mut self, key: FileKey) -> &mut FileState {
         self.track_write(key);
         let ClusterState { files, overlay, .. } = &mut *self.state;
-        // A local step that writes a file of the log is dropped. Until it ends, it works on a copy.
+        // A delegated step that writes a file of the log is dropped afterwards. Until then, it works on a copy.
         let in_log = || overlay.as_ref().and_then(|replicated| replicated.files.get(&key)).cloned();
         Arc::make_mut(files.entry(key).or_insert_with(|| in_log().unwrap_or_default()))
     }
@@ -25,7 +25,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Marks a file: the requests that wait there are decided again.
+    /// Marks a file as dirty: the requests that wait for it are decided again at the end of the entry.
     pub(super) fn mark_dirty(&mut self, file: FileKey) {
         self.track_write(file);
         self.dirty_files.insert(file);

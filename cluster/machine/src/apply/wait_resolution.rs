@@ -1,8 +1,8 @@
-//! Settles waiting requests. Each ends by exactly one outcome, which its node receives as an effect.
+//! Resolves waiting requests. Each ends with exactly one outcome, which its node receives as an effect.
 //!
-//! Events that may resolve a wait mark the file or name: an acknowledgement, a close, a timeout, a fence, the end of a
-//! reservation. At the end of the entry, the requests that wait there are decided again, in the order in which they
-//! began to wait.
+//! Events that may resolve a wait mark the file as dirty or free a name: an acknowledgement, a close, a timeout, a
+//! fence, the end of a reservation. At the end of the entry, the requests that wait there are decided again, in the
+//! order in which they began to wait.
 
 use imbl::OrdSet;
 
@@ -12,8 +12,8 @@ use crate::planted::{self, PlantedBug};
 use crate::state::{WaitNumber, WaitTarget};
 
 impl StateTransition<'_> {
-    /// Decides the requests again that wait at marked files and names, until nothing is marked. The loop ends, because
-    /// each round settles a request, moves it, or leaves its place unmarked.
+    /// Decides the requests again that wait for dirty files and freed names, until there are none of these. The loop
+    /// ends, because each round resolves a request, changes its target, or leaves the file or name clean.
     pub(super) fn resolve_waits(&mut self) {
         loop {
             if let Some(file) = self.dirty_files.pop_first() {
@@ -68,7 +68,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Drops the requests of a life that ended: no node expects their outcomes.
+    /// Drops the requests of an incarnation that ended: no node expects their outcomes.
     pub(super) fn drop_waits_of(&mut self, incarnation: NodeIncarnation) {
         let orphaned: Vec<WaitNumber> = self
             .state
@@ -87,8 +87,8 @@ impl StateTransition<'_> {
 }
 
 impl ClusterState {
-    /// A request that waits although it could succeed, because a command forgot to mark what it waits for. Refusals and
-    /// opens of an earlier sending are not reported: they are found when the request is decided next.
+    /// Describes a request that waits although it could succeed, because a command did not mark its target as dirty.
+    /// Refusals and reattached opens are not reported: they are found when the request is decided next.
     pub(crate) fn find_missed_wakeup(&self) -> Option<String> {
         self.waits().find_map(|(number, wait)| {
             let mut copy = self.clone();
@@ -107,7 +107,7 @@ impl ClusterState {
     }
 }
 
-/// Returns the items in their own order.
+/// Returns the items unchanged. Only a planted bug reorders them.
 #[allow(clippy::disallowed_types, reason = "the planted bug is that order")]
 pub(super) fn in_deterministic_order<T: Ord + std::hash::Hash + Eq>(items: Vec<T>) -> Vec<T> {
     if planted::is(PlantedBug::MapOrderInApply) {

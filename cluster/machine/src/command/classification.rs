@@ -1,11 +1,11 @@
-//! What a node must know of a command before it submits or applies it. A new command has to be added here: the
-//! compiler asks for it.
+//! The classes of commands, which decide whether a node may submit one: with little free disk space, under load, or
+//! before its join. The match is exhaustive, so that every new command must be classified.
 
 use super::Command;
 
 /// The command creates nothing that lasts, or finishes what was begun with enough free space.
 const WINDS_DOWN: u8 = 1;
-/// The command restores what was promised before, or is needed for that.
+/// The command restores what was guaranteed before, such as a durable open, or is needed for that.
 const RESTORES_STATE: u8 = 2;
 /// The leader or the node itself submits the command, not a client's request.
 const INTERNAL: u8 = 4;
@@ -89,15 +89,15 @@ impl Command {
         }
     }
 
-    /// True if the command creates nothing that lasts, or finishes what was begun with enough free space. Fences and
-    /// joins are among these, because promises on other nodes wait for the end of an earlier life. Lease breaks are,
-    /// too, so that reads and writes go on.
+    /// True if the command creates nothing that lasts, or finishes what was begun with enough free disk space. Fences
+    /// and joins are in this class, because reconnects on other nodes wait for the end of the previous incarnation.
+    /// Lease breaks are, too, so that reads and writes go on.
     pub fn only_winds_down(&self) -> bool {
         self.class_flags() & WINDS_DOWN != 0
     }
 
-    /// True if the command restores what was promised before, or is needed for that. Ticks are, because clients may
-    /// wait for a timeout.
+    /// True if the command restores what was guaranteed before, such as a durable open, or is needed for that. Ticks
+    /// are in this class, because clients may wait for a timeout.
     pub fn restores_state(&self) -> bool {
         self.class_flags() & RESTORES_STATE != 0
     }

@@ -14,8 +14,8 @@ pub struct DomainSettings {
     pub ntlm: NtlmRule,
     /// Groups of the domain that count as administrators of the cluster, besides Domain Admins.
     pub administrators: Vec<Sid>,
-    /// NetBIOS name of the domain. Known if all users may log on with NTLM, because a domain controller compares the name
-    /// with the one that clients got.
+    /// NetBIOS name of the domain. Known if all users may log on with NTLM, because a domain controller compares the
+    /// name with the one that clients got.
     pub short_name: String,
 }
 

@@ -1,11 +1,11 @@
-//! The place of a file in the directory tree.
+//! The location of a file in the directory tree.
 
 use holdfast_proto::types::{FileKey, FoldedName};
 
 use crate::state::limits;
 
-/// The place of a file in the directory tree. A named stream is placed beneath its file, as if the file were a
-/// directory. Its name begins with a colon.
+/// The location of a file in the directory tree. A named stream lies beneath its file, as if the file were a directory.
+/// Its name begins with a colon.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FileLocation {
     /// The directory that holds the name. For the root of the volume: the root itself.
@@ -28,7 +28,7 @@ impl FileLocation {
         self.name().starts_with(':')
     }
 
-    /// The place of the directory that this lies in, or of the file that the stream belongs to.
+    /// The location of the directory that this lies in, or of the file that the stream belongs to.
     pub fn parent_location(&self) -> FileLocation {
         let (parent, ancestors) = match self.ancestors.split_last() {
             Some((parent, above)) => (*parent, above.to_vec()),
@@ -38,8 +38,8 @@ impl FileLocation {
         FileLocation { parent, ancestors, path }
     }
 
-    /// The directory whose listing shows changes at this place. For a stream that is the directory of its file, whose
-    /// times change too.
+    /// The directory whose listing shows changes at this location. For a stream that is the directory of its file,
+    /// whose times change too.
     pub fn listing_directory(&self) -> FileKey {
         match self.ancestors.last() {
             Some(above) if self.is_stream() => *above,
@@ -47,7 +47,7 @@ impl FileLocation {
         }
     }
 
-    /// This place after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
+    /// This location after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
     pub(crate) fn after_move_of(&self, dir: FileKey, to: &FileLocation) -> Option<FileLocation> {
         let directories = self.ancestors.iter().copied().chain([self.parent]);
         let from_dir: Vec<FileKey> = directories.skip_while(|ancestor| *ancestor != dir).collect();
@@ -60,7 +60,7 @@ impl FileLocation {
         Some(FileLocation { parent: *parent, ancestors, path: names.join("/") })
     }
 
-    /// Approximate memory that an open needs for its place, in bytes.
+    /// Approximate memory that an open needs for its location, in bytes.
     pub fn approximate_size(&self) -> usize {
         self.path.len() + limits::ANCESTOR_BYTES * self.ancestors.len()
     }

@@ -1,4 +1,4 @@
-//! What a node reports about itself when it joins, and the proofs that one of its lives is over.
+//! What a node reports about itself when it joins, and the fence proofs that end its incarnations.
 
 use holdfast_proto::types::{Guid, VolumeId};
 
@@ -61,17 +61,17 @@ pub struct NodeIdentity {
     pub machine_version: u32,
     /// Id of the node's data directory. All joins of a node must have the same one.
     pub data_directory_id: Option<Guid>,
-    /// The storage may carry operations out after their process has ended. Only the site's fence command can then prove
-    /// that this life can do no more.
+    /// The storage may execute operations after their process has exited. Only the site's fence command can then prove
+    /// that this incarnation can write no more.
     pub requires_fence_command: bool,
     /// Volumes for which only the fence command is a proof, if `requires_fence_command` is not set for all.
     pub fence_command_volumes: Vec<VolumeId>,
-    /// The clients through which this life reaches its volumes, where the storage can evict a single client.
+    /// The clients through which this incarnation reaches its volumes, where the storage can evict a single client.
     ///
     /// Only fencers read this field and the next, and no decision of the state machine depends on them: replicas before
-    /// [`version::FENCE_DETAILS`] drop both. A fencer that lacks them brings no proof.
+    /// [`version::FENCE_DETAILS`] drop both. A fencer that lacks them obtains no proof.
     pub storage_clients: Vec<StorageClient>,
-    /// Timeout of the watchdog device that resets the host if this life stops. 0: none.
+    /// Timeout of the watchdog device that resets the host if this incarnation stops. 0: none.
     pub watchdog_seconds: u32,
 }
 

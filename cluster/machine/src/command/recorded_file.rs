@@ -6,7 +6,7 @@ use holdfast_proto::types::FileKey;
 
 use crate::state::FileState;
 
-/// A file, and what its holder has decided about it.
+/// The state of a file that the holder of a delegation moves into the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct RecordedFile {
     pub file: FileKey,

@@ -37,8 +37,8 @@ impl UserSettings {
     }
 }
 
-/// The keys that Kerberos derives from a password: a salt of 16 bytes, an AES-128 key and an AES-256 key. Empty if they are
-/// unknown. Nothing uses them yet. They are kept because they cannot be computed from `nt_hash` later.
+/// The keys that Kerberos derives from a password: a salt of 16 bytes, an AES-128 key and an AES-256 key. Empty if they
+/// are unknown. Nothing uses them yet. They are kept because they cannot be computed from `nt_hash` later.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct KerberosKeys(pub Vec<u8>);
 
@@ -63,8 +63,8 @@ impl core::fmt::Debug for UserSettings {
     }
 }
 
-/// The cluster's timers, in milliseconds of replicated time. Set when the cluster is founded; simulations use shorter
-/// ones.
+/// The cluster's timers, in milliseconds of replicated time. Set when the cluster is bootstrapped; simulations use
+/// shorter ones.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClusterTimers {
     /// Time to acknowledge the break of a lease.
@@ -77,13 +77,13 @@ pub struct ClusterTimers {
     pub persistent_millis: u64,
     /// Timeout of a durable open if its CREATE does not set one.
     pub durable_millis: u64,
-    /// The longest timeout that a CREATE may ask for.
+    /// The longest timeout that a CREATE may request.
     pub durable_max_millis: u64,
 }
 
 impl ClusterTimers {
-    /// `break_ack_persistent_millis` of clusters that were founded before version 4 of the machine. A client that wrote
-    /// its cache back for longer lost the lease while it wrote.
+    /// `break_ack_persistent_millis` of clusters that were bootstrapped before version 4 of the machine. A client that
+    /// wrote its cache back for longer lost the lease while it wrote.
     const SHORT_BREAK_ACK_MILLIS: u64 = 60_000;
 
     /// The timers from version 4 on.

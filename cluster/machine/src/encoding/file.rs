@@ -32,9 +32,9 @@ record!(BreakNotification => pb::BreakNotification {
     client_guid: bare, key: bare, current: bare, new: bare, epoch: bare, ack_required: bare
 });
 record!(BreakTimer => pb::BreakTimer { sent_by: msg, deadline: bare });
-record!(PendingBreak => pb::Breaking { notification: msg, timer: opt, next_target: opt, was_exclusive: bare });
+record!(PendingBreak => pb::PendingBreak { notification: msg, timer: opt, next_target: opt, was_exclusive: bare });
 record!(LeaseId => pb::LeaseId { client_guid: bare, key: bare });
-record!(DeletePendingName => pb::DeletedName { name: msg, irrevocable: bare });
+record!(DeletePendingName => pb::DeletePendingName { name: msg, irrevocable: bare });
 record!(ByteLock => pb::ByteLock { open: bare, range: msg });
 
 /// One valid entry of LockSequenceArray: index and number.
@@ -80,12 +80,13 @@ impl ProtobufCodec for (LeaseId, Lease) {
 }
 
 impl ProtobufCodec for (ShareId, FileLocation) {
-    type Pb = pb::Doomed;
-    fn to_pb(&self) -> pb::Doomed {
-        pb::Doomed { share: self.0.to_pb(), location: Some(self.1.to_pb()) }
+    type Pb = pb::QueuedDeletion;
+    fn to_pb(&self) -> pb::QueuedDeletion {
+        pb::QueuedDeletion { share: self.0.to_pb(), location: Some(self.1.to_pb()) }
     }
-    fn from_pb(pb: pb::Doomed) -> Result<(ShareId, FileLocation), EncodingError> {
-        let location = ProtobufCodec::from_pb(pb.location.ok_or(EncodingError::Missing("place"))?)?;
+    fn from_pb(pb: pb::QueuedDeletion) -> Result<(ShareId, FileLocation), EncodingError> {
+        let location =
+            ProtobufCodec::from_pb(pb.location.ok_or(EncodingError::Missing("location"))?)?;
         Ok((ProtobufCodec::from_pb(pb.share)?, location))
     }
 }

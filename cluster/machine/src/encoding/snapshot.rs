@@ -27,7 +27,7 @@ record!(ClusterInfo => pb::ClusterInfo {
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many
 });
-record!(VolumeGuidRecord => pb::VolumeMark { volume: bare, guid: bare });
+record!(VolumeGuidRecord => pb::VolumeGuidRecord { volume: bare, guid: bare });
 record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });
 record!(UnfitVolume => pb::UnfitVolume { volume: bare, reason: bare });
 record!(IdCounters => pb::Counters {
@@ -154,7 +154,7 @@ impl ProtobufCodec for (SessionId, SessionRecord) {
     }
     fn from_pb(pb: pb::Session) -> Result<(SessionId, SessionRecord), EncodingError> {
         let session = SessionRecord {
-            incarnation: required(pb.incarnation, "life")?,
+            incarnation: required(pb.incarnation, "incarnation")?,
             user: pb.user,
             client_guid: ProtobufCodec::from_pb(pb.client_guid)?,
             dialect: ProtobufCodec::from_pb(pb.dialect)?,
@@ -184,7 +184,7 @@ impl ProtobufCodec for (IntentId, Arc<Intent>) {
             owner: required(pb.owner, "owner")?,
             orphaned: pb.orphaned,
             terms: required(pb.terms, "terms")?,
-            location: required(pb.location, "place")?,
+            location: required(pb.location, "location")?,
             target: pb.target.map(ProtobufCodec::from_pb).transpose()?,
             directory: pb.directory,
             waiters: OrdSet::new(),
@@ -231,7 +231,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
     fn from_pb(pb: pb::Delegation) -> Result<(FileKey, Delegation), EncodingError> {
         let delegation = Delegation {
             holder: required(pb.holder, "holder")?,
-            location: required(pb.location, "place")?,
+            location: required(pb.location, "location")?,
             request_sequence: pb.request_sequence,
             first_id: pb.first_id,
         };
@@ -239,24 +239,27 @@ impl ProtobufCodec for (FileKey, Delegation) {
     }
 }
 
-fn submit_history_to_pb(incarnation: NodeIncarnation, history: &SubmitHistory) -> pb::Window {
+fn submit_history_to_pb(
+    incarnation: NodeIncarnation,
+    history: &SubmitHistory,
+) -> pb::SubmitHistory {
     let SubmitHistoryParts { floor, missing, outcomes } = history.parts();
     let outcomes = outcomes
         .into_iter()
-        .map(|(sequence, outcome)| pb::Remembered { sequence, outcome: Some(outcome.to_pb()) })
+        .map(|(sequence, outcome)| pb::RetainedOutcome { sequence, outcome: Some(outcome.to_pb()) })
         .collect();
-    pb::Window { incarnation: Some(incarnation.to_pb()), floor, outcomes, missing }
+    pb::SubmitHistory { incarnation: Some(incarnation.to_pb()), floor, outcomes, missing }
 }
 
 fn submit_history_from_pb(
-    pb: pb::Window,
+    pb: pb::SubmitHistory,
 ) -> Result<(NodeIncarnation, SubmitHistory), EncodingError> {
     let mut outcomes: Vec<(u64, Outcome)> = Vec::with_capacity(pb.outcomes.len());
     for remembered in pb.outcomes {
         outcomes.push((remembered.sequence, required(remembered.outcome, "outcome")?));
     }
     Ok((
-        required(pb.incarnation, "life")?,
+        required(pb.incarnation, "incarnation")?,
         SubmitHistory::from_parts(pb.floor, pb.missing, outcomes),
     ))
 }

@@ -1,8 +1,8 @@
-//! Floating addresses: which life holds each one, and which lives take any.
+//! Floating addresses: which incarnation holds each one, and which incarnations are eligible to.
 //!
-//! Invariants: an address has at most one holder, whose life has neither ended nor is doomed. Another life becomes the
-//! holder only after the holder has given the address up, or is over. In the second case, the old host must be certain
-//! not to answer for the address any more.
+//! Invariants: an address has at most one holder, which has neither ended nor is partially fenced. Another incarnation
+//! becomes the holder only after the holder has released the address, or has ended. In the second case, the old host
+//! must be certain not to answer for the address any more.
 
 use core::net::IpAddr;
 
@@ -14,27 +14,28 @@ use super::{ClusterState, NodeStatus};
 use crate::command::{ClientPath, NodeIncarnation};
 use crate::log_time::LogTime;
 
-/// A floating address, with the clients that a lost holder left behind.
+/// A floating address, with the client connections of its failed holders.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FloatingAddress {
-    /// The life that has the address on its interface, or may have it.
+    /// The incarnation that has the address on its interface, or may have it.
     pub holder: Option<NodeIncarnation>,
-    /// Set while the holder is to give the address up: where the address goes then.
+    /// Set while the holder must release the address: where the address goes then.
     pub moving_to: Option<AddressDestination>,
     /// When the suspicion of the holder began.
     pub holder_suspected_at: Option<LogTime>,
-    /// Set without a holder: until then the last one may have the address on its interface.
+    /// Set only without a holder: until then, the previous holder may have the address on its interface.
     pub assignable_at: Option<LogTime>,
-    /// Connections of clients to a holder whose life is over. The clients may not know that yet.
+    /// Connections of clients to a holder that has ended. The next holder resets them, because the clients may not have
+    /// noticed.
     pub stale_connections: OrdSet<ClientPath>,
 }
 
-/// Where an address goes after its holder has given it up.
+/// Where an address goes after its holder has released it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AddressDestination {
-    /// The fit node that has the fewest addresses.
+    /// The live eligible node that has the fewest addresses.
     Anywhere,
-    /// This node, if it takes addresses then.
+    /// This node, if it is eligible then.
     Node(NodeId),
     /// No node: the address is removed.
     Nowhere,
@@ -44,7 +45,7 @@ pub enum AddressDestination {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FloatingAddresses {
     records: OrdMap<IpAddr, FloatingAddress>,
-    /// Lives that take addresses: they serve, and have an interface for them.
+    /// Incarnations that may hold addresses: they serve clients, and have an interface for them.
     eligible_holders: OrdSet<NodeIncarnation>,
 }
 
@@ -63,17 +64,17 @@ impl FloatingAddresses {
         self.records.len()
     }
 
-    /// Lives that take addresses, suspected ones included.
+    /// Incarnations that may hold addresses, suspected ones included.
     pub fn eligible_holders(&self) -> impl Iterator<Item = NodeIncarnation> {
         self.eligible_holders.iter().copied()
     }
 
-    /// True if that life takes addresses.
+    /// True if the incarnation may hold addresses.
     pub fn is_eligible(&self, incarnation: NodeIncarnation) -> bool {
         self.eligible_holders.contains(&incarnation)
     }
 
-    /// Number of addresses that a life has or is about to get, without those that leave it.
+    /// Number of addresses that an incarnation holds or is about to get, without those that it must release.
     pub fn assigned_count(&self, incarnation: NodeIncarnation) -> usize {
         let is_assigned = |record: &&FloatingAddress| match record.moving_to {
             None => record.holder == Some(incarnation),
@@ -106,12 +107,12 @@ impl ClusterState {
         &self.addresses
     }
 
-    /// The life that holds a floating address.
+    /// The incarnation that holds a floating address.
     pub fn address_holder(&self, address: IpAddr) -> Option<NodeIncarnation> {
         self.addresses.get(address)?.holder
     }
 
-    /// Lives that may be given an address now: they take addresses and are not suspected.
+    /// Incarnations that may be assigned an address now: they are eligible and not suspected.
     pub fn live_eligible_holders(&self) -> impl Iterator<Item = NodeIncarnation> {
         self.addresses.eligible_holders().filter(|incarnation| {
             self.node(incarnation.node).is_some_and(|record| {
@@ -120,7 +121,7 @@ impl ClusterState {
         })
     }
 
-    /// Connections through a floating address to sessions that a life serves.
+    /// Connections through a floating address to sessions that an incarnation serves.
     pub fn connections_through(
         &self,
         address: IpAddr,

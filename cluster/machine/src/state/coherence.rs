@@ -33,7 +33,7 @@ impl ClusterState {
             let cluster = self.cluster.as_ref();
             return cluster.is_some_and(|cluster| cluster.exempt_volumes.contains(&volume));
         }
-        // A new cluster keeps the first version until all its founders run.
+        // A new cluster keeps the first version until all its initial members run.
         let is_old = |record: &NodeRecord| record.identity.supported_version() < version::COHERENCE;
         self.version() > version::FIRST || self.nodes().any(|(_, record)| is_old(record))
     }

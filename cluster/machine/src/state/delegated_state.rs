@@ -1,7 +1,8 @@
-//! What a node decides by itself in its delegated directories: a state of its own, to which the same rules apply.
+//! The delegated state: what the holder of delegations has decided without the log. It is a separate [`ClusterState`],
+//! to which the same rules apply.
 //!
-//! The node adds this state to the replicated one that it publishes to itself, so that queries find both. Time,
-//! sessions, shares, users and nodes are always those of the replicated state.
+//! The node publishes it as an overlay of the replicated state, so that its own queries find both. Time, sessions,
+//! shares, users and nodes are always those of the replicated state.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,28 +15,28 @@ use crate::command::{IntentId, RecordedFile};
 use crate::planted::{self, PlantedBug};
 
 impl ClusterState {
-    /// The replicated state with what this node decides by itself.
+    /// A copy of the replicated state, with this node's delegated state as its overlay.
     pub fn with_delegated_state(&self, delegated_state: Arc<ClusterState>) -> ClusterState {
         ClusterState { overlay: Some(delegated_state), ..self.clone() }
     }
 
-    /// Replaces what this node decides by itself, in a state that [`Self::with_delegated_state`] has made.
+    /// Replaces the overlay of a state that [`Self::with_delegated_state`] has made.
     pub fn set_delegated_state(&mut self, delegated_state: Arc<ClusterState>) {
         self.overlay = Some(delegated_state);
     }
 
-    /// True if this node decides by itself about the open and the directory in which it lies. No other node can then have
-    /// a lease on that directory.
+    /// True if the open is in this node's delegated state. Its directory is then delegated to this node, and no other
+    /// node can have a lease on that directory.
     pub fn is_delegated_open(&self, open: OpenId) -> bool {
         self.overlay.as_ref().is_some_and(|delegated| delegated.file_of_open(open).is_some())
     }
 
-    /// True if this node has decided by itself about a CREATE that is under way.
+    /// True if the intent is in this node's delegated state, and not in the log.
     pub fn is_delegated_intent(&self, intent: IntentId) -> bool {
         self.overlay.as_ref().is_some_and(|delegated| delegated.intents.contains_key(&intent))
     }
 
-    /// Takes over everything from the replicated state that this node cannot decide by itself.
+    /// Copies into a delegated state the tables that only the log changes.
     pub fn copy_shared_tables_from(&mut self, replicated: &ClusterState) {
         self.time = replicated.time;
         self.cluster = replicated.cluster.clone();
@@ -50,12 +51,12 @@ impl ClusterState {
         self.indexes.node_sessions = replicated.indexes.node_sessions.clone();
     }
 
-    /// True if both have the same sessions. A look at the tables themselves: false does not mean that they differ.
+    /// True if both states have the same sessions. Compares pointers, so false does not mean that they differ.
     pub fn has_same_sessions(&self, other: &ClusterState) -> bool {
         self.sessions.ptr_eq(&other.sessions)
     }
 
-    /// True if both have the same waiting requests. As with sessions, false does not mean that they differ.
+    /// True if both states have the same waiting requests. Compares pointers, so false does not mean that they differ.
     pub fn has_same_waits(&self, other: &ClusterState) -> bool {
         self.waits.ptr_eq(&other.waits)
     }
@@ -94,7 +95,7 @@ impl ClusterState {
         self.subtree_items(dir).filter(move |item| self.is_directly_in(*item, dir))
     }
 
-    /// Gives out ids from `first` on.
+    /// Makes `first` the next id of an open, an intent and a duty: the start of the range that came with a delegation.
     pub fn allocate_ids_from(&mut self, first: u64) {
         let before = first - 1;
         let counters = &mut self.counters;
@@ -103,7 +104,7 @@ impl ClusterState {
         counters.duty = before;
     }
 
-    /// The highest id that was given out.
+    /// The highest id that was allocated to an open, an intent or a duty.
     pub fn last_allocated_id(&self) -> u64 {
         self.counters.open.max(self.counters.intent).max(self.counters.duty)
     }
@@ -117,7 +118,7 @@ impl ClusterState {
         Some(RecordedFile { file, state })
     }
 
-    /// Forgets a file that is decided in the log from now on.
+    /// Removes a file from the delegated state, because it is decided in the log from now on.
     pub fn remove_file(&mut self, file: FileKey) {
         if let Some(state) = self.files.remove(&file) {
             self.indexes.unlink_file(file, &state);

@@ -1,8 +1,8 @@
-//! One command that a node tries to decide alone, in a directory that is delegated to it.
+//! A delegated step: one command that the holder of a delegation tries to decide without the log.
 //!
-//! The command runs by the rules of the log, on a copy of the node's own state. It reads the replicated state as well, so
-//! that it overlooks no open, lease or reservation. What it writes is traced. The result counts only if it needs nothing
-//! from the log; otherwise the copy is dropped, and the log decides.
+//! The command runs by the rules of the log, on a copy of the node's delegated state. It reads the replicated state as
+//! well, so that it overlooks no open, lease or reservation. Its writes are collected in a [`WriteSet`]. The result is
+//! valid only if it needs nothing from the log; otherwise the copy is dropped, and the command is submitted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,16 +14,18 @@ use crate::apply::StateTransition;
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 
-/// What a local step has touched.
+/// What a delegated step has changed, or would have to change in the log.
 #[derive(Default, Debug)]
 pub(crate) struct WriteSet {
+    /// The files whose state was changed.
     pub written_files: BTreeSet<FileKey>,
+    /// Directories with a lease that the step must break.
     pub stale_listings: BTreeSet<FileKey>,
 }
 
-/// The result of a command that a node has tried to decide alone.
+/// The tentative result of [`ClusterState::try_apply_delegated`]. The caller keeps or drops it.
 pub struct DelegatedStep {
-    /// The node's own state after the command.
+    /// The node's delegated state after the command.
     pub state: ClusterState,
     pub result: ApplyResult,
     /// Every file whose state the command has changed.
@@ -32,12 +34,13 @@ pub struct DelegatedStep {
     pub stale_listings: BTreeSet<FileKey>,
     /// The command begins an intent or a duty.
     pub begins_storage_step: bool,
-    /// The command waits, concerns a file of the log, or leaves a state that only the log may have.
+    /// The step must be dropped: the command waits, breaks a directory lease, changes a file that is in the log, or
+    /// leaves a file in a state that only the log may have.
     pub needs_log: bool,
 }
 
 impl ClusterState {
-    /// Tries a command on a copy of what a node decides alone. `index`: the last entry that `replicated` has applied.
+    /// Applies a command to a copy of this delegated state. `index`: the last entry that `replicated` has applied.
     pub fn try_apply_delegated(
         &self,
         replicated: &Arc<ClusterState>,
@@ -80,8 +83,8 @@ impl ClusterState {
 }
 
 impl FileState {
-    /// True for a state that a node must not keep to itself: something waits or has a deadline, other files depend on it,
-    /// it must survive the node, or it may not fit into one entry.
+    /// True if the file cannot stay in the delegated state: something waits or has a deadline, other files depend on
+    /// it, an open must survive the node, or the state may not fit into one entry.
     pub fn must_be_in_log(&self) -> bool {
         self.directory
             || !self.queued_deletions.is_empty()
@@ -93,7 +96,8 @@ impl FileState {
             || self.opens().any(Open::must_be_in_log)
     }
 
-    /// True if a close has left the deletion of the file to its other opens. The client takes the file for deleted.
+    /// True if an open was closed since `before`, and the file is delete pending with opens left. The client that
+    /// closed considers the file deleted, so the deletion must survive this node.
     fn awaits_deletion_since(&self, before: Option<&FileState>) -> bool {
         let opens_before = before.map_or(0, FileState::open_count);
         self.delete_pending() && (1..opens_before).contains(&self.open_count())
@@ -101,6 +105,8 @@ impl FileState {
 }
 
 impl Open {
+    /// True if the open must survive its node, has a deadline or a listing position, belongs to an application
+    /// instance, or is an open of a stream.
     fn must_be_in_log(&self) -> bool {
         let must_survive_node = self.durability.survives_node();
         must_survive_node && !planted::is(PlantedBug::PersistentDecidedAlone)

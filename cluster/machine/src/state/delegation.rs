@@ -1,12 +1,13 @@
-//! Delegations: directories in which one node decides alone, without entries in the log.
+//! Delegations, as in NFSv4: one node, the holder, decides about the files of a directory without entries in the log.
 //!
 //! A delegation names its directory by key and covers the names and files directly in it, so that it does not depend on
-//! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder has
-//! returned it or its life has ended. Before version 9, a delegation covered the whole tree beneath its directory.
+//! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder
+//! has returned the delegation or is fenced. Before version 9, a delegation covered the whole tree beneath its
+//! directory.
 //!
-//! Each file is decided in one place. Files that have a row in the replicated state are decided in the log, also by their
-//! holder. The holder keeps the state of all others in memory, and records it before it submits a command about one of
-//! them ([`crate::command::Command::RecordFiles`]).
+//! Each file is in exactly one state. Files that have a row in the replicated state are decided in the log, also for
+//! the holder. The holder keeps all others in its delegated state, in memory, and records a file in the log before it
+//! submits a command about it ([`crate::command::Command::RecordFiles`]).
 
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
 
@@ -16,22 +17,22 @@ use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::planted::{self, PlantedBug};
 use crate::version::DELEGATION_BY_DIRECTORY;
 
-/// A directory in which one node decides alone.
+/// The right of one incarnation to decide about the files of a directory without the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Delegation {
     pub holder: NodeIncarnation,
-    /// The place of the directory itself.
+    /// The location of the directory itself.
     pub location: FileLocation,
-    /// Sequence of the submit that asked for the delegation. Earlier submits of the holder may concern files that it
-    /// decides about by now, and are refused.
+    /// Sequence of the submit that requested the delegation. Earlier submits of the holder may concern files that are
+    /// in its delegated state by now, and are refused.
     pub request_sequence: u64,
-    /// The first of [`timeouts::DELEGATED_IDS`] ids of opens, intents and duties that the holder gives out.
+    /// The first of [`limits::DELEGATED_IDS`] ids of opens, intents and duties that the holder allocates.
     pub first_id: u64,
 }
 
 impl Delegation {
-    /// True if `location` was reached through the same directories as the delegated one. If not, a rename of one of them
-    /// would not recall the delegation.
+    /// True if `location` was reached through the same directories as the delegated one. If not, a rename of one of
+    /// them would not recall the delegation.
     pub fn has_same_ancestors(&self, location: &FileLocation) -> bool {
         match location.ancestors.split_last() {
             Some((parent, ancestors)) => {
@@ -42,7 +43,7 @@ impl Delegation {
     }
 }
 
-/// The directories above a place, its own directory included.
+/// The directories above a location, its own directory included.
 fn enclosing_directories(location: &FileLocation) -> impl Iterator<Item = FileKey> {
     location.ancestors.iter().copied().chain([location.parent])
 }
@@ -84,7 +85,8 @@ impl ClusterState {
             .take(self.delegation_search_limit())
     }
 
-    /// How many delegations a search finds. Entries before version 9 were decided by the first one alone.
+    /// The most delegations that a search returns. Before version 9 only the first one was considered, and old entries
+    /// must be applied as they were then.
     fn delegation_search_limit(&self) -> usize {
         if self.delegates_by_directory() { usize::MAX } else { 1 }
     }
@@ -95,7 +97,7 @@ impl ClusterState {
         self.delegation(dir).map(|delegation| delegation.holder)
     }
 
-    /// The delegations in whose way a command stands: their holders must return them before it can be decided.
+    /// A delegated directory that conflicts with `command`. The command is refused until that delegation is returned.
     pub fn conflicting_delegation(
         &self,
         submit_id: SubmitId,
@@ -121,12 +123,13 @@ impl ClusterState {
             }
             Command::BeginRename { open, to, replace, .. } => {
                 let file = self.file_of_open(open.open)?;
-                // The places that the holder knows would be out of date.
+                // A delegation at or beneath the renamed directory: its holder would keep locations that are out of
+                // date.
                 let beneath_source = || {
                     let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
                     self.delegations_in_subtree(file).find(|_| !is_ignored)
                 };
-                // The file would take the opens of other nodes with it.
+                // A delegation of the destination, if the rename would move opens of other nodes into it.
                 let receiving_foreign_opens = || {
                     self.delegations_covering(to, None)
                         .find(|_| !self.is_used_only_by(submitter, file, |_| true))
@@ -145,8 +148,8 @@ impl ClusterState {
         }
     }
 
-    /// The directory of another life beneath which the open may lie that a client wants back. The log does not know a
-    /// durable open yet that the holder has granted just now.
+    /// For a [`Command::ReconnectOpen`]: a directory above its path that is delegated to another incarnation than
+    /// `requester`. The holder may have granted the durable open just now, and not recorded it in the log yet.
     pub fn delegation_hiding_open(
         &self,
         requester: NodeIncarnation,
@@ -176,8 +179,8 @@ impl ClusterState {
         inside.map(|(key, _)| key).take(self.delegation_search_limit())
     }
 
-    /// True if `candidate` can decide alone in a directory: no other node has anything open or under way there, and none
-    /// watches the tree above it.
+    /// True if `dir` can be delegated to `candidate`, or its delegation renewed: no other node has an open, a storage
+    /// step or a waiting request there, and none watches a tree that contains it.
     pub fn can_delegate(
         &self,
         candidate: NodeIncarnation,
@@ -222,7 +225,7 @@ impl ClusterState {
             && !planted::is(PlantedBug::OpenedAloneBeneathRename)
     }
 
-    /// True if a delegation of `dir` covers something that is beneath it.
+    /// True if a delegation of `dir` would cover `item`, which is at any depth beneath `dir`.
     fn is_covered_by_delegation(&self, item: SubtreeItem, dir: FileKey) -> bool {
         !self.delegates_by_directory() || self.is_directly_in(item, dir)
     }
@@ -241,6 +244,7 @@ impl ClusterState {
         }
     }
 
+    /// True if a client on another incarnation than `except` watches `dir` with everything beneath it.
     fn is_tree_watched_by_others(&self, dir: FileKey, except: NodeIncarnation) -> bool {
         let is_foreign =
             |open: &Open| open.bound_to().is_some_and(|(incarnation, _)| incarnation != except);
@@ -248,6 +252,7 @@ impl ClusterState {
             .is_some_and(|state| state.opens().any(|open| open.watches_tree && is_foreign(open)))
     }
 
+    /// True if [`Self::find_foreign_use`] finds nothing. False if there is too much beneath `dir` to check.
     fn is_used_only_by(
         &self,
         incarnation: NodeIncarnation,
@@ -259,8 +264,8 @@ impl ClusterState {
         !exceeds_scan_limit && self.find_foreign_use(incarnation, dir, is_relevant).is_none()
     }
 
-    /// Something beneath a directory that `is_relevant` and that another node has open or under way, or its open of the
-    /// directory itself.
+    /// An open, intent or duty of another incarnation beneath `dir` for which `is_relevant` is true, or such an open of
+    /// `dir` itself.
     fn find_foreign_use(
         &self,
         incarnation: NodeIncarnation,
@@ -287,8 +292,8 @@ impl ClusterState {
         foreign_item.or_else(|| foreign_directory_open().map(SubtreeItem::Open))
     }
 
-    /// True if a request of another node waits for something beneath the directory. It could be decided while the
-    /// directory is delegated.
+    /// True if a request of another incarnation waits for something beneath `dir`, or if there are too many waiting
+    /// requests to check. Such a request could be decided while the directory is delegated.
     fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
         let mut waits = self.waits();
         let concerns = |command: &Command| match command {
@@ -299,7 +304,7 @@ impl ClusterState {
             Command::ReconnectOpen { open, .. } => {
                 self.open(*open).is_some_and(|open| is_beneath(&open.location, dir))
             }
-            // Such a request concerns an open, whose node was checked.
+            // Other waiting requests belong to an open, which `find_foreign_use` checks.
             _ => false,
         };
         let has_foreign_waiter =
@@ -312,8 +317,8 @@ impl ClusterState {
         has_foreign_waiter || unscanned.is_some()
     }
 
-    /// The volumes with directories that are delegated to a life. It may have files open there that the log does not
-    /// show.
+    /// The volumes with directories that are delegated to an incarnation, which may have opens there that the log does
+    /// not show.
     pub(crate) fn volumes_delegated_to(
         &self,
         incarnation: NodeIncarnation,
@@ -323,7 +328,7 @@ impl ClusterState {
             .map(|(dir, _)| dir.volume)
     }
 
-    /// The nodes other than `except` to which directories are delegated, each with one of these.
+    /// The holder and the directory of each delegation that `except` does not hold.
     pub fn foreign_delegations(
         &self,
         except: NodeId,
@@ -333,7 +338,7 @@ impl ClusterState {
             .map(|(dir, delegation)| (delegation.holder, dir))
     }
 
-    /// Checks that delegations do not overlap, that their holders live, and that no other node uses them.
+    /// Checks that delegations do not overlap, that their holders are not fenced, and that no other node uses them.
     pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;

@@ -1,7 +1,7 @@
 //! Indexes: derived from the tables, and kept because they are read often.
 //!
-//! Invariant: equal to what [`StateIndexes::rebuild`] derives from the tables, as `ClusterState::check_invariants` verifies. Snapshots do not
-//! contain them.
+//! Invariant: equal to what [`StateIndexes::rebuild`] derives from the tables, as `ClusterState::check_invariants`
+//! verifies. Snapshots do not contain them.
 
 use core::net::IpAddr;
 
@@ -30,7 +30,7 @@ pub enum GuidUse {
     Wait(WaitNumber),
 }
 
-/// Something at any depth beneath a directory.
+/// An open or a storage step at any depth beneath a directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum SubtreeItem {
     Open(OpenId),
@@ -58,7 +58,7 @@ pub(crate) struct StateIndexes {
     pub user_sids: OrdSet<(Sid, FoldedName)>,
     /// Names that are deleted as soon as nothing reserves them, with their files.
     pub queued_deletions: OrdSet<(NameKey, FileKey)>,
-    /// Memory for long places of opens and intents.
+    /// Memory that long locations of opens and intents use.
     pub path_quota: PathQuota,
 }
 
@@ -223,7 +223,7 @@ impl StateIndexes {
         }
     }
 
-    /// Removes an intent, but not the reservation of its name: the caller must first settle the requests that wait for
+    /// Removes an intent, but not the reservation of its name: the caller must first resolve the requests that wait for
     /// the name.
     pub fn unlink_intent(&mut self, id: IntentId, intent: &Intent) {
         self.path_quota.remove(Some(intent.terms.session), intent.excess_path_bytes());

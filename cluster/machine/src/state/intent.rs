@@ -1,7 +1,7 @@
 //! Storage steps that are under way: intents of CREATEs that create or overwrite, and duties.
 //!
-//! Each reserves the names that it touches, and has an owner that finishes it. When the owner's life ends, another life
-//! becomes the owner.
+//! Each reserves the names that it touches, and has an owner that finishes it. When the owner is fenced or leaves,
+//! another incarnation becomes the owner.
 
 use holdfast_proto::types::{FileKey, VolumeId};
 use imbl::OrdSet;
@@ -15,7 +15,7 @@ use crate::outcome::{Duty, DutyKind};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Intent {
     pub owner: NodeIncarnation,
-    /// The first owner's life has ended. The new owner must look for the intent's mark on the storage.
+    /// The first owner has ended. The new owner must check the storage for the intent marker.
     pub orphaned: bool,
     pub terms: OpenTerms,
     pub location: FileLocation,
@@ -27,7 +27,7 @@ pub struct Intent {
 }
 
 impl Intent {
-    /// Memory for its place beyond the usual, in bytes.
+    /// Bytes of its location that count towards the path quota.
     pub(crate) fn excess_path_bytes(&self) -> u64 {
         excess_path_bytes(self.location.approximate_size())
     }
@@ -38,7 +38,7 @@ impl Intent {
     }
 }
 
-/// A duty and the life that carries it out.
+/// A duty and the incarnation that carries it out.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct DutyRecord {
     pub owner: NodeIncarnation,
@@ -61,7 +61,7 @@ impl DutyRecord {
         }
     }
 
-    /// The places whose names the duty reserves.
+    /// The locations whose names the duty reserves.
     pub fn locations(&self) -> Vec<&FileLocation> {
         self.duty.locations()
     }

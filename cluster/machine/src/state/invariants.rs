@@ -249,7 +249,7 @@ impl ClusterState {
     }
 }
 
-/// Checks that each open shares what all others may do ([MS-FSA] 2.1.5.1.2.2), also while its client is away.
+/// Checks that each open shares what all others may do ([MS-FSA] 2.1.5.1.2.2), also while its client is disconnected.
 fn check_share_modes(file: &FileState) -> Result<(), InvariantViolation> {
     let mode = Open::share_mode;
     for open in file.opens() {

@@ -1,7 +1,7 @@
 //! Limits of the replicated state. Everything in the state has a limit here, or belongs to something that has one.
 //!
-//! A command is refused with [`crate::outcome::Refusal::InsufficientResources`] if it would exceed the limit of a
-//! table. A command that is too large itself is refused as invalid.
+//! A command is refused with [`crate::outcome::CommandRefusal::InsufficientResources`] if it would exceed the limit
+//! of a table. A command that is too large itself is refused as invalid.
 
 /// Nodes, those that ended included.
 pub const NODES: usize = 64;
@@ -9,7 +9,7 @@ pub const NODES: usize = 64;
 pub const REMOVED_NODES: usize = 65_536;
 /// Shares.
 pub const SHARES: usize = 4_096;
-/// Volumes that one proof names, or for which a node says that only the fence command is a proof.
+/// Volumes that one fence proof names, or for which a node requires the fence command.
 pub const FENCE_PROOF_VOLUMES: usize = 1_024;
 /// Volumes that one node reports as troubled.
 pub const VOLUME_TROUBLES: usize = 128;
@@ -17,13 +17,13 @@ pub const VOLUME_TROUBLES: usize = 128;
 pub const TROUBLE_REASON_BYTES: usize = 512;
 /// Volumes that failed an examination.
 pub const UNFIT_VOLUMES: usize = 64;
-/// Volumes that have a mark.
+/// Volumes for which the GUID of the id file is recorded.
 pub const VOLUME_GUIDS: usize = 256;
 /// Pairs of a volume and a node that has it.
 pub const COHERENCE_RECORDS: usize = 2_048;
 /// Floating addresses.
 pub const ADDRESSES: usize = 256;
-/// Clients of a lost holder whose connections the next holder of the address resets. Further clients must detect the
+/// Client connections to a failed holder that the next holder of the address resets. Further clients must detect the
 /// loss themselves.
 pub const STALE_CONNECTIONS: usize = 16_384;
 /// Directories that are delegated to nodes.
@@ -32,13 +32,14 @@ pub const DELEGATIONS: usize = 4_096;
 pub const DELEGATED_IDS: u64 = 1 << 18;
 /// Ids that came with each delegation of a tree, before version 9.
 pub const TREE_DELEGATED_IDS: u64 = 1 << 24;
-/// Opens of a file about which a node decides alone. With the next two limits, its state always fits into one entry.
+/// Opens of a file in the delegated state. With the next two limits, its state always fits into one entry.
 pub const DELEGATED_FILE_OPENS: usize = 32;
-/// Byte-range locks of such a file.
+/// Byte-range locks of a file in the delegated state.
 pub const DELEGATED_FILE_LOCKS: usize = 1_024;
-/// Bytes of the place of such a file.
+/// Bytes of the location of a file in the delegated state.
 pub const DELEGATED_LOCATION_BYTES: usize = 2_048;
-/// Opens and waiting requests that are looked at before a directory is delegated. A directory with more is not.
+/// Opens, storage steps and waiting requests that are checked before a directory is delegated. A directory with more is
+/// not delegated.
 pub const DELEGATION_SCAN_ITEMS: usize = 4_096;
 /// Files whose state one entry records.
 pub const RECORDED_FILES: usize = 1_024;
@@ -78,7 +79,7 @@ pub const FILE_LOCKS: usize = 16_384;
 pub const LOCK_RANGES: usize = 256;
 /// Uses of one CreateGuid.
 pub const GUID_USES: usize = 64;
-/// Outcomes remembered for each incarnation, so that a repeated submit gets the first answer.
+/// Outcomes retained for each incarnation, so that a repeated submit gets the same outcome.
 pub const RETAINED_OUTCOMES: usize = 4_096;
 /// Bytes of an outcome that does not count towards [`LARGE_OUTCOME_BYTES`].
 pub const SMALL_OUTCOME_BYTES: usize = 16_384;
@@ -90,14 +91,14 @@ pub const MISSING_SUBMITS: usize = 8_192;
 pub const ANCESTORS: usize = 255;
 /// Bytes of a path: 32,767 UTF-16 units take at most three bytes each.
 pub const PATH_BYTES: usize = 98_304;
-/// Bytes that the place of every open may use: enough for about ten directories. These bytes do not count towards
+/// Bytes that the location of every open may use: enough for about ten directories. These bytes do not count towards
 /// [`EXCESS_PATH_BYTES`].
 pub const FREE_LOCATION_BYTES: usize = 1_024;
 /// Memory that an open needs for each directory above its file, in bytes: the directory's key and an index row.
 pub const ANCESTOR_BYTES: usize = 96;
-/// Bytes beyond [`FREE_LOCATION_BYTES`] in the places of all opens and intents together.
+/// Bytes beyond [`FREE_LOCATION_BYTES`] in the locations of all opens and intents together.
 pub const EXCESS_PATH_BYTES: u64 = 1 << 30;
-/// Bytes beyond [`FREE_LOCATION_BYTES`] in the places of one session's opens and intents.
+/// Bytes beyond [`FREE_LOCATION_BYTES`] in the locations of one session's opens and intents.
 pub const SESSION_EXCESS_PATH_BYTES: u64 = 1 << 26;
 /// Bytes of names, comments and addresses in settings.
 pub const TEXT_BYTES: usize = 4_096;

@@ -72,7 +72,7 @@ pub use wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest}
 
 pub(crate) use indexes::StateIndexes;
 
-/// Counters from which ids are taken. No id is given out twice.
+/// Counters from which ids are allocated. No id is used twice.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IdCounters {
     pub joins: u32,
@@ -111,13 +111,14 @@ pub struct ClusterState {
     pub(crate) intents: OrdMap<IntentId, Arc<Intent>>,
     pub(crate) duties: OrdMap<DutyId, Arc<DutyRecord>>,
     pub(crate) waits: OrdMap<WaitNumber, Arc<WaitingRequest>>,
+    /// The recent outcomes of each active incarnation, by which repeated submits are recognized.
     pub(crate) submit_histories: OrdMap<NodeIncarnation, SubmitHistory>,
     pub(crate) addresses: FloatingAddresses,
     pub(crate) indexes: StateIndexes,
-    /// Directories in which one node decides alone.
+    /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
-    /// A second state whose files queries find, too. In the copies that a node publishes to itself, this is what it
-    /// decides alone. During a [`DelegatedStep`], it is the replicated state. Never replicated.
+    /// A second state in which queries also find files, intents and duties. In the copies that a node publishes to
+    /// itself, this is its delegated state. During a [`DelegatedStep`], it is the replicated state. Never replicated.
     pub(crate) overlay: Option<Arc<ClusterState>>,
 }
 

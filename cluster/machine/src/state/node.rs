@@ -1,6 +1,6 @@
-//! Nodes and their lives.
+//! Nodes and their incarnations.
 //!
-//! Invariant: a life that ended never comes back; the same node joins under a new incarnation.
+//! Invariant: an incarnation that has ended never comes back; its node joins under a new one.
 
 use std::collections::BTreeSet;
 
@@ -8,51 +8,52 @@ use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
 
 use crate::command::{FenceProof, NodeIdentity, NodeIncarnation, VolumeTrouble};
 
-/// A node's latest life.
+/// A node's latest incarnation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct NodeRecord {
     pub identity: NodeIdentity,
     pub incarnation: Incarnation,
-    /// The upper half of the session ids of this life.
+    /// The upper half of the session ids of this incarnation.
     pub session_prefix: u32,
-    /// The sequence of the join's submit: a repeat of it is answered, not carried out again.
+    /// The sequence of the join's submit: a repeated submit gets the same outcome, and is not executed again.
     pub join_sequence: u64,
     pub status: NodeStatus,
-    /// Volumes of a doomed life for which there is no proof yet.
+    /// The volumes that still need a fence proof. Empty unless the incarnation is partially fenced.
     pub unfenced_volumes: BTreeSet<VolumeId>,
-    /// Nodes that are cutting the life off from its storage. Until all of them have failed, the life stays suspected.
+    /// Nodes that are fencing the incarnation now. Until all of them have failed, it stays suspected.
     pub fencers: BTreeSet<NodeId>,
-    /// The volumes that the life cannot serve. After its end: those that the node waits for before it joins again.
+    /// The volumes that the incarnation cannot serve. After its end: those that the node waits for before it joins
+    /// again.
     pub volume_troubles: Vec<VolumeTrouble>,
 }
 
-/// Status of a life.
+/// Status of an incarnation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum NodeStatus {
     /// The node responds.
     Live,
-    /// The node does not respond. `fencer` is to bring the proof of its end.
+    /// The node does not respond. `fencer` must obtain a fence proof.
     Suspected { fencer: NodeId },
-    /// The life is over: it cannot touch the storage any more.
+    /// The incarnation can no longer access the storage.
     Ended(IncarnationEnd),
 }
 
-/// How a life ended.
+/// How an incarnation ended.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum IncarnationEnd {
-    /// A proof has shown that the life can do no more.
+    /// A fence proof has shown that the incarnation can write no more.
     Fenced(FenceProof),
-    /// The node has left in order, after it had sealed its gate and drained its I/O.
+    /// The node has left gracefully, after it had sealed its gate and drained its I/O.
     Left,
 }
 
 impl NodeRecord {
-    /// The life that this record is about.
+    /// The incarnation that this record is about.
     pub fn node_incarnation(&self, node: NodeId) -> NodeIncarnation {
         NodeIncarnation { node, number: self.incarnation }
     }
 
-    /// True once other nodes may take over what the life owned.
+    /// True once other nodes may take over what the incarnation owned.
     pub fn has_ended(&self) -> bool {
         matches!(self.status, NodeStatus::Ended(_))
     }

@@ -1,12 +1,12 @@
-//! Partial fencing: lives whose end is proven for some volumes and not yet for others.
+//! Partial fencing: incarnations that have a fence proof for some volumes and not yet for others.
 //!
-//! Volumes may lie on different storage, each with its own way to fence a node. After a proof about some volumes, other
-//! nodes take over what the life held there, and the life is doomed. A doomed life gets no node lease and its submits
-//! are refused, so that it can neither answer clients nor obtain anything new. What it holds on other volumes stays its
-//! own until these are proven. With the last proof the life ends.
+//! Volumes may lie on different storage, each with its own way to fence a node. After a proof for some volumes, other
+//! nodes take over what the incarnation held there, and it is partially fenced. It then gets no node lease and its
+//! submits are refused, so that it can neither respond to clients nor obtain anything new. It keeps what it holds on
+//! its other volumes until these have proofs, too. The last proof ends the incarnation.
 //!
-//! Invariant: a doomed life is suspected and has opens only on the volumes that are left to it. It keeps storage steps
-//! on other volumes only while no other life can take them over.
+//! Invariant: a partially fenced incarnation is suspected and has opens only on its unfenced volumes. It keeps storage
+//! steps on fenced volumes only while no other incarnation can take them over.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use super::{ClusterState, NodeRecord, NodeStatus};
 use crate::command::{FenceProof, NodeIdentity, NodeIncarnation};
 use crate::planted::{self, PlantedBug};
 
-/// A proof that a life can do no more, and the volumes that it covers.
+/// A fence proof, and the volumes for which it was obtained.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScopedProof<'a> {
     pub proof: &'a FenceProof,
@@ -26,7 +26,8 @@ pub(crate) struct ScopedProof<'a> {
 }
 
 impl ScopedProof<'_> {
-    /// True if a life of that identity cannot touch the volume any more, or is assumed to be unable to.
+    /// True if the proof fences an incarnation with that identity on `volume`. An expired node lease counts only on a
+    /// timed volume.
     fn covers(&self, state: &ClusterState, identity: &NodeIdentity, volume: VolumeId) -> bool {
         let is_in_scope = self.volumes.is_empty() || self.volumes.contains(&volume);
         let requires_command = identity.fence_command_volumes.contains(&volume);
@@ -47,8 +48,8 @@ impl ScopedProof<'_> {
     }
 }
 
-/// True if the proof shows that a life can do no more. `requires_command`: for the volume in question, only the fence command
-/// is a proof.
+/// True if the proof shows that an incarnation can write no more. `requires_command`: for the volume in question, only
+/// the fence command is a proof.
 fn is_sufficient(proof: &FenceProof, identity: &NodeIdentity, requires_command: bool) -> bool {
     match proof {
         FenceProof::Command { exit_status } => *exit_status == 0,
@@ -71,6 +72,7 @@ impl NodeRecord {
 }
 
 impl ClusterState {
+    /// The record of the incarnation's node, unless the node has joined again since.
     fn current_record(&self, incarnation: NodeIncarnation) -> Option<&NodeRecord> {
         self.node(incarnation.node).filter(|record| record.incarnation == incarnation.number)
     }
@@ -80,18 +82,19 @@ impl ClusterState {
         self.current_record(incarnation).is_some_and(NodeRecord::is_partially_fenced)
     }
 
-    /// True while a node cuts `incarnation` off from its storage. The suspicion cannot end unless that fails.
+    /// True while a fencer is at work on `incarnation`. The suspicion cannot end unless all fencers fail.
     pub fn is_being_fenced(&self, incarnation: NodeIncarnation) -> bool {
         self.current_record(incarnation).is_some_and(|record| !record.fencers.is_empty())
     }
 
-    /// True if `incarnation` joined, has not ended and is not doomed: its submits are accepted.
+    /// True if `incarnation` joined, has not ended and is not partially fenced: its submits are accepted.
     pub fn is_active(&self, incarnation: NodeIncarnation) -> bool {
         self.current_record(incarnation)
             .is_some_and(|record| !record.has_ended() && !record.is_partially_fenced())
     }
 
-    /// True once the log shows that `incarnation` can do no more on the volume.
+    /// True once the log shows that `incarnation` can no longer access the volume: it has ended, or is partially fenced
+    /// there.
     pub fn is_fenced_on(&self, incarnation: NodeIncarnation, volume: VolumeId) -> bool {
         let is_volume_fenced = |record: &NodeRecord| {
             record.is_partially_fenced() && !record.unfenced_volumes.contains(&volume)
@@ -100,8 +103,8 @@ impl ClusterState {
             || self.current_record(incarnation).is_some_and(is_volume_fenced)
     }
 
-    /// The volumes on which a life has opens, intents or duties. It can change no others, because the log knows of
-    /// every change.
+    /// The volumes on which an incarnation has opens, intents, duties or delegations. It can change no other volume,
+    /// because every change needs one of these.
     pub fn volumes_used_by(&self, incarnation: NodeIncarnation) -> BTreeSet<VolumeId> {
         let opens = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
         let intents = self.intents().filter(|(_, intent)| intent.owner == incarnation);
@@ -114,7 +117,8 @@ impl ClusterState {
             .collect()
     }
 
-    /// The volumes that are left to a life after one more proof. Empty: the life has ended.
+    /// The volumes that the incarnation uses and that would still be unfenced after `proof`. Empty: the proof ends the
+    /// incarnation.
     pub(crate) fn unfenced_volumes_after(
         &self,
         incarnation: NodeIncarnation,
@@ -129,7 +133,7 @@ impl ClusterState {
         unfenced
     }
 
-    /// True if a life is over with its lease, because it holds something only on timed volumes.
+    /// True if the expiry of its node lease is enough to end an incarnation, because it uses only timed volumes.
     pub fn can_be_fenced_by_time(&self, incarnation: NodeIncarnation) -> bool {
         let proof = ScopedProof { proof: &FenceProof::LeaseExpired, volumes: &[] };
         let is_valid = |record: &NodeRecord| proof.is_valid(self, &record.identity);
@@ -137,15 +141,15 @@ impl ClusterState {
             && self.unfenced_volumes_after(incarnation, proof).is_empty()
     }
 
-    /// The life that serves a session, unless that life is doomed.
+    /// The incarnation that serves a session, if that incarnation is active.
     pub(crate) fn active_session_server(&self, session: SessionId) -> Option<NodeIncarnation> {
         self.session(session)
             .map(|session| session.incarnation)
             .filter(|incarnation| self.is_active(*incarnation))
     }
 
-    /// The sessions of a client, without those of lives that are fenced on the volume: other lives may own by now what
-    /// these held there.
+    /// The sessions of a client, except those on incarnations that are fenced on `volume`: their opens there may have
+    /// moved to other nodes.
     pub fn unfenced_client_sessions(
         &self,
         client: ClientGuid,
@@ -155,11 +159,13 @@ impl ClusterState {
             .filter(move |(_, incarnation)| !self.is_fenced_on(*incarnation, volume))
     }
 
-    /// True if the client of a file's lease can be notified, or that is unknown until a proof arrives.
+    /// True if the client has a session on an incarnation that is not fenced on the file's volume, and so may still get
+    /// a break notification.
     pub(crate) fn can_reach_client(&self, client: ClientGuid, file: FileKey) -> bool {
         self.unfenced_client_sessions(client, file.volume).next().is_some()
     }
 
+    /// Checks that each partially fenced incarnation is suspected, and has no open on a fenced volume.
     pub(crate) fn check_partial_fences(&self) -> Result<(), InvariantViolation> {
         for (node, record) in self.nodes().filter(|(_, record)| record.is_partially_fenced()) {
             let incarnation = record.node_incarnation(node);

@@ -1,13 +1,13 @@
-//! Limits the memory for long places. One place may need a hundred times as much memory as another, and there may be
-//! millions of opens. Therefore only the bytes beyond a usual size are limited: an open of usual size is never refused
-//! because of others.
+//! Limits the memory for long file locations. One location may need a hundred times as much memory as another, and
+//! there may be millions of opens. Therefore only the bytes beyond a usual size are limited: an open of usual size is
+//! never refused because of others.
 
 use holdfast_proto::types::SessionId;
 use imbl::OrdMap;
 
 use super::limits;
 
-/// Bytes of places beyond [`timeouts::FREE_LOCATION_BYTES`].
+/// Bytes of locations beyond [`limits::FREE_LOCATION_BYTES`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct PathQuota {
     total: u64,
@@ -15,7 +15,7 @@ pub(crate) struct PathQuota {
     sessions: OrdMap<SessionId, u64>,
 }
 
-/// The part of `bytes` beyond [`timeouts::FREE_LOCATION_BYTES`].
+/// The part of `bytes` beyond [`limits::FREE_LOCATION_BYTES`].
 pub(crate) fn excess_path_bytes(bytes: usize) -> u64 {
     bytes.saturating_sub(limits::FREE_LOCATION_BYTES) as u64
 }

@@ -7,8 +7,9 @@ use crate::command::LeaseName;
 use crate::outcome::BrokenLease;
 
 impl ClusterState {
-    /// The life that notifies a lease's client of a break: one that serves a session of the client, if possible one
-    /// with an open of the lease. For an oplock, the life that serves its open. None while the client is away.
+    /// The incarnation that notifies a lease's client of a break: one that serves a session of the client, if possible
+    /// one with an open of the lease. For an oplock, the incarnation that serves its open. None while the client is
+    /// disconnected.
     pub fn break_notifier(&self, id: LeaseId) -> Option<NodeIncarnation> {
         let (file, _) = self.lease(id)?;
         let owner = self
@@ -50,7 +51,7 @@ impl ClusterState {
             .flat_map(move |file| self.unfenced_client_sessions(id.client_guid, file.volume))
     }
 
-    /// The lease and the life that must notify its client, if a notification may not have arrived yet.
+    /// The lease and the incarnation that must notify its client, if a notification may not have arrived yet.
     pub(crate) fn broken_lease(&self, id: LeaseId) -> Option<BrokenLease> {
         let (_, lease) = self.lease(id)?;
         let notification = lease.pending_notification()?;
@@ -88,7 +89,7 @@ impl ClusterState {
         self.pending_read_breaks(file, self.open(open).and_then(Open::lease_id))
     }
 
-    /// Leases on a file that is to be deleted or moved, whose clients may not have been asked yet to close it.
+    /// Leases on a file that is to be deleted or moved, whose break notification may not have been sent yet.
     pub fn unsent_handle_breaks(&self, file: FileKey) -> Vec<BrokenLease> {
         let Some(state) = self.file(file) else { return Vec::new() };
         let is_unsent =
@@ -126,8 +127,8 @@ impl ClusterState {
         dir.leases().any(|(id, lease)| Some(id) != exempt_lease && caches(lease))
     }
 
-    /// The effects that a life still has to carry out. Read by a node that missed some, or that installed a snapshot in
-    /// place of entries. Carrying an effect out twice does no harm.
+    /// The effects that an incarnation still has to carry out. Read by a node that missed some, or that installed a
+    /// snapshot in place of entries. Carrying an effect out twice does no harm.
     pub fn pending_effects(&self, incarnation: NodeIncarnation) -> Vec<Effect> {
         let mut effects = Vec::new();
         for id in &self.indexes.pending_notifications {

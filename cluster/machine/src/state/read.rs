@@ -23,12 +23,12 @@ impl ClusterState {
         self.time
     }
 
-    /// The cluster's identity, once it is founded.
+    /// The cluster's identity, once it is bootstrapped.
     pub fn cluster(&self) -> Option<&ClusterInfo> {
         self.cluster.as_ref()
     }
 
-    /// The version of the state machine that has begun ([`crate::version`]).
+    /// The active version of the state machine ([`crate::version`]).
     pub fn version(&self) -> u32 {
         self.cluster.as_ref().map_or(0, |cluster| cluster.version).max(version::FIRST)
     }
@@ -45,17 +45,17 @@ impl ClusterState {
 
     // Nodes.
 
-    /// The latest life of each node.
+    /// The latest incarnation of each node.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         self.nodes.iter().map(|(id, record)| (*id, record))
     }
 
-    /// The latest life of a node.
+    /// The latest incarnation of a node.
     pub fn node(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
-    /// True if `incarnation` joined and has not ended. A suspected or doomed life has not ended.
+    /// True if `incarnation` joined and has not ended. A suspected or partially fenced incarnation has not ended.
     pub fn is_current(&self, incarnation: NodeIncarnation) -> bool {
         self.nodes
             .get(&incarnation.node)
@@ -108,7 +108,7 @@ impl ClusterState {
         self.shares.get(self.indexes.shares.get(&id)?)
     }
 
-    /// The id that the mark file at the root of a volume must carry; none if the volume was never marked.
+    /// The GUID that the volume's id file must contain; none if it was never recorded.
     pub fn volume_guid(&self, volume: VolumeId) -> Option<Guid> {
         let records = &self.cluster.as_ref()?.volume_marks;
         records.iter().find(|record| record.volume == volume).map(|record| record.guid)
@@ -130,8 +130,8 @@ impl ClusterState {
         share.continuously_available && self.unfit_volume(share.volume).is_none()
     }
 
-    /// True if a volume is timed: other nodes take over a lost node's opens on it once the lease has expired, without a
-    /// proof. All shares of the volume must allow that.
+    /// True if a volume is timed: other nodes take over a failed node's opens on it once the lease has expired, without
+    /// a proof. All shares of the volume must allow that.
     pub fn is_timed(&self, volume: VolumeId) -> bool {
         let mut shares = self.shares().filter(|share| share.settings.volume == volume).peekable();
         shares.peek().is_some() && shares.all(|share| share.settings.timed)
@@ -198,7 +198,7 @@ impl ClusterState {
         self.sessions.get(&id)
     }
 
-    /// The sessions of a client, and the life that serves each.
+    /// The sessions of a client, and the incarnation that serves each.
     pub fn client_sessions(
         &self,
         client: ClientGuid,
@@ -216,7 +216,7 @@ impl ClusterState {
         Some(self.sessions.get(&session)?.dialect)
     }
 
-    /// The sessions that a life serves.
+    /// The sessions that an incarnation serves.
     pub fn node_sessions(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = SessionId> {
         self.indexes
             .node_sessions
@@ -224,9 +224,9 @@ impl ClusterState {
             .map(|(_, session)| *session)
     }
 
-    // Files and opens. Each file is either in the replicated state or in what this node decides by itself.
+    // Files and opens. Each file is either in the replicated state or in this node's delegated state.
 
-    /// The replicated state, and what this node decides by itself.
+    /// This state, and its overlay if it has one.
     fn layers(&self) -> impl Iterator<Item = &ClusterState> {
         std::iter::once(self).chain(self.overlay.as_deref())
     }
@@ -276,7 +276,7 @@ impl ClusterState {
             .map(|(_, open)| *open)
     }
 
-    /// The opens that a life serves, by id.
+    /// The opens that an incarnation serves, by id.
     pub fn node_opens(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = OpenId> {
         let range = (incarnation, OpenId(0))..=(incarnation, OpenId(u64::MAX));
         self.layers()
@@ -357,7 +357,8 @@ impl ClusterState {
         self.file(file).is_some_and(|file| file.is_delete_pending_at(location))
     }
 
-    /// What keeps a name at `location` from being used now: its reservation, or a rename of a directory above it.
+    /// What a request must wait for before it uses the name at `location`: its reservation, or a rename of a directory
+    /// above it.
     pub(crate) fn name_blocker(&self, location: &FileLocation) -> Option<WaitTarget> {
         let name = NameKey::of(location);
         if self.reservation(&name).is_some() {
@@ -375,8 +376,8 @@ impl ClusterState {
         above.map(WaitTarget::File)
     }
 
-    /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location` may be
-    /// out of date. Always none before version 9, in which nothing beneath such a directory was open.
+    /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location`
+    /// may be out of date. Always none before version 9, in which nothing beneath such a directory was open.
     pub fn moving_directory_above(&self, location: &FileLocation) -> Option<FileKey> {
         if self.version() < version::RENAME_MOVES_OWN_OPENS {
             return None;

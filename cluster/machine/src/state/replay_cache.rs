@@ -32,8 +32,9 @@ impl ReplayCache {
         self.authenticators.contains(&(time, digest))
     }
 
-    /// Adds an authenticator. Refused with `Exists` if it is a replay, with `AccessDenied` if it is too old to tell, and
-    /// with `InsufficientResources` if the table is full of authenticators that are still valid at `now`.
+    /// Adds an authenticator. Refused with `Exists` if it is a replay, with `AccessDenied` if it is older than what the
+    /// cache covers, and with `InsufficientResources` if the table is full of authenticators that are still valid at
+    /// `now`.
     pub fn record(&mut self, time: u64, digest: [u8; 16], now: u64) -> Result<(), CommandRefusal> {
         if self.contains(time, digest) {
             return Err(CommandRefusal::Exists);

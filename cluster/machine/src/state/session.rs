@@ -8,7 +8,7 @@ use crate::command::{ClientPath, NodeIncarnation};
 /// A session that logged on.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SessionRecord {
-    /// The life that serves the session. A session never moves to another one.
+    /// The incarnation that serves the session. A session never moves to another one.
     pub incarnation: NodeIncarnation,
     pub user: String,
     pub client_guid: ClientGuid,

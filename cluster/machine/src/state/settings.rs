@@ -22,9 +22,9 @@ pub struct ClusterInfo {
     pub accept_unencrypted: bool,
     /// Volumes that failed an examination and have not passed one since, by id.
     pub unfit_volumes: Vec<UnfitVolume>,
-    /// The version of the state machine that has begun; 0: the first ([`ClusterState::version`]).
+    /// The active version of the state machine; 0: the first ([`ClusterState::version`]).
     pub(crate) version: u32,
-    /// The marks of volumes, ordered by the volumes' ids.
+    /// The GUIDs of the volume id files, ordered by [`VolumeId`].
     pub(crate) volume_marks: Vec<VolumeGuidRecord>,
     /// The domain in which the cluster is a member.
     pub domain: Option<DomainSettings>,
@@ -38,7 +38,7 @@ pub struct ClusterInfo {
     pub(crate) exempt_volumes: Vec<VolumeId>,
 }
 
-/// The id that the mark file at the root of a volume carries.
+/// The GUID in a volume's id file.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct VolumeGuidRecord {
     pub volume: VolumeId,

@@ -1,4 +1,4 @@
-//! The outcomes of an incarnation's submits, so that a repeated submit is answered and not carried out again.
+//! The outcomes of an incarnation's submits, so that a repeated submit gets the same outcome and is not executed again.
 //!
 //! Only the latest outcomes are kept, and fewer of the large ones. Submits may arrive in any order: one may be lost
 //! with a leader and sent again after thousands of later ones were decided. Therefore the history also keeps the
@@ -27,7 +27,7 @@ pub struct SubmitHistory {
     large_bytes: usize,
 }
 
-/// What the history knows about a submit.
+/// The result of looking a submit up in a [`SubmitHistory`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmitLookup {
     /// The submit was never carried out.
@@ -48,7 +48,7 @@ pub(crate) struct SubmitHistoryParts<'a> {
 }
 
 impl SubmitHistory {
-    /// What is known about the submit `sequence`.
+    /// Whether the submit `sequence` was executed before.
     pub fn look_up(&self, sequence: u64) -> SubmitLookup {
         match self.outcomes.get(&sequence) {
             Some(outcome) => SubmitLookup::Repeat(outcome.clone()),

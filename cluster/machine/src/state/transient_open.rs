@@ -1,7 +1,7 @@
 //! Transient opens: they only read attributes, and the compound that opens them closes them again.
 //!
-//! Such an open excludes no other one, and its client holds no handle between two requests. No state records it. It counts
-//! as opened and closed at the moment at which a current state shows that nothing stands in its way.
+//! A transient open excludes no other one, and its client holds no handle between two requests. No state records it. It
+//! counts as opened and closed at the moment at which a current state shows that it has no conflict.
 
 use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, OpenId};
 
@@ -74,15 +74,15 @@ impl<'c> TransientOpen<'c> {
 }
 
 impl OpenRef {
-    /// True for a [`TransientOpen`]. Its id is higher than all that a state gives out.
+    /// True for a [`TransientOpen`]. Its id is higher than all that a state allocates.
     pub fn is_transient(self) -> bool {
         self.open.0 >= limits::OPEN_ID_END
     }
 }
 
 impl ClusterState {
-    /// True if the command of `open` would be granted at once, and would break no lease. False if it would be refused or
-    /// would wait, or if only another node than that of `incarnation` knows.
+    /// True if the command of `open` would be granted at once, and would break no lease. False if it would be refused
+    /// or would wait, or if the file may be in the delegated state of another incarnation than `incarnation`.
     pub fn allows_transient(&self, incarnation: NodeIncarnation, open: TransientOpen<'_>) -> bool {
         let TransientOpen { terms, file, location, .. } = open;
         // Directories are always decided in the log.

@@ -33,7 +33,7 @@ pub enum WaitTarget {
     File(FileKey),
     /// The name's reservation.
     Name(NameKey),
-    /// An earlier sending of the CREATE: its intent.
+    /// An earlier attempt of the CREATE: its intent.
     Intent(IntentId),
 }
 

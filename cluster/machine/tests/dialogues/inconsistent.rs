@@ -35,7 +35,7 @@ fn bind(snapshot: &mut Snapshot, at: usize, binding: Binding) {
     open(snapshot, at).binding = Some(pb::Binding { kind: Some(binding) });
 }
 
-/// An earlier life of the first node.
+/// An earlier incarnation of the first node.
 const ENDED_INCARNATION: NodeIncarnation = NodeIncarnation { node: 1, number: 1 };
 
 const CASES: [CorruptionCase; 27] = [
@@ -73,8 +73,10 @@ const CASES: [CorruptionCase; 27] = [
                 new: 7,
                 ..pb::BreakNotification::default()
             };
-            let breaking =
-                pb::Breaking { notification: Some(notification), ..pb::Breaking::default() };
+            let breaking = pb::PendingBreak {
+                notification: Some(notification),
+                ..pb::PendingBreak::default()
+            };
             s.files[0].leases[0].breaking = Some(breaking);
         },
         "is breaking to more than it is",

@@ -1,4 +1,4 @@
-//! Dialogues with the state machine: `testdata/<topic>/<story>.txt` has commands and their results. Every entry is
+//! Dialogues with the state machine: `testdata/<topic>/<dialogue>.txt` has commands and their results. Every entry is
 //! encoded and decoded, every state is restored from a snapshot, and the invariants are checked after each.
 //!
 //! `REWRITE=1 cargo test -p holdfast-machine --test dialogues` writes the results anew.
@@ -32,7 +32,7 @@ fn collect_dialogue_files(dir: &Path, found: &mut Vec<PathBuf>) {
 /// Number of differences after which the test stops: they are enough to show what is wrong.
 const DIFFERENCES_MAX: usize = 10;
 
-/// Runs a story, and returns it with the present results. Comments and blank lines stay.
+/// Runs a dialogue, and returns it with the present results. Comments and blank lines stay.
 fn run_dialogue(text: &str) -> String {
     let mut cluster = TestCluster::new();
     let mut output = String::new();
@@ -63,7 +63,7 @@ fn run_dialogue(text: &str) -> String {
             output.push('\n');
         }
     }
-    assert!(commands.is_empty(), "commands without an answer: {commands:?}");
+    assert!(commands.is_empty(), "commands without a result: {commands:?}");
     output
 }
 

@@ -1,4 +1,4 @@
-//! Queries of the state, which stories use like nodes do.
+//! Queries of the state, which dialogues use like nodes do.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Settings of the whole cluster, which administrators and the leader make, and how stories show them.
+//! Settings of the whole cluster, which administrators and the leader make, and how dialogues show them.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! A cluster in a test: each line of a story is a command of one of its nodes.
+//! A cluster in a test: each line of a dialogue is a command of one of its nodes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,7 +16,7 @@ pub struct TestCluster {
     pub state: ClusterState,
     index: u64,
     sequence: u64,
-    /// Sessions by their names in a story, such as `A@1`.
+    /// Sessions by their names in a dialogue, such as `A@1`.
     sessions: BTreeMap<String, (SessionId, ClientGuid)>,
     counter: u32,
     /// True if changes in directories are shown, too.
@@ -24,7 +24,7 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// A founded cluster with a share and a user; no node has joined.
+    /// A bootstrapped cluster with a share and a user; no node has joined.
     pub fn new() -> TestCluster {
         let mut cluster = TestCluster {
             state: ClusterState::default(),
@@ -137,7 +137,7 @@ impl TestCluster {
         OpenRef { open, generation: words.number("gen").unwrap_or(current) }
     }
 
-    /// The life that serves the named open, or the node that `by` names.
+    /// The incarnation that serves the named open, or the node that `by` names.
     fn server(&self, words: &CommandLine) -> NodeIncarnation {
         if let Some(node) = words.number("by") {
             return self.incarnation_of(node);

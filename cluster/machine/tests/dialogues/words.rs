@@ -177,7 +177,7 @@ pub fn owner(words: &CommandLine) -> Sid {
     Sid { authority: 5, sub_authorities: vec![21, 1, 2, 3, rid] }
 }
 
-/// The place for replaced files that are still open.
+/// The location for replaced files that are still open.
 pub fn hidden_location() -> FileLocation {
     FileLocation { parent: file(9_000), ancestors: Vec::new(), path: "hidden/".to_owned() }
 }

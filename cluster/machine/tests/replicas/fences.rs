@@ -16,7 +16,7 @@ impl RandomWorkload {
         file(number + location.parent.volume.0 % 2)
     }
 
-    /// Lives whose submits count. Sometimes also doomed ones.
+    /// Active incarnations. Sometimes also partially fenced ones, whose submits are refused.
     pub(super) fn submitters(&mut self) -> Vec<NodeIncarnation> {
         let all = self.rng.chance(5);
         self.incarnations()
@@ -29,7 +29,7 @@ impl RandomWorkload {
         // Nodes beyond the third may be removed meanwhile.
         let node =
             NodeId(1 + if self.rng.chance(10) { 3 + self.rng.below(4) } else { self.rng.below(3) });
-        // If only a command can prove the end of a life, the node has run it for its own earlier one.
+        // If only a command can prove the end of an incarnation, the node has run it for its own earlier one.
         let proof = match self.rng.chance(70) {
             true => FenceProof::Rejoined,
             false => FenceProof::Command { exit_status: 0 },
@@ -84,7 +84,7 @@ impl RandomWorkload {
         (proof, volumes)
     }
 
-    /// Checks that what a life held moves only by a proof about its volume.
+    /// Checks that what an incarnation held moves only by a proof about its volume.
     pub(super) fn check_fence(&self, before: &ClusterState, entry: &CommandEntry) {
         let Command::FenceNode { incarnation, proof, volumes } = &entry.command else { return };
         let SubmitId { node, incarnation: number, .. } = entry.submit;

@@ -35,7 +35,7 @@ pub fn guid(kind: u8, number: u64) -> Guid {
     Guid(bytes)
 }
 
-/// A random place. Files 1 and 2 are directories in the root 0. There are few names, so that they collide.
+/// A random location. Files 1 and 2 are directories in the root 0. There are few names, so that they collide.
 pub fn location(rng: &mut SeededRng) -> FileLocation {
     let name = ["a", "A", "b", "c"][rng.below(4) as usize];
     match rng.below(3) {
@@ -48,7 +48,7 @@ pub fn location(rng: &mut SeededRng) -> FileLocation {
     }
 }
 
-/// The place for replaced files that are still open: a hidden directory in the root.
+/// The location for replaced files that are still open: a hidden directory in the root.
 pub fn hidden_location(volume: VolumeId) -> FileLocation {
     let parent = FileKey { volume, ..file(9) };
     FileLocation { parent, ancestors: Vec::new(), path: "hidden/".to_owned() }

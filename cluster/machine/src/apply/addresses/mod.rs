@@ -1,8 +1,8 @@
 //! The assignment of floating addresses, which commands about nodes and addresses share.
 //!
-//! An address without a holder goes to the fit node that has the fewest. A holder that lives keeps its address until it
-//! reports that it has given it up. A holder whose life has ended loses it at once, unless the proof says nothing about
-//! its process. Then the address waits until the holder's host certainly does not have it any more.
+//! An address without a holder goes to the live eligible node that has the fewest. An active holder keeps its address
+//! until it reports that it has released it. A holder that has ended loses it at once if its process is known to have
+//! stopped. Otherwise the address waits until the holder's host certainly does not have it any more.
 
 pub mod add_address;
 pub mod connections_reset;
@@ -20,8 +20,8 @@ use crate::log_time::LogTime;
 use crate::state::{AddressDestination, FloatingAddress, limits};
 
 /// How long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
-/// suspected life gets no node lease. The holder renews an address on the interface only as its lease is renewed, for 2
-/// s each time. After that, the kernel removes the address within 1.25 s.
+/// suspected incarnation gets no node lease. The holder renews an address on the interface only as its lease is
+/// renewed, for 2 s each time. After that, the kernel removes the address within 1.25 s.
 const ADDRESS_EXPIRY_MILLIS: u64 = 4_000;
 
 /// Which addresses may move when the load is balanced.
@@ -62,8 +62,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Gives each free address to the fit node that has the fewest. An address that a lost node may still have is not
-    /// free.
+    /// Assigns each free address to the live eligible node that has the fewest. An address that a failed node may still
+    /// have is not free.
     pub(in crate::apply) fn assign_addresses(&mut self) {
         let is_free =
             |record: &FloatingAddress| record.holder.is_none() && record.assignable_at.is_none();
@@ -81,8 +81,7 @@ impl StateTransition<'_> {
         })
     }
 
-    /// Makes nodes give up addresses that have at least two more than another node. `gently`: only addresses through
-    /// which no client is logged on.
+    /// Requires nodes to release addresses while they have at least two more than another node.
     pub(in crate::apply) fn rebalance_addresses(&mut self, scope: RebalanceScope) {
         loop {
             let Some(to) = self.least_loaded_holder() else { return };
@@ -104,7 +103,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Called when the holder has given an address up: assigns or removes it.
+    /// Called when the holder has released an address: assigns or removes it.
     pub(in crate::apply) fn reassign_address(&mut self, address: IpAddr) {
         let Some(record) = self.state.addresses.get(address) else { return };
         let next = match record.moving_to {
@@ -140,8 +139,8 @@ impl StateTransition<'_> {
         self.assign_addresses();
     }
 
-    /// Takes the addresses of a life that is over, and records its clients for the next holders. `unseen`: the end of
-    /// its process was not observed.
+    /// Revokes the addresses of an incarnation that has ended or is partially fenced, and records its client
+    /// connections for the next holders.
     pub(in crate::apply) fn revoke_addresses(
         &mut self,
         incarnation: NodeIncarnation,

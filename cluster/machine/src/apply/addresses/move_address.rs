@@ -1,4 +1,4 @@
-//! Moves a floating address to the node that an administrator names. Its holder gives it up first.
+//! Moves a floating address to the node that an administrator names. Its holder releases it first.
 
 use core::net::IpAddr;
 

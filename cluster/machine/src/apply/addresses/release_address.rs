@@ -1,4 +1,4 @@
-//! Records that the holder has taken an address off its interface that it had to give up.
+//! Records that the holder has removed an address from its interface, as it was required to.
 
 use core::net::IpAddr;
 

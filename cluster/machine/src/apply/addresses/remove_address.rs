@@ -1,4 +1,4 @@
-//! Removes a floating address. Its holder gives it up first. Otherwise the address could be added again meanwhile, and
+//! Removes a floating address. Its holder releases it first. Otherwise the address could be added again meanwhile, and
 //! be on two nodes.
 
 use core::net::IpAddr;

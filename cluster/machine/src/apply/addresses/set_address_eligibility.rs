@@ -1,5 +1,6 @@
-//! Records whether a node takes floating addresses. A node that begins to is given the free ones, and others only if no
-//! client is connected through them. A node that stops must give up those that it has.
+//! Records whether a node is eligible to hold floating addresses. A node that becomes eligible gets the free ones, and
+//! others only if no client is connected through them. A node that is no longer eligible must release those that it
+//! has.
 
 use core::net::IpAddr;
 

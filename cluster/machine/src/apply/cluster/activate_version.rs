@@ -1,4 +1,4 @@
-//! Begins a version of the state machine, once every node supports it.
+//! Activates a version of the state machine, once every node supports it.
 
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@ use crate::apply::*;
 use crate::command::ClusterTimers;
 use crate::state::{ClusterInfo, limits};
 
-/// A cluster as it is founded.
+/// The settings of a cluster right after its bootstrap.
 fn initial_cluster_info(
     cluster_id: Guid,
     server_guid: Guid,
@@ -31,8 +31,8 @@ fn initial_cluster_info(
     }
 }
 
-/// The cluster as it was founded, without what was changed since. Every field is named, so that the compiler asks
-/// whether a new one belongs to the identity.
+/// The cluster as it was bootstrapped, without later changes. Every field is named, so that a new one must be
+/// classified as part of the identity or not.
 fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
     let ClusterInfo {
         cluster_id,

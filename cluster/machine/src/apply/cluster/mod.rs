@@ -1,4 +1,4 @@
-//! Commands about the cluster as a whole: founding, versions, time, shares, users and volumes.
+//! Commands about the cluster as a whole: bootstrap, versions, time, shares, users and volumes.
 
 pub mod activate_version;
 pub mod bootstrap_cluster;

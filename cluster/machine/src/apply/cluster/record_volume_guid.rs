@@ -1,4 +1,4 @@
-//! Records the mark by which a volume is recognized.
+//! Records the GUID in a volume's id file, by which nodes recognize the volume.
 
 use holdfast_proto::types::{Guid, VolumeId};
 

@@ -6,7 +6,7 @@ use crate::apply::*;
 use crate::planted::{self, PlantedBug};
 use crate::state::{DeadlineAction, OpenBinding, ShareMode, WaitNumber};
 
-/// Most deadlines that one tick carries out. The opens of a lost node are due all at once. The next tick carries out
+/// Most deadlines that one tick carries out. The opens of a failed node are due all at once. The next tick carries out
 /// the rest, because a deadline is a lower bound.
 const DEADLINES_PER_TICK_MAX: usize = 8_192;
 
@@ -65,7 +65,7 @@ impl StateTransition<'_> {
         extends
     }
 
-    /// Closes opens whose clients did not return.
+    /// Closes opens whose clients did not reconnect.
     pub(in crate::apply) fn expire_opens(&mut self, opens: Vec<OpenId>) {
         for duty in self.force_close(opens) {
             self.dispatch_duty(duty);

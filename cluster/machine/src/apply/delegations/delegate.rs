@@ -1,4 +1,4 @@
-//! Delegates a directory to the node that asks for it, or gives it further ids.
+//! Delegates a directory to the submitting node, or renews its delegation with a new range of ids.
 
 use crate::apply::*;
 use crate::command::FileLocation;
@@ -38,8 +38,8 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Ends the delegations of a life that is cut off from their volumes. What it had decided in them ends with
-    /// it: nobody was promised that it survives.
+    /// Ends the delegations of an incarnation on the volumes where it is fenced. Its delegated state is lost, which is
+    /// safe: whatever must survive the node is in the log. Watching clients are notified of unknown changes.
     pub(in crate::apply) fn end_delegations(&mut self, incarnation: NodeIncarnation) {
         if planted::is(PlantedBug::DelegationOutlivesFence) {
             return;

@@ -1,4 +1,5 @@
-//! Commands about delegations: directories in which one node decides alone ([`crate::state::Delegation`]).
+//! Commands about delegations: directories whose files one node decides about without the log
+//! ([`crate::state::Delegation`]).
 
 pub mod delegate;
 pub mod record_files;

@@ -1,4 +1,5 @@
-//! Records the state of files that their holder has decided about alone. From here on they are decided in the log.
+//! Moves files from the submitter's delegated state into the replicated state. From here on they are decided in the
+//! log.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use crate::command::RecordedFile;
 use crate::state::{FileState, Open, OpenBinding, limits};
 
 impl StateTransition<'_> {
-    /// `returned`: a directory whose delegation ends with this entry.
+    /// `returned_directory`: a directory whose delegation ends with this entry.
     pub(in crate::apply) fn record_files(
         &mut self,
         files: &[RecordedFile],
@@ -50,14 +51,14 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// True if the log has a state of the file already, or one of its leases. Another node may have opened the file by a
-    /// name that it has just lost, and is about to close it again. Or the file has got a further name on the host.
+    /// True if the log already has the file, or one of its leases. Another node may have opened the file by a name that
+    /// it has just lost, and is about to close it again. Or the file has got another hard link on the host.
     fn collides_with_log(&self, RecordedFile { file, state }: &RecordedFile) -> bool {
         self.state.file(*file).is_some()
             || state.leases().any(|(lease, _)| self.state.lease(lease).is_some())
     }
 
-    /// False for a state that no holder records: it would break the invariants of the log.
+    /// False for a state that would break the invariants of the replicated state. A correct holder never submits one.
     fn can_record(&self, state: &FileState) -> bool {
         let is_new = |open: &OpenId| {
             self.state.file_of_open(*open).is_none() && open.0 <= self.state.counters.open
@@ -74,6 +75,7 @@ impl StateTransition<'_> {
             && state.opens().all(|open| is_new(&open.id))
     }
 
+    /// False if the open is bound to a session that has ended in the log, or that has another incarnation or client.
     fn has_valid_binding(&self, open: &Open) -> bool {
         let OpenBinding::Bound { incarnation, session } = open.binding else { return true };
         let record = self.state.session(session);

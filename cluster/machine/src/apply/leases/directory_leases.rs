@@ -22,8 +22,8 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Breaks the leases on `dir` after its entries have changed, or may have. The lease `known_to` stays, because its
-    /// client made the change.
+    /// Breaks the leases on `dir` after its entries have changed, or may have. The lease `exempt_lease` stays, because
+    /// its client made the change.
     pub(in crate::apply) fn break_listing_leases(
         &mut self,
         dir: FileKey,
@@ -39,7 +39,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Traces that a change in `dir` breaks a lease, if a node decides alone. Only the log can break it.
+    /// In a delegated step: adds `dir` to the write set if a change in it breaks a lease. Only the log can break that
+    /// lease.
     pub(in crate::apply) fn track_listing_change(
         &mut self,
         dir: FileKey,

@@ -8,7 +8,7 @@ use crate::planted::{self, PlantedBug};
 use crate::state::LeaseId;
 
 impl StateTransition<'_> {
-    /// Begins a break and has the client notified. If the client is away, the notification is kept.
+    /// Begins a break and has the client notified. If the client is disconnected, the notification is kept.
     pub(in crate::apply) fn begin_break(&mut self, file: FileKey, id: LeaseId, to: LeaseState) {
         let mut notification = None;
         self.update_lease(file, id, |state| notification = state.begin_break(id, to));
@@ -55,8 +55,8 @@ impl StateTransition<'_> {
         self.mark_dirty(file);
     }
 
-    /// Ends a break whose acknowledgement did not come in time. The lease loses everything, whatever the break asked
-    /// for.
+    /// Ends a break whose acknowledgement did not come in time. The lease loses everything, whatever the break
+    /// requested.
     pub(in crate::apply) fn expire_break(&mut self, file: FileKey, id: LeaseId) {
         self.update_lease(file, id, |state| {
             state.expire_break(id);
@@ -64,7 +64,7 @@ impl StateTransition<'_> {
         self.mark_dirty(file);
     }
 
-    /// Ends leases whose clients are away and cannot be asked.
+    /// Revokes leases whose clients are disconnected and cannot acknowledge a break.
     pub(in crate::apply) fn revoke_leases(&mut self, file: FileKey, leases: BTreeSet<LeaseId>) {
         for id in leases {
             self.update_lease(file, id, |state| state.revoke_lease(id));
@@ -72,8 +72,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Called when the client of an open with an oplock is away from now on. The notification of a running break is
-    /// sent again when the client returns.
+    /// Called when the client of an open with an oplock disconnects. The notification of a running break is sent again
+    /// when the client reconnects.
     pub(in crate::apply) fn on_oplock_client_disconnected(&mut self, file: FileKey, id: LeaseId) {
         self.update_lease(file, id, |state| {
             let Some(lease) = state.lease_mut(id) else { return };
@@ -85,9 +85,9 @@ impl StateTransition<'_> {
         });
     }
 
-    /// Called when sessions of the client on `life` have ended, or `life` was fenced on some volumes. Another node then
-    /// notifies the client of its breaks, or they wait until it returns. Without a persistent open, the lease ends.
-    /// Oplocks are handled with their opens.
+    /// Called when sessions of the client on `incarnation` have ended, or `incarnation` was fenced on some volumes.
+    /// Another node then notifies the client of its breaks, or they wait until it reconnects. Without a persistent
+    /// open, the lease ends. Oplocks are handled with their opens.
     pub(in crate::apply) fn on_client_disconnected(
         &mut self,
         client: ClientGuid,

@@ -1,5 +1,5 @@
-//! Takes lease bits back whose grant did not become effective on all nodes. The client was never told of them, unless
-//! by the response to another open of the lease. In that case the lease breaks.
+//! Withdraws lease bits whose grant barrier could not be passed. They were never reported to the client, unless by the
+//! response to another open of the lease. In that case the lease breaks.
 
 use holdfast_proto::types::{ClientGuid, LeaseState};
 
@@ -27,13 +27,13 @@ impl StateTransition<'_> {
         }
         let shared = self.state.file(file).is_some_and(|state| state.lease_opens(id).count() > 1);
         if shared {
-            // The response to another open may have told the client of the bits. Therefore the client must be asked.
+            // The response to another open may have reported the bits to the client, so that a break is needed.
             self.begin_break(file, id, LeaseState::NONE);
             self.mark_dirty(file);
             return Ok(Outcome::Done);
         }
         self.update_lease(file, id, |state| state.withdraw_lease(id, bits));
-        // The notification of a running break may have told the client of more than is left.
+        // The notification of a running break may have left the client more than remains now.
         let has_unsent_notification =
             self.state.lease(id).is_some_and(|(_, lease)| lease.unsent_notification.is_some());
         if has_unsent_notification {

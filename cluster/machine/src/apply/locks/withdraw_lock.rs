@@ -1,4 +1,4 @@
-//! Takes a lock back whose barrier could not be passed, and forgets the number of its request.
+//! Withdraws a lock whose grant barrier could not be passed, and forgets the number of its request.
 
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};

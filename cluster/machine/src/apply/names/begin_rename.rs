@@ -31,7 +31,7 @@ impl StateTransition<'_> {
             return CommandRefusal::StaleOpen.into();
         };
         if open_record.location == *to {
-            // The file has that name already: an earlier sending of the request was carried out.
+            // The file has that name already: an earlier attempt of the request was carried out.
             sometimes!("rename_sent_again_after_it_was_done");
             return CommandDecision::Now(Outcome::Done);
         }
@@ -70,7 +70,7 @@ impl StateTransition<'_> {
         {
             return decision;
         }
-        // A disconnected open that gave way may have been the last one of a file. Its deletion comes first.
+        // A disconnected open that was closed above may have been the last one of a file. Its deletion comes first.
         if let Some(wait_target) =
             self.rename_blocker(&open_record.location, to, file, replaced_open_file)
         {
@@ -87,7 +87,7 @@ impl StateTransition<'_> {
         CommandDecision::Now(Outcome::DutyStarted { duty })
     }
 
-    /// Creates the duty that moves the file. A file that is replaced needs a place aside only if it is open.
+    /// Creates the duty that moves the file. A file that is replaced needs a hidden location only if it is open.
     fn begin_rename_duty(
         &mut self,
         owner: NodeIncarnation,
@@ -233,8 +233,8 @@ impl StateTransition<'_> {
     }
 
     /// Breaks the cached handles that the rename concerns. These are handles of the file that moves, of the file that
-    /// is replaced unless it is `replaced_open_file`, and of everything beneath both except `moved_opens`. `None` once nothing
-    /// prevents the rename any more.
+    /// is replaced unless it is `replaced_open_file`, and of everything beneath both except `moved_opens`. `None` once
+    /// nothing prevents the rename any more.
     fn break_handles_for_rename(
         &mut self,
         open: &Open,
@@ -290,8 +290,8 @@ impl StateTransition<'_> {
         wait
     }
 
-    /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already. Another
-    /// storage step means that a file is open there.
+    /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already.
+    /// Another storage step means that a file is open there.
     fn decide_for_duty_beneath(&self, duty: DutyId) -> CommandDecision {
         match self.state.duty(duty).map(|record| &record.duty.kind) {
             Some(DutyKind::Delete { file, .. })
@@ -304,8 +304,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// True if an open of the file stays whatever is broken: one without a handle lease, or a
-    /// persistent one whose client is away. Only opens count for which `concerns` is true.
+    /// True if an open of the file stays whatever is broken: one without a handle lease, or a persistent one whose
+    /// client is disconnected. Only opens count for which `concerns` is true.
     fn has_unbreakable_open(&self, file: FileKey, concerns: &dyn Fn(&Open) -> bool) -> bool {
         self.state.file(file).is_some_and(|state| {
             state.opens().filter(|open| concerns(open)).any(|open| {

@@ -72,7 +72,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Reports unknown changes through the opens of a lost node, which may not have reported all of them.
+    /// Reports unknown changes through the opens of a failed node, which may not have reported all of them.
     pub(in crate::apply) fn report_lost_changes(&mut self, opens: &[OpenId]) {
         let opens = opens.iter().filter_map(|open| self.state.open(*open));
         let modifying = opens.filter(|open| open.access.intersects(MODIFYING_ACCESS));
@@ -94,7 +94,7 @@ impl StateTransition<'_> {
         self.report_change(DirectoryChange::Unknown { parents, ancestors, filter });
     }
 
-    /// Reports that the file at the place may have been changed or created.
+    /// Reports that the file at the location may have been changed or created.
     pub(in crate::apply) fn report_unknown_change_at(&mut self, location: &FileLocation) {
         self.changes.extend(unknown_change([location], CompletionFilter::ALL));
     }

@@ -1,6 +1,6 @@
 //! Renames a directory together with the opens that the renaming client has beneath it.
 //!
-//! Such an open keeps its old place while the storage step runs, and gets the new one when the duty ends. Meanwhile
+//! A moved open keeps its old location while the storage step runs, and gets the new one when the duty ends. Meanwhile
 //! nothing may rely on its path: CREATEs, renames, reclaims and deletions beneath the directory wait.
 
 use holdfast_proto::types::OpenId;
@@ -15,7 +15,7 @@ pub(super) type MovedOpens = BTreeSet<OpenId>;
 
 impl StateTransition<'_> {
     /// The opens that move with `dir`, which `command` renames through `renaming`. These are the opens of the same
-    /// client, user and share, unless another node serves them: the new place may be delegated to this node.
+    /// client, user and share, unless another node serves them: the new location may be delegated to this node.
     pub(super) fn moved_opens(
         &self,
         renaming: &Open,
@@ -38,7 +38,7 @@ impl StateTransition<'_> {
         beneath.filter(|id| self.state.open(*id).is_some_and(is_own)).collect()
     }
 
-    /// Refuses to move `dir` to `to` if the new places of the opens would exceed the limits of the state.
+    /// Refuses to move `dir` to `to` if the new locations of the opens would exceed the limits of the state.
     pub(super) fn check_moved_locations(
         &self,
         opens: &MovedOpens,
@@ -73,8 +73,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Gives the opens and pending deletions beneath `dir` their new places, and lets the deletions begin. `to` is none
-    /// if the storage has refused the rename.
+    /// Gives the opens and pending deletions beneath `dir` their new locations, and lets the deletions begin. `to` is
+    /// none if the storage has refused the rename.
     pub(super) fn end_directory_move(&mut self, dir: FileKey, to: Option<&FileLocation>) {
         if self.state.version() < RENAME_MOVES_OWN_OPENS {
             return;

@@ -123,7 +123,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// The life that carries out what this entry begins: the submitter, or another one if that has ended.
+    /// The owner of a duty that this entry begins: the submitter, or its successor if the submitter is not active.
     pub(in crate::apply) fn default_duty_owner(&self) -> NodeIncarnation {
         let submitter = self.submitter();
         if self.state.is_active(submitter) {
@@ -132,8 +132,8 @@ impl StateTransition<'_> {
         self.successor().unwrap_or(submitter)
     }
 
-    /// The life that takes over storage steps: the live node with the lowest id, else a suspected one. Among those, nodes
-    /// that reach all of their storage come first.
+    /// The incarnation that takes over storage steps: the live node with the lowest id, else a suspected one. Among
+    /// those, nodes that reach all of their storage come first.
     fn successor(&self) -> Option<NodeIncarnation> {
         let candidates = self
             .state
@@ -146,8 +146,8 @@ impl StateTransition<'_> {
         best.map(|(node, record)| record.node_incarnation(node))
     }
 
-    /// Gives intents and duties to another life if their owner has ended or is fenced on the volume. If there is no
-    /// other life, they keep their owner until a node joins.
+    /// Gives intents and duties to another incarnation if their owner has ended or is fenced on the volume. If there is
+    /// no other incarnation, they keep their owner until a node joins.
     pub(in crate::apply) fn reassign_orphaned_steps(&mut self) {
         if planted::is(PlantedBug::BegunStepsDie) {
             return;

@@ -19,7 +19,7 @@ impl StateTransition<'_> {
         let file = record.file();
         sometimes!("storage_step_failed", !done);
         self.remove_duty(id, done);
-        // If the step failed, or was carried out only in part, the client that asked for it does not know the listing
+        // If the step failed, or was carried out only in part, the client that requested it does not know the listing
         // either.
         let exempt_lease = self.file_mut(file).exempt_lease.take().filter(|_| done);
         for dir in record.duty.changed_directories() {
@@ -57,8 +57,8 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Refuses waiting requests whose path is out of date: opens of the file, and renames to a place beneath `moved`.
-    /// Other requests concern opens, and are decided again.
+    /// Refuses waiting requests whose path is out of date: opens of the file, and renames to a location beneath
+    /// `moved`. Other requests concern opens, and are decided again.
     fn refuse_stale_waiters(&mut self, file: FileKey, moved: Option<FileKey>) {
         let waiters = self.state.file(file).map(|state| state.waiters.clone());
         let stale = waiters.unwrap_or_default().into_iter().filter(|number| {
@@ -135,8 +135,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Called when an open file has lost its name at `from` to another file. The file stays at `hidden_location` for its opens,
-    /// and is deleted with the last of them.
+    /// Called when an open file has lost its name at `from` to another file. The file stays at `hidden_location` for
+    /// its opens, and is deleted with the last of them.
     fn hide_replaced_file(
         &mut self,
         file: FileKey,

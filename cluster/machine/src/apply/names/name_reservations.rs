@@ -25,7 +25,7 @@ impl NameTarget {
 }
 
 impl StateTransition<'_> {
-    /// Refuses a place that is out of bounds.
+    /// Refuses a location that is out of bounds.
     pub(in crate::apply) fn check_location(location: &FileLocation) -> Result<(), CommandRefusal> {
         let fits = location.ancestors.len() <= limits::ANCESTORS
             && location.path.len() <= limits::PATH_BYTES;

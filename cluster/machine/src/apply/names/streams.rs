@@ -30,8 +30,8 @@ impl StateTransition<'_> {
         streams.into_iter().find_map(|stream| self.resolve_stream_delete_conflicts(stream))
     }
 
-    /// The name of a stream that is being created or overwritten for an open that does not share DELETE. The grant of that
-    /// open checks no share modes any more.
+    /// The name of a stream that is being created or overwritten for an open that does not share DELETE. The grant of
+    /// that open checks no share modes any more.
     fn stream_intent_denying_deletion(&self, file: FileKey) -> Option<NameKey> {
         if self.state.version() < DELETION_AWAITS_STREAM_INTENTS {
             return None;

@@ -1,4 +1,4 @@
-//! Ends the suspicion of a node that responds again, unless a fencer has begun to cut it off.
+//! Ends the suspicion of a node that responds again, unless a fencer is at work on it.
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};

@@ -1,4 +1,5 @@
-//! Ends a life by a proof, or fences it on some of its volumes. Other nodes may take over what it owned there.
+//! Applies a fence proof: ends an incarnation, or fences it on some of its volumes. Other nodes may take over what it
+//! owned there.
 
 use holdfast_proto::types::VolumeId;
 

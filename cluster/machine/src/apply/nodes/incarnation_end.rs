@@ -1,4 +1,4 @@
-//! The end of a node's life, by proof or in order: one entry moves everything that it served.
+//! The end of an incarnation, by a fence proof or gracefully: one entry releases everything that it served.
 
 use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
 
@@ -10,8 +10,8 @@ use crate::command::FenceProof;
 use crate::state::{IncarnationEnd, NodeStatus, OpenBinding};
 
 impl StateTransition<'_> {
-    /// Ends a life. Its opens wait for their clients or are closed, its sessions and waiting requests end, and its
-    /// intents and duties get another owner.
+    /// Ends an incarnation. Its opens wait for their clients or are closed, its sessions and waiting requests end, and
+    /// its intents and duties get another owner.
     pub(in crate::apply) fn end_incarnation(
         &mut self,
         incarnation: NodeIncarnation,
@@ -45,8 +45,9 @@ impl StateTransition<'_> {
         self.emit(Effect::IncarnationEnded { incarnation });
     }
 
-    /// Fences a life on all volumes but those that are `unfenced_volumes`. What it served on the others moves as at the end of a
-    /// life, and it gets nothing new. Its sessions stay for what it still holds.
+    /// Fences an incarnation on all volumes except `unfenced_volumes`. Its opens, delegations and storage steps on the
+    /// fenced ones are released as in [`Self::end_incarnation`], and it gets nothing new. Its sessions stay for its
+    /// remaining opens.
     pub(in crate::apply) fn fence_partially(
         &mut self,
         incarnation: NodeIncarnation,
@@ -87,7 +88,8 @@ impl StateTransition<'_> {
         self.reassign_orphaned_steps();
     }
 
-    /// Drops the submit history, waiting requests and floating addresses of a life that is over or doomed.
+    /// Drops the submit history, waiting requests and floating addresses of an incarnation that has ended or is
+    /// partially fenced. `proof` is none if it has left gracefully.
     fn deactivate(&mut self, incarnation: NodeIncarnation, proof: Option<&FenceProof>) {
         self.state.submit_histories.remove(&incarnation);
         self.drop_waits_of(incarnation);

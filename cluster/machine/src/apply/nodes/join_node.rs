@@ -1,4 +1,4 @@
-//! Begins a new life of a node.
+//! Starts a new incarnation of a node, and ends the previous one if that is still recorded as running.
 
 use holdfast_proto::types::{Incarnation, NodeId};
 
@@ -17,7 +17,7 @@ impl StateTransition<'_> {
         proof: &FenceProof,
     ) -> CommandResult {
         check_identity(identity)?;
-        // Older replicas do not see the clients, and would accept the join.
+        // Replicas of older versions drop the storage clients, and would accept the join.
         if self.state.version() >= version::FENCE_DETAILS
             && !storage_clients_within_limits(identity)
         {
@@ -52,7 +52,7 @@ impl StateTransition<'_> {
             let end = IncarnationEnd::Fenced(proof.clone());
             self.end_incarnation(record.node_incarnation(node), end, survival_rule(proof, boot));
         }
-        // If no other node ended the earlier life, all nodes may have been down.
+        // If no other node ended the earlier incarnation, all nodes may have been down.
         let all_ended = self.state.nodes().all(|(_, record)| record.has_ended());
         if restarted || all_ended {
             self.extend_reconnect_deadlines();

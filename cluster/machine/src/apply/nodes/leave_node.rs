@@ -1,4 +1,4 @@
-//! Ends a node's life in order: the node has sealed its gate and drained its I/O.
+//! Ends an incarnation gracefully: the node has sealed its gate and drained its I/O.
 
 use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::*;

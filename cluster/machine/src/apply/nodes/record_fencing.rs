@@ -1,10 +1,10 @@
-//! Records that a life is about to be cut off from its storage by something that does not end its process.
+//! Records that a fencer is about to cut an incarnation off from its storage without ending its process.
 //!
-//! After the cut, every storage operation of the life fails, and it may not notice. Its answers from memory, and its
-//! errors, would reach clients that another node could serve. Therefore the life is suspected before the fencer begins,
-//! and it gets no node lease even if it responds again. Only if all fencers have failed can the suspicion end. The
-//! leader proposes this entry only after its last lease to the life has expired. A life that responds before that goes
-//! on unharmed.
+//! After the fence, every storage operation of the incarnation fails, and it may not notice. Its responses from memory,
+//! and its errors, would reach clients that another node could serve. Therefore the incarnation is suspected before the
+//! fencer begins, and gets no node lease even if it responds again. The suspicion can end only if all fencers have
+//! failed. The leader proposes this entry only after the last node lease that it granted to the incarnation has
+//! expired. An incarnation that responds before that is not affected.
 
 use holdfast_proto::types::NodeId;
 
@@ -12,6 +12,7 @@ use crate::apply::*;
 use crate::state::NodeStatus;
 
 impl StateTransition<'_> {
+    /// Adds `fencer` to the fencers of the incarnation while it is `in_progress`, and removes it after it has failed.
     pub(in crate::apply) fn record_fencing(
         &mut self,
         incarnation: NodeIncarnation,
@@ -37,9 +38,9 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Forgets what a removed node was fencing, because it will not report the results. A fencer that begins a new life
-    /// is not forgotten: it may have succeeded just before its end. Another fencer's proof settles that, or its own
-    /// next failure.
+    /// Removes a node that has left the cluster from all sets of fencers, because it will not report its results. A
+    /// fencer that only restarts stays in them: it may have succeeded just before it ended. Another fencer's proof
+    /// resolves that, or its own next failure.
     pub(in crate::apply) fn remove_fencer(&mut self, fencer: NodeId) {
         let nodes: Vec<NodeId> = self.state.nodes().map(|(node, _)| node).collect();
         for node in nodes {

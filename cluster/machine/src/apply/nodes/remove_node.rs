@@ -1,4 +1,4 @@
-//! Removes a node from the cluster. Its life is over for good, and its id is never used again.
+//! Removes a node from the cluster permanently. Its id is never used again.
 
 use holdfast_proto::types::NodeId;
 

@@ -1,4 +1,5 @@
-//! Records which volumes a node cannot serve. A node that waits for its storage has no life, and reports without one.
+//! Records which volumes a node cannot serve. A node that waits for its storage has not joined yet, and reports with
+//! incarnation 0.
 
 use crate::apply::*;
 use crate::command::VolumeTrouble;

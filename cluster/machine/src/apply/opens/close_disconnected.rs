@@ -1,4 +1,5 @@
-//! Closes an open whose client is away, as an administrator asks. Other clients can use at once what it kept from them.
+//! Closes an open whose client is disconnected, as an administrator asks. Other clients can use at once what it kept
+//! from them.
 
 use crate::apply::*;
 use crate::command::OpenRef;

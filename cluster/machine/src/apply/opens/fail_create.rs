@@ -7,8 +7,8 @@ use crate::command::IntentId;
 impl StateTransition<'_> {
     pub(in crate::apply) fn fail_create(&mut self, id: IntentId, untouched: bool) -> CommandResult {
         let location = self.owned_intent(id)?.location.clone();
-        // The step may have been carried out in part: a file was truncated, or a lost node had created one and told no
-        // client.
+        // The step may have been executed in part: a file was truncated, or a failed node had created one without
+        // notifying any client.
         if !untouched {
             self.report_unknown_change_at(&location);
         }

@@ -108,8 +108,8 @@ impl StateTransition<'_> {
             .is_some_and(|(file, lease)| Some(file) != target && !lease.file_delete_on_close)
     }
 
-    /// Checks a requested open against an existing file. Unless the open is refused, breaks are begun and disconnected
-    /// opens that give way are closed. Such a close may be the file's last, so everything is checked again after one.
+    /// Checks a requested open against an existing file. Unless the open is refused, breaks are begun and conflicting
+    /// disconnected opens are closed. Such a close may be the file's last, so everything is checked again after one.
     /// `None`: nothing prevents the open.
     pub(in crate::apply) fn resolve_open_conflicts(
         &mut self,
@@ -158,7 +158,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Begins the breaks and closes the opens that a contention asks for.
+    /// Closes the opens, revokes the leases and begins the breaks that `resolution` lists.
     pub(in crate::apply) fn apply_resolution(
         &mut self,
         file: FileKey,
@@ -236,7 +236,7 @@ impl StateTransition<'_> {
         id
     }
 
-    /// Grants the lease that the CREATE asks for. None if the key belongs to another file, or for a directory unless
+    /// Grants the lease that the CREATE requests. None if the key belongs to another file, or for a directory unless
     /// the lease is of version 2.
     fn grant_requested_lease(&mut self, new: &NewOpen<'_>) -> Option<LeaseGrant> {
         let fits = |request: &LeaseRequest| !new.directory || request.version == 2;
@@ -255,7 +255,7 @@ impl StateTransition<'_> {
         Some(lease.to_grant(request.key))
     }
 
-    /// Grants the oplock that the CREATE asks for ([MS-FSA] 2.1.5.18). Directories have none.
+    /// Grants the oplock that the CREATE requests ([MS-FSA] 2.1.5.18). Directories have none.
     fn grant_requested_oplock(&mut self, new: &NewOpen<'_>, open: OpenId) -> LeaseState {
         let requested = state_of_level(new.terms.oplock);
         let mut granted = LeaseState::NONE;
@@ -278,7 +278,7 @@ impl StateTransition<'_> {
         };
         match new.terms.durability {
             // An open with an oplock does not become persistent. How it should behave is not specified: Windows drops
-            // the oplock silently when the client returns, and Samba does not grant such opens either.
+            // the oplock silently when the client reconnects, and Samba does not grant such opens either.
             OpenDurability::Persistent { timeout_millis } if available && new.terms.oplock == 0 => {
                 let default = share
                     .map(|share| share.settings.ca_timeout_millis)
@@ -297,7 +297,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// When an open is closed that loses its client now.
+    /// The deadline of an open whose client disconnects now.
     pub(in crate::apply) fn reconnect_deadline(&self, durability: OpenDurability) -> LogTime {
         match durability {
             OpenDurability::None => self.state.time,
@@ -350,7 +350,7 @@ impl StateTransition<'_> {
     }
 }
 
-/// The result of a contention that was not refused.
+/// What remains of a [`ConflictResolution`] after it was applied.
 pub(in crate::apply) struct ResolutionStatus {
     pub must_wait: bool,
 }

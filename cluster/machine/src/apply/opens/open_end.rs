@@ -29,7 +29,7 @@ pub(in crate::apply) enum SurvivalRule {
 pub(in crate::apply) enum CloseCause {
     /// The client. `unchanged`: the directory's listing shows no change that was not reported.
     Client { unchanged: bool },
-    /// The end of its session, of its node or of its timeout, or a request that it stood in the way of.
+    /// The server: at the end of the open's session, node or timeout, or because it conflicts with a request.
     Server,
 }
 
@@ -50,7 +50,7 @@ impl StateTransition<'_> {
     }
 
     /// Detaches opens from their session, or closes them if they do not survive. Returns the detached opens, and the
-    /// duties that began with the closes. The caller hands the duties over.
+    /// duties that began with the closes. The caller dispatches the duties.
     ///
     /// Takes time in proportion to the number of opens: the end of a node is one entry, whatever the node held.
     pub(in crate::apply) fn detach_or_close(
@@ -81,7 +81,7 @@ impl StateTransition<'_> {
         (detached, self.force_close(closed))
     }
 
-    /// Closes opens without a request of their clients. The caller hands over the duties.
+    /// Closes opens without a request of their clients. The caller dispatches the duties.
     pub(in crate::apply) fn force_close(
         &mut self,
         opens: impl IntoIterator<Item = OpenId>,
@@ -145,7 +145,7 @@ impl StateTransition<'_> {
         self.begin_delete(file).or_else(|| self.begin_delete(base_file?))
     }
 
-    /// Records the deletion of names that are marked as deleted and by which the file is not open any more.
+    /// Records the deletion of names that are delete pending and by which the file is not open any more.
     fn queue_deletions_of_closed_names(&mut self, file: FileKey, mut closed: ClosedOpens) {
         let state = self.file_mut(file);
         if state.delete_pending {
@@ -160,7 +160,7 @@ impl StateTransition<'_> {
         if closed.locations.is_empty() {
             return;
         }
-        // The client that asked for the deletion does not know when it happens, unless it also closed the last open.
+        // The client that requested the deletion does not know when it happens, unless it also closed the last open.
         state.exempt_lease =
             state.exempt_lease.filter(|_| state.exempt_lease == closed.exempt_lease);
         for (share, location) in closed.locations {
@@ -185,13 +185,13 @@ impl StateTransition<'_> {
         streams
     }
 
-    /// True if each name of a file is deleted and moved by itself. Before version 4, the file was.
+    /// True if each name of a file is deleted and renamed separately. Before version 4, all names were affected.
     pub(in crate::apply) fn uses_per_name_deletion(&self) -> bool {
         self.state.version() >= PER_NAME_DELETION && !planted::is(PlantedBug::DeletionByFile)
     }
 
-    /// Marks the name at `location` to be deleted with the last open by it. `exempt_lease` is the directory lease of the
-    /// client that asks for the deletion.
+    /// Marks the name at `location` to be deleted with the last open by it. `exempt_lease` is the directory lease of
+    /// the client that requests the deletion.
     pub(in crate::apply) fn mark_delete_pending(
         &mut self,
         file: FileKey,
@@ -200,7 +200,7 @@ impl StateTransition<'_> {
     ) {
         let by_name = self.uses_per_name_deletion();
         let state = self.file_mut(file);
-        // Another client may have asked for the deletion of another name.
+        // Another client may have requested the deletion of another name.
         let is_only = state.delete_pending_names.is_empty();
         match by_name {
             true => state.set_name_delete_pending(NameKey::of(location), true),
@@ -254,16 +254,16 @@ impl StateTransition<'_> {
 struct ClosedOpens {
     opens: BTreeSet<OpenId>,
     leases: BTreeSet<LeaseId>,
-    /// One of these opens marked the file as deleted.
+    /// One of these opens made the file delete pending.
     sets_delete_pending: bool,
-    /// Where the opens were, the last one last.
+    /// The locations of the opens, in the order of their closes.
     locations: Vec<(ShareId, FileLocation)>,
     /// The directory lease of the client that closed the last open.
     exempt_lease: Option<LeaseId>,
 }
 
 impl ClosedOpens {
-    /// Adds the place of an open. Most files have one name, so that the last place is often the same.
+    /// Adds the location of an open. Most files have one name, so that the last location is often the same.
     fn add_location(&mut self, share: ShareId, location: FileLocation) {
         if self.locations.last().is_some_and(|(_, last)| *last == location) {
             self.locations.pop();

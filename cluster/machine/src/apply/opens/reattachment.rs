@@ -1,4 +1,4 @@
-//! Gives an open back to its client, on whichever node the client is now ([MS-SMB2] 3.3.5.9.7, 3.3.5.9.12).
+//! Reattaches an open to its client, on whichever node the client is now ([MS-SMB2] 3.3.5.9.7, 3.3.5.9.12).
 
 use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
 
@@ -7,9 +7,9 @@ use crate::planted::{self, PlantedBug};
 use crate::state::{DeadlineAction, LeaseId, OpenBinding};
 
 impl StateTransition<'_> {
-    /// Binds the open to the session under a new generation, so that references to the old one are void, and clears the
-    /// deadline. A break notification that the client may have missed is sent again, and its timer stops until then. If
-    /// the lease has lapsed, the client learns that only from the response.
+    /// Binds the open to the session under a new generation, so that references to the old one are invalid, and clears
+    /// the deadline. A break notification that the client may have missed is sent again, and its timer stops until
+    /// then. If the lease was revoked, the client learns that only from the response.
     pub(in crate::apply) fn reattach(
         &mut self,
         id: OpenId,

@@ -41,7 +41,7 @@ impl StateTransition<'_> {
         }
         self.check_reconnect(open, command)?;
         match open.bound_to() {
-            // An earlier sending of the request got the open, and its response was lost.
+            // An earlier attempt of the request got the open, and its response was lost.
             Some((_, bound)) if bound == *session => sometimes!("reclaim_sent_again"),
             Some((owner, session)) if !self.state.is_reclaimable_before_fence(owner) => {
                 sometimes!("reclaim_asks_who_serves_the_open");
@@ -59,7 +59,7 @@ impl StateTransition<'_> {
     }
 
     /// The rename of the open's file, or of a directory above it, that is under way. Until it ends, the open cannot be
-    /// given back: its new node would look for the file at the old path.
+    /// reattached: its new node would look for the file at the old path.
     pub(in crate::apply) fn rename_in_progress(&self, open: OpenId) -> Option<WaitTarget> {
         if let Some(dir) = self.state.moving_directory_above(&self.state.open(open)?.location) {
             return Some(WaitTarget::File(dir));
@@ -89,7 +89,7 @@ impl StateTransition<'_> {
     }
 
     /// The refusals of 3.3.5.9.7 and 3.3.5.9.12, in the order that Windows keeps. An open that is still served is not
-    /// refused here: the caller has its owner asked.
+    /// refused here: the submitter requests it from its owner.
     fn check_reconnect(&self, open: &Open, command: &Command) -> Result<(), CommandRefusal> {
         let Command::ReconnectOpen {
             client_guid,

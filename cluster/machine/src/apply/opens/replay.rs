@@ -41,8 +41,8 @@ impl StateTransition<'_> {
         })
     }
 
-    /// The first sending of the CREATE still waits. A replay on the same session is told to try again later. On a newer
-    /// session it waits like any other request, because the older session is about to end.
+    /// The first attempt of the CREATE still waits. A replay on the same session is refused, so that the client retries
+    /// later. On a newer session it waits like any other request, because the older session is about to end.
     fn decide_for_waiting_create(
         &self,
         submit_id: SubmitId,
@@ -64,7 +64,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// The first sending made an open. Once that was used, the CreateGuid is free again, except that two persistent
+    /// The first attempt made an open. Once that was used, the CreateGuid is free again, except that two persistent
     /// opens never have the same one. A client with a new ClientGuid still finds its persistent open.
     fn decide_for_existing_open(
         &mut self,
@@ -84,7 +84,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Answers a replayed CREATE with the open that it made, or gives that open back to the client.
+    /// Grants a replayed CREATE the open that it made, and reattaches that open if necessary.
     fn replay(&mut self, terms: &OpenTerms, id: OpenId, eligible: bool) -> CommandDecision {
         let Some(open) = self.state.open(id) else {
             return CommandRefusal::ObjectNameNotFound.into();

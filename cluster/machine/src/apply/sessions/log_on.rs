@@ -29,7 +29,7 @@ impl StateTransition<'_> {
             return Err(CommandRefusal::InvalidParameter);
         }
         self.check_user(user, domain_sid.as_ref())?;
-        // The connection matters only if this life holds the address.
+        // The connection matters only if this incarnation holds the address.
         let path =
             path.filter(|path| self.state.address_holder(path.address) == Some(*incarnation));
         let session = SessionRecord {
@@ -65,7 +65,7 @@ impl StateTransition<'_> {
         self.state.indexes.link_session(id, &session);
         self.state.sessions.insert(id, session);
         if was_disconnected {
-            // Notifications of breaks that began while the client was away have not been sent yet.
+            // Notifications of breaks that began while the client was disconnected have not been sent yet.
             let breaks: Vec<LeaseId> =
                 self.state.leases_with_pending_notifications(client_guid).collect();
             sometimes!("told_at_logon_what_broke_meanwhile", !breaks.is_empty());

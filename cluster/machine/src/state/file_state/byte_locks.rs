@@ -1,7 +1,7 @@
 //! Byte-range locks ([MS-SMB2] 3.3.5.14, [MS-FSA] 2.1.4.10).
 //!
-//! Invariant: no exclusive lock overlaps another open's lock. They are mandatory: the node that
-//! serves a READ or WRITE asks [`FileState::lock_conflict`] of its replica.
+//! Invariant: no exclusive lock overlaps another open's lock. They are mandatory: the node that serves a READ or WRITE
+//! calls [`FileState::lock_conflict`] of its replica.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +71,7 @@ impl FileState {
         self.locks.iter().any(|lock| lock.blocks(open, range))
     }
 
-    /// Adds a lock. The caller has asked [`Self::is_locked_against`].
+    /// Adds a lock. The caller has checked [`Self::is_locked_against`].
     pub(crate) fn add_lock(&mut self, open: OpenId, range: LockRange) {
         self.locks.push(ByteLock { open, range });
     }

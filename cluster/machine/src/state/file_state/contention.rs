@@ -1,8 +1,8 @@
-//! Conflicts of a requested open with what others hold on the file: refusals, lease breaks, and disconnected opens that
-//! give way.
+//! Conflicts of a requested open with what others hold on the file, and how they are resolved: by a refusal, by lease
+//! breaks, or by closing disconnected opens.
 //!
-//! Opens of one lease never break each other. For holders whose client is away, [MS-SMB2] 3.3.5.9 and 3.3.4.7 apply: a
-//! persistent open makes the contender wait or keeps it out, any other open gives way.
+//! Opens of one lease never break each other. For holders whose client is disconnected, [MS-SMB2] 3.3.5.9 and 3.3.4.7
+//! apply: a persistent open makes the contender wait or has it refused, any other open is closed.
 
 use std::collections::BTreeSet;
 
@@ -26,19 +26,20 @@ pub struct Contender {
     pub overwrites: bool,
 }
 
-/// The conflicts of a contender.
+/// What has to happen before a contender can be granted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConflictResolution {
-    /// The contender is refused. All other fields are void then.
+    /// The contender is refused. All other fields are invalid then.
     pub refusal: Option<CommandRefusal>,
     /// Leases and oplocks to break, and to what.
     pub breaks: Vec<(LeaseId, LeaseState)>,
     /// Disconnected opens that are closed in favour of the contender.
     pub opens_to_close: BTreeSet<OpenId>,
-    /// Leases whose client is away and cannot be asked. They end, and the resilient opens that hold them stay without a
-    /// lease (3.3.4.7).
+    /// Leases whose client is disconnected and cannot acknowledge a break. They are revoked, and the resilient opens
+    /// that hold them stay without a lease (3.3.4.7).
     pub leases_to_revoke: BTreeSet<LeaseId>,
-    /// The contender has to wait: for the end of a break, or for further proofs about a doomed life.
+    /// The contender has to wait: for the end of a break, or for the remaining fence proofs of a partially fenced
+    /// incarnation.
     pub must_wait: bool,
 }
 
@@ -49,8 +50,9 @@ impl ConflictResolution {
 }
 
 impl FileState {
-    /// The conflicts of `contender`. `reachable` says whether a lease's client can be notified. `is_partially_fenced` says whether a
-    /// life only waits for further proofs of its end, so that its opens are not in use any more.
+    /// Resolves the conflicts of `contender`. `reachable` returns whether a lease's client can be notified. The opens
+    /// of an incarnation that `is_partially_fenced` are not in use any more: the contender waits for them instead of
+    /// being refused.
     pub fn resolve_open_conflicts(
         &self,
         contender: &Contender,
@@ -112,9 +114,9 @@ impl FileState {
         Some((id, self.lease(id)?))
     }
 
-    /// The refusal of a contender by a persistent open whose client is away. The file stays available only under a
-    /// handle lease, which can be broken when the client returns. With byte-range locks on the file, the lease needs
-    /// WRITE, too. Directories are kept from no contender in this way.
+    /// The refusal of a contender by a disconnected persistent open. The file stays available only under a handle
+    /// lease, which can be broken when the client reconnects. With byte-range locks on the file, the lease needs WRITE,
+    /// too. The rule does not apply to directories.
     fn refusal_by_disconnected_open(&self, contender: &Contender) -> Option<CommandRefusal> {
         if self.directory || planted::is(PlantedBug::AbsentOpensShareAll) {
             return None;
@@ -227,8 +229,8 @@ impl FileState {
     }
 
     /// The conflicts of a rename that gives the file's `name` to another file. An open by that name stays, but it must
-    /// share DELETE or have a handle lease that can break. A client that is away is notified of the break when it
-    /// returns.
+    /// share DELETE or have a handle lease that can break. A disconnected client is notified of the break when it
+    /// reconnects.
     pub(crate) fn resolve_replacement_conflicts(
         &self,
         name: &NameKey,

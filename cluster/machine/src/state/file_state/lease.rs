@@ -28,7 +28,7 @@ pub struct LeaseId {
     pub key: LeaseName,
 }
 
-/// The life that sent a break notification, and the deadline for the acknowledgement.
+/// The incarnation that sent a break notification, and the deadline for the acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct BreakTimer {
     pub sent_by: NodeIncarnation,
@@ -42,7 +42,7 @@ pub struct PendingBreak {
     pub notification: BreakNotification,
     /// Starts when the notification is sent, not when the conflict occurs.
     pub timer: Option<BreakTimer>,
-    /// The state that others need since the break began, if the break leaves more than that. The next break follows the
+    /// The target of the next break, if others need less than this break leaves. The next break follows the
     /// acknowledgement.
     pub next_target: Option<LeaseState>,
     /// The lease had WRITE when the first of a series of breaks began. Until the last one has ended, others wait as if
@@ -56,7 +56,7 @@ impl PendingBreak {
         self.notification.new
     }
 
-    /// What is left of the lease after this break and the next.
+    /// The state of the lease after this break and the next.
     pub(crate) fn final_target(&self) -> LeaseState {
         self.next_target.unwrap_or(self.target())
     }
@@ -145,7 +145,7 @@ impl Lease {
     }
 }
 
-/// The states that a client may ask for; any other is granted nothing (2.2.13.2.8).
+/// The states that a client may request; any other is granted nothing (2.2.13.2.8).
 pub(super) fn is_valid_lease_state(state: LeaseState) -> bool {
     matches!(state, LeaseState::READ | LeaseState::RH | LeaseState::RW | LeaseState::RWH)
 }
@@ -219,8 +219,8 @@ impl FileState {
         })
     }
 
-    /// Grants or upgrades the lease that a CREATE asks for. Called before the open itself is
-    /// added, so that only the opens of others count.
+    /// Grants or upgrades the lease that a CREATE requests. Called before the open itself is added, so that only the
+    /// opens of others count.
     pub(crate) fn grant_lease(
         &mut self,
         client_guid: ClientGuid,
@@ -241,7 +241,7 @@ impl FileState {
         let fits = self.can_hold(id, requested);
         let Some(lease) = self.lease_mut(id) else { return };
         lease.file_delete_on_close |= delete_on_close;
-        // The lease is only promoted: it gets all of what is asked for, which must include what it has. During a break,
+        // The lease is only promoted: it gets all of what is requested, which must include what it has. During a break,
         // or before the client was notified of the last one, it is not: the client must first drop what it has cached.
         let promotes = requested.contains(lease.state) && requested != lease.state;
         if fits && promotes && lease.breaking.is_none() && lease.unsent_notification.is_none() {
@@ -250,7 +250,7 @@ impl FileState {
         }
     }
 
-    /// Grants the oplock that a CREATE asks for, or level II. Called before the open itself is added, as
+    /// Grants the oplock that a CREATE requests, or level II. Called before the open itself is added, as
     /// [`Self::grant_lease`].
     pub(crate) fn grant_oplock(&mut self, id: LeaseId, requested: LeaseState) -> LeaseState {
         let state = match self.can_hold(id, requested) {

@@ -42,8 +42,8 @@ impl Lease {
 }
 
 impl FileState {
-    /// Begins a break to `new` and returns its notification. If a break is running, only records what that one leaves
-    /// too much.
+    /// Begins a break to `new` and returns its notification. If a break is running, only records the target of the next
+    /// one.
     pub(crate) fn begin_break(
         &mut self,
         id: LeaseId,
@@ -82,8 +82,8 @@ impl FileState {
         Some(notification)
     }
 
-    /// Ends a running break without an acknowledgement: none came in time, or the client is away. The lease loses
-    /// everything, whatever the break asked for. Returns true if a break was running.
+    /// Ends a running break without an acknowledgement: none came in time, or the client is disconnected. The lease
+    /// loses everything, whatever the break requested. Returns true if a break was running.
     pub(crate) fn expire_break(&mut self, id: LeaseId) -> bool {
         let Some(lease) = self.lease_mut(id) else { return false };
         if lease.breaking.take().is_none() {
@@ -94,7 +94,7 @@ impl FileState {
         true
     }
 
-    /// Ends a lease without a notification. Its client learns of that when it returns.
+    /// Ends a lease without a notification. Its client learns of that when it reconnects.
     pub(crate) fn revoke_lease(&mut self, id: LeaseId) {
         if let Some(lease) = self.lease_mut(id) {
             lease.state = LeaseState::NONE;
@@ -104,8 +104,8 @@ impl FileState {
         }
     }
 
-    /// Takes bits back that the client never learned of. A running break ends with that. If its notification left the
-    /// client more than is left now, another notification follows.
+    /// Withdraws bits that were never reported to the client. A running break ends with that. If its notification left
+    /// the client more than remains now, another notification follows.
     pub(crate) fn withdraw_lease(&mut self, id: LeaseId, bits: LeaseState) {
         let Some(lease) = self.lease_mut(id) else { return };
         let valid = |state| if is_valid_lease_state(state) { state } else { LeaseState::NONE };

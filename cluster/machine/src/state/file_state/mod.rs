@@ -52,8 +52,8 @@ pub struct FileState {
     /// Names whose last open is closed, and which are deleted as soon as nothing reserves them. At most one before
     /// version 4.
     pub(crate) queued_deletions: Vec<(ShareId, FileLocation)>,
-    /// The directory lease of the client that causes the pending change of a name. Only this lease does not break by
-    /// it.
+    /// The lease on the parent directory of the client that causes the pending rename or deletion. That change breaks
+    /// all other leases on the directory.
     pub(crate) exempt_lease: Option<LeaseId>,
 }
 
@@ -102,12 +102,12 @@ impl FileState {
         self.opens.get_mut(id)
     }
 
-    /// The lives that serve an open of the file, in order.
+    /// The incarnations that serve an open of the file, in order.
     pub fn serving_incarnations(&self) -> Vec<NodeIncarnation> {
         self.opens.incarnations()
     }
 
-    /// The lives that must drain before a grant to `open` is answered. None if no other open is served.
+    /// The incarnations that must drain before a grant to `open` is answered. None if no other open is served.
     pub(crate) fn barrier(&self, file: FileKey, open: OpenRef, index: u64) -> GrantBarrier {
         let has_other_opens = self.opens.has_other_bound_open(open.open);
         let nodes = if has_other_opens { self.serving_incarnations() } else { Vec::new() };

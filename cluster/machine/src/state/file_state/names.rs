@@ -59,7 +59,7 @@ impl FileState {
         self.opens().any(|open| open.was_opened_by(name))
     }
 
-    /// Marks a name to be deleted with the last open by it, or removes that mark.
+    /// Sets or clears delete pending for one name, which is then deleted with the last open by it.
     pub(crate) fn set_name_delete_pending(&mut self, name: NameKey, pending: bool) {
         self.delete_pending_names.retain(|other| other.name != name);
         if pending {

@@ -1,7 +1,7 @@
 //! The Open of [MS-SMB2] 3.3.1.10, as far as it outlives a connection.
 //!
-//! Invariant: an open is bound to one session on one life of a node, or it waits for its client until its deadline.
-//! Each time the open is given back, its generation rises, and references to older generations are void.
+//! Invariant: an open is bound to one session on one incarnation, or it waits for its client until its deadline. Each
+//! time the open is reattached, its generation rises, and references to older generations are invalid.
 
 use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateAction, CreateDisposition, CreateGuid, CreateOptions,
@@ -51,8 +51,8 @@ pub struct Open {
     pub used: bool,
     /// Key of the open's lease. The lease is in the state of the same file.
     pub lease_key: Option<LeaseKey>,
-    /// The level of the open's oplock that its client was last told; 0 without an oplock. What the client may cache is
-    /// in the state of the same file, as for a lease.
+    /// The oplock level that was last reported to the client; 0 without an oplock. What the client may cache is in the
+    /// state of the same file, as for a lease.
     pub oplock: u8,
     pub channel_sequence: u16,
     /// What the CREATE did. The response to a replay repeats it.
@@ -80,7 +80,7 @@ impl Open {
         OpenRef { open: self.id, generation: self.generation }
     }
 
-    /// The life and session that serve the open; none while it waits for its client.
+    /// The incarnation and session that serve the open; none while it waits for its client.
     pub fn bound_to(&self) -> Option<(NodeIncarnation, SessionId)> {
         match self.binding {
             OpenBinding::Bound { incarnation, session } => Some((incarnation, session)),
@@ -108,8 +108,8 @@ impl Open {
         }
     }
 
-    /// True if the open is resilient (Open.IsResilient) and not persistent. While its client is away, others may take
-    /// what it caches, and the open stays.
+    /// True if the open is resilient (Open.IsResilient) and not persistent. While its client is disconnected, others
+    /// may take what it caches, and the open stays.
     pub fn is_resilient(&self) -> bool {
         matches!(self.durability, OpenDurability::Resilient { .. })
     }
@@ -136,7 +136,7 @@ impl Open {
         self.create_options.contains(CreateOptions::WRITE_THROUGH) || !self.may_write()
     }
 
-    /// Memory for its paths beyond the usual, in bytes.
+    /// Bytes of its location and former path that count towards the path quota.
     pub(crate) fn excess_path_bytes(&self) -> u64 {
         excess_path_bytes(
             self.location.approximate_size() + self.former_path.as_ref().map_or(0, String::len),
@@ -150,7 +150,7 @@ impl Open {
         is_replayable || self.generation > 1
     }
 
-    /// FILE_DELETE_ON_CLOSE was asked for at its CREATE.
+    /// FILE_DELETE_ON_CLOSE was requested at its CREATE.
     pub fn deletes_on_close(&self) -> bool {
         self.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
     }

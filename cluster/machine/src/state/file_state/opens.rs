@@ -1,6 +1,6 @@
 //! The opens of a file, by id and by other keys that are looked up.
 //!
-//! Invariant: the other orders follow from the opens, so that snapshots do not contain them.
+//! Invariant: the secondary indexes follow from the opens, so that snapshots do not contain them.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use super::open::Open;
 use super::share_modes::{ShareMode, ShareModeClass};
 use crate::command::NodeIncarnation;
 
-/// Up to this number, lookups go through all opens. Most files have one open, and the smallest table of another order
-/// would need a third of that open's memory.
+/// Up to this number, lookups scan all opens. Most files have one open, and the smallest index would need a third of
+/// that open's memory.
 const LINEAR_SCAN_MAX: usize = 16;
 
 /// The opens of a file.
@@ -24,14 +24,14 @@ pub(crate) struct OpenTable {
     indexes: Option<Arc<OpenIndexes>>,
 }
 
-/// Other orders of the opens of a file that has many, so that lookups need not go through all of them.
+/// Secondary indexes over the opens of a file that has many, so that lookups need not scan all of them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct OpenIndexes {
     by_lease: OrdSet<(LeaseId, OpenId)>,
     by_share_class: OrdSet<(ShareModeClass, OpenId)>,
     /// Opens that are served.
     by_incarnation: OrdSet<(NodeIncarnation, OpenId)>,
-    /// Persistent opens whose clients are away.
+    /// Persistent opens whose clients are disconnected.
     disconnected_persistent: OrdSet<OpenId>,
 }
 
@@ -72,7 +72,7 @@ impl OpenIndexes {
         }
     }
 
-    /// The open with the lowest id that excludes `class`.
+    /// The open with the lowest id that conflicts with `class`.
     fn first_conflict(&self, class: ShareModeClass) -> Option<OpenId> {
         let mut next = self.by_share_class.get_min();
         let mut first = None;
@@ -123,7 +123,7 @@ impl OpenTable {
         self.by_id.get(&id).map(|open| open.as_ref())
     }
 
-    /// An open, to change what no other order depends on. Otherwise use [`Self::update`].
+    /// An open, to change what no index depends on. Otherwise use [`Self::update`].
     pub fn get_mut(&mut self, id: OpenId) -> Option<&mut Open> {
         self.by_id.get_mut(&id).map(Arc::make_mut)
     }
@@ -159,14 +159,14 @@ impl OpenTable {
         indexed.is_some() || self.unindexed().any(|open| open.access.contains(AccessMask::DELETE))
     }
 
-    /// Persistent opens whose clients are away, by id.
+    /// Persistent opens whose clients are disconnected, by id.
     pub fn disconnected_persistent(&self) -> impl Iterator<Item = &Open> {
         let indexed = self.indexes.iter().flat_map(|indexes| &indexes.disconnected_persistent);
         let is_match = |open: &&Open| open.is_disconnected() && open.is_persistent();
         indexed.filter_map(|id| self.get(*id)).chain(self.unindexed().filter(is_match))
     }
 
-    /// The lives that serve an open, in order.
+    /// The incarnations that serve an open, in order.
     pub fn incarnations(&self) -> Vec<NodeIncarnation> {
         match &self.indexes {
             Some(indexes) => indexes.incarnations(),
@@ -186,7 +186,7 @@ impl OpenTable {
         indexed.chain(served.map(|open| open.id)).any(|other| other != id)
     }
 
-    /// All opens if there are few. None if there are many, because lookups then use the other orders.
+    /// All opens if there are few. None if there are many, because lookups then use the indexes.
     fn unindexed(&self) -> impl Iterator<Item = &Open> {
         self.iter().take(if self.indexes.is_none() { LINEAR_SCAN_MAX } else { 0 })
     }
@@ -246,7 +246,7 @@ impl OpenTable {
         }
     }
 
-    /// True if the stored orders equal those that follow from the opens.
+    /// True if the stored indexes equal those that follow from the opens.
     pub fn indexes_are_consistent(&self) -> bool {
         self.indexes == self.build_indexes()
     }
@@ -355,7 +355,8 @@ mod tests {
             check(&opens);
             opens.insert(varied_open(id));
         }
-        // `indexes_are_consistent` notices a change that bypasses the orders. `update` and `update_binding` update the orders.
+        // `indexes_are_consistent` notices a change that bypasses the indexes. `update` and `update_binding` update the
+        // indexes.
         let changes: [fn(&mut Open); 4] = [
             |open| open.lease_key = None,
             |open| open.share_access = ShareAccess::NONE,

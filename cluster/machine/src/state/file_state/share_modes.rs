@@ -52,7 +52,7 @@ impl ShareMode {
         self.class().zip(other.class()).is_some_and(|(mine, theirs)| mine.conflicts_with(theirs))
     }
 
-    /// What matters for conflicts; none if there can be no conflict.
+    /// The part of the share mode that decides conflicts; none if there can be no conflict.
     pub(super) fn class(self) -> Option<ShareModeClass> {
         let needs = required_sharing(self.access);
         (!needs.is_empty()).then_some(ShareModeClass {
@@ -66,7 +66,8 @@ impl ShareMode {
 const SHARE_ALL: ShareAccess =
     ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0 | ShareAccess::DELETE.0);
 
-/// What matters of a share mode for conflicts. There are few different values, however many opens there are.
+/// The part of a share mode that decides conflicts: what others must share, and what the open shares. There are few
+/// different values, however many opens there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct ShareModeClass {
     required_sharing: ShareAccess,

@@ -65,7 +65,7 @@ impl SortedLocks {
         SortedLocks { rows: sorted.into_iter().map(row).collect(), added_since_sort: Vec::new() }
     }
 
-    /// Number of locks. If the file has a different number, a lock was removed since, and this order is out of date.
+    /// Number of locks. If the file has a different number, a lock was removed since, and this list is out of date.
     pub fn len(&self) -> usize {
         self.rows.len() + self.added_since_sort.len()
     }
