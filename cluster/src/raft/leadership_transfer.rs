@@ -15,9 +15,10 @@ use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
-use super::Raft;
-use super::network::{FrameBody, PeerLinks, encode_transfer_request};
-use super::storage::type_config::{LogId, NodeId, TypeConfig, Vote};
+use crate::raft::storage::Raft;
+use super::messages::encode_transfer_request;
+use super::network::{FrameBody, PeerLinks};
+use crate::raft::type_config::{LogId, NodeId, TypeConfig, Vote};
 use crate::members::MemberInfo;
 use crate::sometimes;
 
@@ -104,7 +105,7 @@ mod tests {
     use crate::raft::storage::log_store::LogStore;
     use crate::raft::storage::snapshot_store::SnapshotStore;
     use crate::raft::storage::state_machine::StateMachine;
-    use crate::raft::storage::type_config::PeerNode;
+    use crate::raft::type_config::PeerNode;
     use crate::version;
     use crate::wal::{Wal, WalConfig, WalIdentity};
 

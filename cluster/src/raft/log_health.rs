@@ -1,4 +1,4 @@
-//! Whether this node and its log are fit to lead, and what is done if they are not.
+//! Whether this node and its log are fit to lead, and which commands the free disk space allows.
 //!
 //! A log that has not failed can still be in trouble:
 //! - *Slow*: what was handed to it is not durable for longer than an election takes.
@@ -9,48 +9,22 @@
 //! to be fit. A leader without room proposes only commands that end something, or that restore what was promised
 //! before. A full node accepts no entries, so that the others go on without it. None of this is stored: it ends with
 //! its cause.
-//!
-//! This module also bounds the log. Raft itself purges entries by number. This module purges them by bytes, never
-//! beyond the saved snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join;
-use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, timeout};
-
-use super::node_lease::grantor::LeaseGrantor;
-use super::stalls::StallDetector;
-use super::{Raft, leadership_transfer};
-use crate::command::{Command, NodeIncarnation};
+use crate::command::Command;
 use crate::durations::DurationHistogram;
-use crate::raft::membership::peer_identities::PeerIdentities;
-use crate::raft::membership::{MemberRoster, leadership_successors};
-use crate::raft::submit::submitter::CommandSubmitter;
-use crate::shared_ticks;
-use crate::sometimes;
 use crate::wal::{SpaceStatus, Wal, WalError};
-
-/// How often the log is checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(25);
-/// How often a node does so that neither leads nor writes.
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often free space and the size of the log are checked.
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of these checks after which it is saved how far the other nodes' logs reach.
-const SPACE_CHECKS_PER_SAVE: u32 = 120;
-/// Number of rounds that another node has to take over leadership.
-const TRANSFER_COOLDOWN_CHECKS: u32 = 40;
-/// How long Raft may take to accept a request.
-const RAFT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The condition of this node's log.
 pub struct LogHealth {
-    wal: Wal,
-    slow: AtomicBool,
-    stalled: AtomicBool,
+    pub(super) wal: Wal,
+    /// Set by the log monitor while a write takes longer than an election.
+    pub(super) slow: AtomicBool,
+    /// Set by the log monitor while the process is stalled for more than half of the time.
+    pub(super) stalled: AtomicBool,
 }
 
 impl LogHealth {
@@ -127,179 +101,6 @@ impl LogHealth {
     /// Resolves when the log has failed for good: the process must end.
     pub async fn failed(&self) -> WalError {
         self.wal.failed().await
-    }
-}
-
-/// Watches over the log while the node runs.
-pub struct LogMonitor {
-    pub identities: Arc<PeerIdentities>,
-    /// This node's id, and a number that identifies its process.
-    pub own_process: (u64, u64),
-    pub health: Arc<LogHealth>,
-    pub submitter: Arc<CommandSubmitter>,
-    pub grantor: Arc<LeaseGrantor>,
-    pub roster: Arc<MemberRoster>,
-    /// The log is slow if a write takes longer than this.
-    pub slow_write_threshold: Duration,
-    /// True for an arbiter, which leads only as long as no other node can.
-    pub arbiter: bool,
-    /// True while the node votes without a life. It then leads as an arbiter does.
-    pub waits_for_storage: Arc<AtomicBool>,
-    /// The size that the log should not exceed, in bytes.
-    pub log_bytes: u64,
-}
-
-/// A request on its way to the disk. How long it takes shows how fast the disk is.
-struct WriteProbe {
-    request: u64,
-    checks: u32,
-}
-
-impl LogMonitor {
-    /// Runs until the node closes.
-    pub async fn run(self) {
-        // Free space is read on a thread that may start late, from a disk that may hang. A leader in trouble must be
-        // able to give up meanwhile.
-        join(self.watch_fitness(), self.watch_space()).await;
-    }
-
-    async fn watch_fitness(&self) {
-        let mut probe = None;
-        let mut cooldown_checks = 0;
-        let mut stall_detector = StallDetector::default();
-        loop {
-            let started_at = Instant::now();
-            let interval = self.check_interval();
-            shared_ticks::sleep(interval).await;
-            let stalled = stall_detector.record_tick(interval, started_at.elapsed());
-            self.health.stalled.store(stalled, Ordering::Release);
-            self.check_write_latency(&mut probe);
-            cooldown_checks = match self.reason_to_step_down() {
-                Some(reason) if cooldown_checks == 0 => {
-                    match self.transfer_leadership(&reason).await {
-                        true => TRANSFER_COOLDOWN_CHECKS,
-                        false => 0,
-                    }
-                }
-                Some(_) | None => cooldown_checks.saturating_sub(1),
-            };
-        }
-    }
-
-    /// The time until the next check. A node that does nothing can wait: its disk shows nothing, and it delays nobody.
-    fn check_interval(&self) -> Duration {
-        let progress = self.health.wal.progress();
-        let is_idle = progress.completed == progress.requested && self.raft().as_leader().is_err();
-        match is_idle && !self.health.stalled.load(Ordering::Acquire) {
-            true => IDLE_CHECK_INTERVAL,
-            false => CHECK_INTERVAL,
-        }
-    }
-
-    async fn watch_space(&self) {
-        for round in 1u32.. {
-            self.refresh_free_space().await;
-            self.enforce_size_limit().await;
-            self.identities.log_ends.record_followers(self.raft(), self.own_process);
-            if round.is_multiple_of(SPACE_CHECKS_PER_SAVE)
-                && let Err(error) = self.identities.save_log_ends().await
-            {
-                tracing::warn!(%error, "cannot save how far the logs of the other nodes reach");
-            }
-            shared_ticks::sleep(SPACE_CHECK_INTERVAL).await;
-        }
-    }
-
-    /// Checks whether the disk is slow. Counts rounds instead of time, because the disk is not slow if the process
-    /// stood still.
-    fn check_write_latency(&self, probe: &mut Option<WriteProbe>) {
-        let progress = self.health.wal.progress();
-        if probe.as_ref().is_some_and(|probe| probe.request <= progress.completed) {
-            *probe = None;
-        }
-        if let Some(probe) = probe {
-            probe.checks += 1;
-        } else if progress.completed < progress.requested {
-            *probe = Some(WriteProbe { request: progress.requested, checks: 0 });
-        }
-        let slow = probe
-            .as_ref()
-            .is_some_and(|probe| CHECK_INTERVAL * probe.checks > self.slow_write_threshold);
-        if self.health.slow.swap(slow, Ordering::AcqRel) != slow {
-            // A node that cannot save its vote in time would only disturb the others by asking for theirs.
-            self.raft().runtime_config().elect(!slow);
-            match slow {
-                true => tracing::warn!("the Raft log's disk is too slow: this node does not lead"),
-                false => tracing::info!("the Raft log's disk is fast enough again"),
-            }
-        }
-    }
-
-    async fn refresh_free_space(&self) {
-        if let Err(error) = self.health.wal.refresh_free_space().await {
-            tracing::warn!(%error, "cannot read the free space of the Raft log's disk");
-        }
-    }
-
-    /// Purges entries if the log exceeds its size. Has a snapshot made first if the saved one does not cover them.
-    async fn enforce_size_limit(&self) {
-        let Some(upto) = self.health.wal.purge_index_for_size(self.log_bytes) else { return };
-        let saved = self.raft().metrics().borrow_watched().snapshot.map(|id| id.index());
-        let trigger = self.raft().trigger();
-        let result = async {
-            if saved.is_none_or(|saved| saved < upto) {
-                trigger.snapshot().await?;
-            }
-            trigger.purge_log(upto).await
-        };
-        if let Ok(Err(fatal)) = timeout(RAFT_REQUEST_TIMEOUT, result).await {
-            tracing::debug!(%fatal, "cannot purge the Raft log: Raft has stopped");
-        }
-    }
-
-    fn reason_to_step_down(&self) -> Option<String> {
-        let arbiter =
-            || self.arbiter.then(|| "an arbiter leads only while no other node can".to_owned());
-        let waits = self.waits_for_storage.load(Ordering::Acquire);
-        let without_storage = || waits.then(|| "this node waits for its storage".to_owned());
-        self.health.unfit_reason().or_else(arbiter).or_else(without_storage)
-    }
-
-    /// Hands leadership over to a fit node. False if this node does not lead, or no other is known to be fit.
-    async fn transfer_leadership(&self, reason: &str) -> bool {
-        if self.raft().as_leader().is_err() {
-            return false;
-        }
-        let Some(successor) = self.successor() else { return false };
-        sometimes!("unfit_leader_gives_up");
-        tracing::warn!(why = %reason, heir = successor.node.0, "handing leadership over to another node");
-        let result = timeout(
-            RAFT_REQUEST_TIMEOUT,
-            leadership_transfer::start_transfer(self.raft(), successor.node.0),
-        )
-        .await;
-        !matches!(result, Ok(Err(_)))
-    }
-
-    /// The next leader: of the live voters with a fit log, the one that has most of this node's log.
-    fn successor(&self) -> Option<NodeIncarnation> {
-        let state = self.submitter.replica.state();
-        let metrics = self.raft().metrics().borrow_watched().clone();
-        let matched = |incarnation: &NodeIncarnation| {
-            metrics
-                .replication
-                .as_ref()
-                .and_then(|all| *all.get(&incarnation.node.0)?)
-                .map(|id| id.index())
-        };
-        leadership_successors(&self.roster.members(), &state, self.submitter.node)
-            .into_iter()
-            .filter(|incarnation| self.grantor.is_fit_to_lead(*incarnation))
-            .max_by_key(matched)
-    }
-
-    fn raft(&self) -> &Raft {
-        &self.submitter.raft
     }
 }
 

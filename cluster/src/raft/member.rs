@@ -10,19 +10,21 @@ use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::delegation::router::CommandRouter;
 use super::log_health::LogHealth;
 use super::network::acceptor::PeerServices;
 use super::network::{
     FrameBody, PeerLinks, decode_change_status, decode_reply, encode_change_status,
     encode_member_change, encode_request, pb,
 };
-use super::node_lease::RENEWAL_INTERVAL;
-use super::node_lease::fence_requests::FenceRequester;
+use super::node_lease::timing::RENEWAL_INTERVAL;
+use super::network::{FenceRequester, RenewalHealth, encode_incarnation};
 use super::node_lease::fencing::FencingService;
-use super::node_lease::grantor::{LeaseGrantor, RenewalHealth};
+use super::node_lease::grantor::LeaseGrantor;
 use super::replica::LocalReplica;
 use super::task_scope::TaskScope;
-use super::{Raft, leadership_transfer};
+use super::leadership_transfer;
+use super::storage::Raft;
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
 use crate::durations::DurationHistogram;
@@ -30,8 +32,9 @@ use crate::handle::{Cluster, NodeLease, SubmitError};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
-use crate::raft::membership::peer_identities::PeerIdentities;
-use crate::raft::membership::{MemberChangeExecutor, MemberRoster, leadership_successors};
+use crate::raft::peers::identities::PeerIdentities;
+use crate::raft::membership::{MemberChangeExecutor, leadership_successors};
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::network::peer_requests;
 use crate::raft::submit::proposer::ProposalResult;
 use crate::raft::submit::read_batches::ReadIndexBatcher;
@@ -142,12 +145,16 @@ impl ClusterMember {
         self.raft.trigger().snapshot().await.map_err(|fatal| fatal.to_string())
     }
 
+    fn router(&self) -> CommandRouter<'_> {
+        CommandRouter { incarnation: self.incarnation, cluster: self, submitter: &self.submitter, read_batcher: &self.read_batcher }
+    }
+
     /// Asks the leader to have a node fenced that renews its lease.
     fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {
         let submitter = self.submitter.clone();
         let grantor = self.grantor.clone();
         tokio::spawn(async move {
-            let wire = pb::Life { node: incarnation.node.0, incarnation: incarnation.number.0 };
+            let wire = encode_incarnation(incarnation);
             let ordered = requester == FenceRequester::Administrator;
             let reported = submitter
                 .call_leader(
@@ -222,7 +229,7 @@ impl Cluster for ClusterMember {
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
-        let outcome = self.decide(command, SUBMIT_TIMEOUT).await?;
+        let outcome = self.router().decide(command, SUBMIT_TIMEOUT).await?;
         let ended = || !self.replica.state().is_active(self.incarnation);
         if outcome == Outcome::Refused(CommandRefusal::NodeGone) && ended() {
             self.submitter.lease.set_fenced();
@@ -254,7 +261,7 @@ impl Cluster for ClusterMember {
     }
 
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
-        self.check_transient_open(command, SUBMIT_TIMEOUT).await
+        self.router().check_transient_open(command, SUBMIT_TIMEOUT).await
     }
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
@@ -262,7 +269,7 @@ impl Cluster for ClusterMember {
     }
 
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {
-        self.return_with_timeout(dir).await
+        self.router().return_with_timeout(dir).await
     }
 
     async fn read_index(&self) -> Result<(), SubmitError> {

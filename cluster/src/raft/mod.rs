@@ -1,33 +1,38 @@
 //! Raft around the replicated state machine: the only place that names openraft.
 //!
-//! - `storage` is what openraft is given: types, the log, snapshots and the state machine.
-//! - `runtime` runs openraft on tokio and in the simulator.
-//! - `network` carries everything between nodes.
-//! - `submit` brings commands from any node to the leader and into the log.
-//! - `local_machine` decides alone in directories that are delegated to this node; `deciding` finds out which
-//!   commands these are.
+//! From the bottom up (`tests/layers.rs` enforces the order):
+//! - `runtime` runs openraft on tokio and in the simulator; `type_config` and `messages` are its types and their encoding.
 //! - `replica` is what the rest of the node uses of the state machine.
-//! - `node_lease` decides which nodes may use the storage.
-//! - `membership` changes the members, and refuses nodes whose data directory was lost or restored.
-//! - `log_health` keeps a node from leading if its log is in trouble or its process stalls (`stalls`).
-//! - `leadership_transfer` hands leadership over, and ends a transfer that no node completes.
-//! - `startup` starts a `node` from its data directory.
+//! - `log_health` reports whether the log is slow or low on space.
+//! - `storage` holds the log, snapshots and the state machine for openraft.
+//! - `peers` records the members, and detects nodes whose data directory was lost or restored.
+//! - `network` carries everything between nodes.
+//! - `leadership_transfer` transfers leadership, and ends a transfer that no node completes.
+//! - `submit` brings commands from any node to the leader and into the log.
+//! - `node_lease` decides which nodes may use the storage, and fences the others.
+//! - `membership` changes the members.
+//! - `log_monitor` keeps a node from leading if its log is unhealthy or its process stalls (`stalls`).
+//! - `member` is a node that has joined, and `startup` starts one from its data directory.
 
 pub mod config;
+mod incarnations;
 mod leadership_transfer;
 mod log_health;
+mod log_monitor;
 pub mod member;
 mod membership;
+mod messages;
 pub(crate) mod network;
 mod node_lease;
+mod peers;
 mod replica;
-mod router;
 pub mod runtime;
 mod stalls;
 pub mod startup;
 pub mod storage;
 pub mod submit;
 mod task_scope;
+pub mod type_config;
 
 #[cfg(fuzzing)]
 pub use network::any_bytes;
@@ -36,7 +41,9 @@ pub use crate::raft::startup::data_directory::{
     BootstrapConfig, DataDirectoryRecord, DirectoryRecordError,
 };
 pub use crate::raft::startup::recovery::{RecoveryError, SurvivingNode};
-pub use crate::raft::startup::start::{MemberPorts, StartError, StartedMember};
+pub use crate::raft::startup::start::StartedMember;
+pub use crate::raft::startup::context::MemberPorts;
+pub use crate::raft::startup::error::StartError;
 #[cfg(not(madsim))]
 pub use crate::raft::startup::thread::ClusterThread;
 pub use crate::raft::startup::view::StartupView;
@@ -45,14 +52,9 @@ pub use member::ClusterMember;
 #[cfg(not(madsim))]
 pub use network::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
 pub use network::{PeerSecurity, peer_name};
-pub use node_lease::{
-    DRAIN_TIMEOUT as NODE_LEASE_DRAIN, LENGTH as NODE_LEASE,
+pub use crate::handle::NODE_LEASE_LENGTH as NODE_LEASE;
+pub use node_lease::timing::{
+    DRAIN_TIMEOUT as NODE_LEASE_DRAIN,
     RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
 };
 pub use replica::EffectReceiver;
-
-/// Raft, as instantiated here.
-type Raft = openraft::Raft<
-    crate::raft::storage::type_config::TypeConfig,
-    crate::raft::storage::state_machine::StateMachine,
->;

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::change::{ChangeFeed, DirectoryChange};
 use crate::command::{Command, NodeIncarnation, SubmitId};
-use crate::delegation::{CommandFootprint, CommandRoute, DelegatedMachine};
+use crate::delegation::machine::{CommandFootprint, CommandRoute, DelegatedMachine};
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};

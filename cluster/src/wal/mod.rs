@@ -35,6 +35,7 @@ mod record;
 mod recovery;
 mod reserve;
 mod segment;
+mod shared;
 mod space;
 mod writer;
 
@@ -53,7 +54,7 @@ pub use space::SpaceStatus;
 
 use crate::disk::Disk;
 use crate::durations::DurationHistogram;
-use flusher::WalShared;
+use shared::WalShared;
 use index::{LogIndex, SlotBody};
 use operation::{WalOperation, WalRequest};
 
@@ -177,7 +178,7 @@ impl Wal {
     /// # Errors
     /// `NotEmpty` if anything is there, `Io` for errors of the operating system.
     pub async fn create(disk: Arc<dyn Disk>, identity: WalIdentity) -> Result<(), WalError> {
-        flusher::run_on_disk(disk.clone(), async move {
+        shared::run_on_disk(disk.clone(), async move {
             recovery::create(disk.as_ref(), identity).await
         })
         .await?

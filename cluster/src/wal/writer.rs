@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::flusher::WalShared;
+use super::shared::WalShared;
 use super::index::SegmentOffset;
 use super::record::{self, WalRecord};
 use super::{LogPosition, StoredVote, WalConfig, WalError, WalIdentity, segment};

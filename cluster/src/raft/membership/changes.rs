@@ -14,7 +14,7 @@ use openraft::{ChangeMembers, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
-use super::MemberRoster;
+use crate::raft::peers::roster::MemberRoster;
 use super::plan::{MembershipAction, MembershipView, leadership_successors, newcomer};
 use crate::command::Command;
 use crate::members::{MemberChange, MemberChangeStatus};
@@ -22,7 +22,7 @@ use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::leadership_transfer;
 use crate::raft::network::{FrameBody, PeerLinks, decode_reply, encode_request};
-use crate::raft::storage::type_config::{PeerNode, TypeConfig};
+use crate::raft::type_config::{PeerNode, TypeConfig};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 

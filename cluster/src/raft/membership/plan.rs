@@ -8,8 +8,8 @@ use holdfast_proto::types::NodeId;
 
 use crate::command::NodeIncarnation;
 use crate::members::{MEMBERS_MAX, MemberChange, MemberChangeStatus, MemberInfo};
-use crate::raft::node_lease::incarnations;
-use crate::raft::node_lease::incarnations::IncarnationStatus;
+use crate::raft::incarnations;
+use crate::raft::incarnations::IncarnationStatus;
 use crate::state::{ClusterState, NodeStatus};
 
 /// A new node votes once it lacks no more entries than this: fewer than arrive in a moment.

@@ -17,13 +17,15 @@ use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::reply_sender::ReplySender;
+use super::lease_messages::{FenceRequester, RenewalHealth, decode_incarnation};
 use super::append_sessions::AppendSessions;
-use super::frame::{FrameBody, from_packet, to_packet};
+use super::frame::{FrameBody, from_packet};
 use super::handshake::HandshakeIdentity;
 use super::member_messages::decode_member_change;
 use super::pb::peer_server::{Peer, PeerServer};
 use super::peer_messages::{decode_request, encode_reply, request_timeout};
-use super::raft_messages::{
+use crate::raft::messages::{
     decode_transfer_request, decode_vote_request, encode_ballot, encode_vote_reply,
 };
 use super::snapshot_transfer::{AssemblyStatus, SnapshotAssembler};
@@ -32,11 +34,9 @@ use super::{MAX_PACKET_BYTES, PROTOCOL_VERSION, pb};
 use crate::command::NodeIncarnation;
 use crate::members::MemberChange;
 use crate::peer::{PeerReply, PeerRequest};
-use crate::raft::Raft;
+use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::membership::peer_identities::PeerIdentities;
-use crate::raft::node_lease::fence_requests::FenceRequester;
-use crate::raft::node_lease::grantor::RenewalHealth;
+use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::task_scope::TaskScope;
 
 /// The services that a node offers its peers, apart from Raft itself.
@@ -68,22 +68,6 @@ pub struct PeerAcceptor {
     pub identities: Arc<PeerIdentities>,
     pub services: Arc<dyn PeerServices>,
     pub tasks: Arc<TaskScope>,
-}
-
-/// Sends the replies of one stream.
-#[derive(Clone)]
-pub struct ReplySender(mpsc::UnboundedSender<Result<pb::Packet, Status>>);
-
-impl ReplySender {
-    /// Sends a reply. If the stream has ended, the requesting node notices that itself.
-    pub fn reply(&self, tag: u64, body: FrameBody) {
-        let _ = self.0.send(Ok(to_packet(tag, body)));
-    }
-
-    /// Replies that a request could not be carried out.
-    pub fn fail(&self, tag: u64, reason: String) {
-        self.reply(tag, FrameBody::Failed(reason));
-    }
 }
 
 /// Serves until the node closes.
@@ -380,7 +364,8 @@ impl RequestHandler {
                     fit_to_lead: !renew.log_troubled,
                     applied_index: renew.applied,
                 };
-                let mut renewed = services.renew(decode_incarnation(renew.life)?, health).await;
+                let incarnation = renew.life.ok_or("which incarnation?")?;
+let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
                 self.identities.log_ends.record_followers(&self.raft, self.own_process);
                 renewed.logs = self.identities.log_ends.all();
                 FrameBody::Renewed(renewed)
@@ -390,7 +375,8 @@ impl RequestHandler {
                     true => FenceRequester::Administrator,
                     false => FenceRequester::Node(NodeId(self.peer)),
                 };
-                services.request_fence(decode_incarnation(stuck.life)?, requester);
+                let incarnation = stuck.life.ok_or("which incarnation?")?;
+services.request_fence(decode_incarnation(incarnation), requester);
                 FrameBody::Done(pb::Done {})
             }
             FrameBody::ChangeMembers(change) => {
@@ -429,10 +415,3 @@ impl RequestHandler {
     }
 }
 
-fn decode_incarnation(incarnation: Option<pb::Life>) -> Result<NodeIncarnation, String> {
-    let incarnation = incarnation.ok_or("which incarnation?")?;
-    Ok(NodeIncarnation {
-        node: NodeId(incarnation.node),
-        number: Incarnation(incarnation.incarnation),
-    })
-}

@@ -8,10 +8,11 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
 use super::frame::FrameBody;
-use super::raft_messages::{decode_append_request, encode_append_reply};
-use super::{acceptor::ReplySender, pb};
-use crate::raft::Raft;
-use crate::raft::storage::type_config::TypeConfig;
+use crate::raft::messages::{decode_append_request, encode_append_reply};
+use super::pb;
+use super::reply_sender::ReplySender;
+use crate::raft::storage::Raft;
+use crate::raft::type_config::TypeConfig;
 
 /// Sessions that one stream may have open; a leader needs one for each of its terms.
 const SESSIONS_MAX: usize = 16;

@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::pb;
-use super::raft_messages::MalformedMessage;
+use crate::raft::messages::MalformedMessage;
 
 /// The contents of a frame.
 pub type FrameBody = pb::frame::Body;

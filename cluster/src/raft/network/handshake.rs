@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_proto::types::Guid;
 
 use super::{PROTOCOL_VERSION, pb};
-use crate::raft::membership::MemberRoster;
-use crate::raft::membership::log_ends::OwnLogEnd;
-use crate::raft::startup::founders::FoundingMembers;
+use crate::raft::peers::roster::MemberRoster;
+use crate::raft::peers::log_ends::OwnLogEnd;
+use crate::raft::peers::founders::FoundingMembers;
 
 /// Events of the streams, for the tasks that watch the other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

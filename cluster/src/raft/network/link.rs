@@ -21,7 +21,7 @@ use super::pb::peer_client::PeerClient as Stub;
 use super::transport::{PeerDialer, RemotePeer};
 use super::{MAX_PACKET_BYTES, pb};
 use crate::gap;
-use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::peers::identities::PeerIdentities;
 use crate::version;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

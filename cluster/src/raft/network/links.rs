@@ -14,7 +14,7 @@ use super::{
     HandshakeIdentity, LinkEvent, PeerDialer, PeerLink, PeerSecurity, parse_peer_address, pb,
 };
 use crate::members::MemberInfo;
-use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::task_scope::TaskScope;
 
 /// How long a member may take to reply to a probe.

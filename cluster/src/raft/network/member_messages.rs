@@ -3,7 +3,7 @@
 use holdfast_proto::types::NodeId;
 
 use super::pb;
-use super::raft_messages::MalformedMessage;
+use crate::raft::messages::MalformedMessage;
 use crate::members::{MemberChange, MemberChangeStatus};
 
 /// Encodes a change.

@@ -21,10 +21,12 @@ mod member_messages;
 mod peer_messages;
 pub mod peer_requests;
 mod raft_client;
-mod raft_messages;
+mod reply_sender;
+mod lease_messages;
 mod snapshot_transfer;
 mod transport;
 
+pub use crate::raft::messages::pb;
 pub use address::{PeerAddressError, parse_peer_address};
 pub use frame::FrameBody;
 pub use handshake::{HandshakeIdentity, LinkEvent};
@@ -36,16 +38,10 @@ pub use peer_messages::{decode_reply, encode_request, request_timeout};
 #[cfg(test)]
 pub use raft_client::NoLinks;
 pub use raft_client::RaftClientFactory;
-pub use raft_messages::{decode_snapshot_meta, encode_snapshot_meta, encode_transfer_request};
+pub use lease_messages::{FenceRequester, RenewalHealth, RenewalVerdict, encode_incarnation};
 #[cfg(not(madsim))]
 pub use transport::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
 pub use transport::{PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name};
-
-/// The messages of `proto/holdfast/node.proto` and the stubs of its service.
-pub mod pb {
-    #![allow(clippy::all, missing_docs)]
-    tonic::include_proto!("holdfast.node");
-}
 
 /// The version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION: u32 = 1;

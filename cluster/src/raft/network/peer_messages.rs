@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_proto::types::{FileKey, Guid, OpenId, SessionId, VolumeId};
 
 use super::pb;
-use super::raft_messages::MalformedMessage;
+use crate::raft::messages::MalformedMessage;
 use crate::command::{LeaseName, OpenRef};
 use crate::peer::{EXAMINE_BYTES_MAX, PeerReply, PeerRequest};
 

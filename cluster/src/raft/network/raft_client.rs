@@ -30,11 +30,11 @@ use tokio::time::{Instant, sleep};
 
 use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink, PendingReply};
-use super::raft_messages as wire;
+use crate::raft::messages as wire;
 use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
-use crate::raft::storage::type_config::{LogId, PeerNode, TypeConfig};
+use crate::raft::type_config::{LogId, PeerNode, TypeConfig};
 use bytes::Bytes;
 
 /// Appends that may be unanswered at one time.

@@ -11,10 +11,10 @@ use openraft::raft::SnapshotResponse;
 use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink};
 use super::pb;
-use super::raft_messages::{
+use crate::raft::messages::{
     MalformedMessage, decode_ballot, decode_snapshot_meta, encode_ballot, encode_snapshot_meta,
 };
-use crate::raft::storage::type_config::{TypeConfig, Vote};
+use crate::raft::type_config::{TypeConfig, Vote};
 
 /// Bytes of one piece.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -21,7 +21,8 @@ use std::time::Duration;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
-use super::{LEADER_LEASE_LENGTH, LENGTH, TIMED_FENCING_DELAY};
+use crate::handle::NODE_LEASE_LENGTH;
+use super::timing::{LEADER_LEASE_LENGTH, TIMED_FENCING_DELAY};
 use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
@@ -146,7 +147,7 @@ impl GrantedLeases {
     pub fn retain(&self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
         let mut grants = self.grants.lock();
         grants.last_granted_at.retain(|incarnation, granted_at| {
-            keep(*incarnation) || now < *granted_at + LENGTH + CLOCK_DRIFT_MAX
+            keep(*incarnation) || now < *granted_at + NODE_LEASE_LENGTH + CLOCK_DRIFT_MAX
         });
         grants.fences_proposed.retain(|incarnation, _| keep(*incarnation));
         grants.process_exited.retain(|incarnation| keep(*incarnation));
@@ -170,13 +171,13 @@ impl TermGrants {
         let earlier_terms_end = match self.previous_leader {
             // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
             Some(leader) if leader.term + 1 == self.term && leader.node == incarnation.node => {
-                (self.term_started_at + LEADER_LEASE_LENGTH).max(leader.first_seen_at + LENGTH)
+                (self.term_started_at + LEADER_LEASE_LENGTH).max(leader.first_seen_at + NODE_LEASE_LENGTH)
             }
-            _ => self.term_started_at + LENGTH,
+            _ => self.term_started_at + NODE_LEASE_LENGTH,
         };
         self.last_granted_at
             .get(&incarnation)
-            .map_or(earlier_terms_end, |granted_at| earlier_terms_end.max(*granted_at + LENGTH))
+            .map_or(earlier_terms_end, |granted_at| earlier_terms_end.max(*granted_at + NODE_LEASE_LENGTH))
     }
 }
 
@@ -266,8 +267,8 @@ mod tests {
         // A leader that had just been elected may have a lease from its predecessor.
         assert_eq!(left(5, 9_500, 2), ms(1_000));
         // Another node may have led between them, and have granted more.
-        assert_eq!(left(6, 1_000, 2), LENGTH);
-        assert_eq!(left(5, 1_000, 3), LENGTH);
+        assert_eq!(left(6, 1_000, 2), NODE_LEASE_LENGTH);
+        assert_eq!(left(5, 1_000, 3), NODE_LEASE_LENGTH);
     }
 
     #[test]
@@ -302,7 +303,7 @@ mod tests {
         assert_eq!(leases.admit_proposal(3, &timed, ms(2_600)), Some(TIMED_FENCING_DELAY - ms(70)));
         // The incarnation has renewed its lease meanwhile.
         assert!(leases.try_grant(3, INCARNATION, ms(2_700)));
-        let over = ms(2_700) + LENGTH + CLOCK_DRIFT_MAX + TIMED_FENCING_DELAY;
+        let over = ms(2_700) + NODE_LEASE_LENGTH + CLOCK_DRIFT_MAX + TIMED_FENCING_DELAY;
         assert!(leases.admit_proposal(3, &timed, over - ms(1)).is_some());
         assert_eq!(leases.admit_proposal(3, &timed, over), None);
         assert_eq!(leases.admit_proposal(3, &by_command(), over), None);

@@ -8,18 +8,11 @@ use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
 
+use crate::raft::network::FenceRequester;
 use crate::command::NodeIncarnation;
 
 /// How long a report or an order counts. By then there is a proof, or it is repeated.
 const REQUEST_VALIDITY: Duration = Duration::from_secs(15);
-
-/// Who wants a node fenced.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum FenceRequester {
-    /// A node that waits for it.
-    Node(NodeId),
-    Administrator,
-}
 
 /// The voters of the cluster, as the leader sees them.
 pub struct VoterSummary {

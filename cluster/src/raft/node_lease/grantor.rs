@@ -12,16 +12,17 @@ use holdfast_proto::types::NodeId;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 
+use crate::handle::NODE_LEASE_LENGTH;
 use super::expiry::GrantedLeases;
-use super::fence_requests::{FenceRequester, FenceRequests, VoterSummary};
+use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
-use super::{LENGTH, RENEWAL_INTERVAL, SUSPECT_AFTER};
+use super::timing::{RENEWAL_INTERVAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeIncarnation};
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
-use crate::raft::network::pb;
-use crate::raft::node_lease::incarnations;
-use crate::raft::node_lease::incarnations::IncarnationStatus;
+use crate::raft::network::{FenceRequester, RenewalHealth, RenewalVerdict};
+use crate::raft::incarnations;
+use crate::raft::incarnations::IncarnationStatus;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 use crate::state::ClusterState;
@@ -34,51 +35,6 @@ const RECONNECT_GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// How long after its missed renewals a fencer counts as gone.
 const FENCER_GONE_AFTER: Duration = Duration::from_secs(15);
-
-/// The reply to a renewal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RenewalVerdict {
-    NotLeading,
-    Granted,
-    Suspected,
-    /// The incarnation was fenced, or only its node's next one can get a lease again.
-    Ended,
-    /// The node lags too far behind the log.
-    Behind,
-}
-
-impl RenewalVerdict {
-    /// Encodes a verdict.
-    pub fn to_wire(self) -> pb::renewed::Verdict {
-        match self {
-            RenewalVerdict::NotLeading => pb::renewed::Verdict::NotLeading,
-            RenewalVerdict::Granted => pb::renewed::Verdict::Granted,
-            RenewalVerdict::Suspected => pb::renewed::Verdict::Suspected,
-            RenewalVerdict::Ended => pb::renewed::Verdict::Ended,
-            RenewalVerdict::Behind => pb::renewed::Verdict::Behind,
-        }
-    }
-
-    /// Decodes a verdict. An unknown one grants nothing.
-    pub fn from_wire(verdict: pb::renewed::Verdict) -> RenewalVerdict {
-        match verdict {
-            pb::renewed::Verdict::NotLeading => RenewalVerdict::NotLeading,
-            pb::renewed::Verdict::Granted => RenewalVerdict::Granted,
-            pb::renewed::Verdict::Suspected => RenewalVerdict::Suspected,
-            pb::renewed::Verdict::Ended => RenewalVerdict::Ended,
-            pb::renewed::Verdict::Behind => RenewalVerdict::Behind,
-        }
-    }
-}
-
-/// What a node reports about itself when it renews.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RenewalHealth {
-    /// The node's log is fit to lead.
-    pub fit_to_lead: bool,
-    /// How far the node has applied the log. An older version does not report that.
-    pub applied_index: Option<u64>,
-}
 
 /// The leases that this node grants while it leads.
 pub struct LeaseGrantor {
@@ -258,7 +214,7 @@ impl LeaseGrantor {
     /// whole lease.
     pub fn is_overdue(&self, incarnation: NodeIncarnation, now: Duration) -> bool {
         let mut term_state = self.term_state.lock();
-        let suspect_at = *term_state.suspect_at.entry(incarnation).or_insert(now + LENGTH);
+        let suspect_at = *term_state.suspect_at.entry(incarnation).or_insert(now + NODE_LEASE_LENGTH);
         term_state.fence_requests.is_accepted(incarnation)
             || suspect_at.max(*self.grace_until.lock()) <= now
     }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::grantor::{LeaseGrantor, RenewalHealth, RenewalVerdict};
-use super::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, LENGTH, RENEWAL_INTERVAL};
+use crate::handle::NODE_LEASE_LENGTH;
+use super::grantor::LeaseGrantor;
+use super::timing::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
-use crate::raft::network::{FrameBody, pb};
+use crate::raft::network::{FrameBody, RenewalHealth, RenewalVerdict, encode_incarnation, pb};
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::sometimes;
@@ -55,7 +56,7 @@ impl LeaseRenewer {
         let reply = self.request_renewal().await;
         let is_own_grant =
             matches!(reply, Some((_, true))) && !planted::is(PlantedBug::LeaderLeaseWhole);
-        let length = if is_own_grant { LEADER_LEASE_LENGTH } else { LENGTH };
+        let length = if is_own_grant { LEADER_LEASE_LENGTH } else { NODE_LEASE_LENGTH };
         match reply.map(|(verdict, _)| verdict) {
             Some(RenewalVerdict::Granted) => {
                 let valid_from = match planted::is(PlantedBug::LeaseFromReply) {
@@ -93,8 +94,6 @@ impl LeaseRenewer {
         let is_unfit = self.log_health.unfit_reason().is_some();
         let applied = self.submitter.replica.applied_index();
         let health = RenewalHealth { fit_to_lead: !is_unfit, applied_index: Some(applied) };
-        let incarnation =
-            pb::Life { node: self.incarnation.node.0, incarnation: self.incarnation.number.0 };
         let reply = self
             .submitter
             .call_leader(
@@ -102,7 +101,7 @@ impl LeaseRenewer {
                 async |incarnation| self.grantor.renew(incarnation, health).await,
                 self.incarnation,
                 FrameBody::Renew(pb::Renew {
-                    life: Some(incarnation),
+                    life: Some(encode_incarnation(self.incarnation)),
                     log_troubled: is_unfit,
                     applied: Some(applied),
                 }),

@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::encoding;
 use crate::kv::KeyValueStore;
 use crate::ports::RandomSource;
-use crate::raft::network::pb;
+use crate::raft::messages::pb;
 use crate::raft::storage::log_store::LogStore;
 use crate::state::CommandEntry;
 use crate::wal::{WalError, WalIdentity};

@@ -9,18 +9,20 @@ use futures::stream::FuturesUnordered;
 use holdfast_proto::types::{FileKey, Incarnation, NodeId, VolumeId};
 use tokio::time::{Instant, sleep};
 
-use super::start::{MemberStartup, StartError, StartupServices};
+use super::context::{MemberStartup, StartupServices};
+use super::error::StartError;
 use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
-use crate::raft::Raft;
+use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::membership::MemberRoster;
-use crate::raft::membership::peer_identities::{lost_directory_message, removed};
+use crate::raft::peers::roster::MemberRoster;
+use crate::raft::peers::identities::{lost_directory_message, removed};
 use crate::raft::network::peer_requests;
 use crate::raft::network::{PeerLinks, decode_reply, encode_request};
-use crate::raft::node_lease::{TIMED_FENCING_DELAY, incarnations};
+use crate::raft::incarnations;
+use crate::raft::node_lease::timing::TIMED_FENCING_DELAY;
 use crate::state::limits;
 use crate::version;
 

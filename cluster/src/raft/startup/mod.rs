@@ -1,6 +1,8 @@
 //! How a node comes up: its data directory, a new cluster or the join to an existing one.
 
+pub mod context;
 pub mod data_directory;
+pub mod error;
 pub mod founders;
 pub mod joining;
 mod readmission;

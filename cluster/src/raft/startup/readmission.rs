@@ -9,10 +9,11 @@ use bytes::Bytes;
 use holdfast_proto::types::Incarnation;
 use tokio::time::sleep;
 
-use super::start::{MemberStartup, StartError, StartupServices};
+use super::context::{MemberStartup, StartupServices};
+use super::error::StartError;
 use crate::handle::SubmitError;
 use crate::planted::{self, PlantedBug};
-use crate::raft::membership::peer_identities::lost_directory_message;
+use crate::raft::peers::identities::lost_directory_message;
 use crate::state::{IncarnationEnd, NodeRecord, NodeStatus};
 
 /// Where the node's store keeps its [`FenceHistory`].

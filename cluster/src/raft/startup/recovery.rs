@@ -21,7 +21,7 @@ use crate::outcome::Outcome;
 use crate::ports::RandomSource;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::storage::snapshot_store::SnapshotStore;
-use crate::raft::storage::type_config::{
+use crate::raft::type_config::{
     CommandBytes, CommittedLeaderId, Entry, LogId, Membership, PeerNode, Vote,
 };
 use crate::state::{ClusterState, CommandEntry as StateEntry};

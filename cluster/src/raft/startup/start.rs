@@ -7,34 +7,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_proto::types::{Guid, NodeId};
+use holdfast_proto::types::Guid;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
-use super::founders::FoundingMembers;
+use super::data_directory::DataDirectoryRecord;
+use super::context::{MemberPorts, MemberStartup, StartupServices};
+use super::error::StartError;
+use super::founders::founding_members;
 use super::view::StartupView;
 use crate::command::NodeIncarnation;
-use crate::disk::Disk;
 use crate::handle::NodeLease;
-use crate::kv::KeyValueStore;
-use crate::outcome::CommandRefusal;
-use crate::peer::PeerHandler;
-use crate::ports::{Clock, Fencer, RandomSource, StorageCheck};
-use crate::raft::Raft;
+use crate::raft::storage::Raft;
 use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
-use crate::raft::log_health::{LogHealth, LogMonitor};
+use crate::raft::log_health::LogHealth;
+use crate::raft::log_monitor::LogMonitor;
 use crate::raft::member::{ClusterMember, MemberServices};
-use crate::raft::membership::log_ends::OwnLogEnd;
-use crate::raft::membership::peer_identities::PeerIdentities;
+use crate::raft::peers::log_ends::OwnLogEnd;
+use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::membership::{
-    MemberChangeExecutor, MemberRoster, finish_unfinished_changes, track_membership,
+    MemberChangeExecutor, finish_unfinished_changes, track_membership,
 };
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::network::acceptor::{PeerAcceptor, serve};
 use crate::raft::network::{
-    HandshakeIdentity, PeerAddressError, PeerLinks, PeerListener, RaftClientFactory,
+    HandshakeIdentity,  PeerLinks, PeerListener, RaftClientFactory,
     format_error_chain, parse_peer_address,
 };
 use crate::raft::node_lease::expiry::GrantedLeases;
@@ -43,7 +42,7 @@ use crate::raft::node_lease::grantor::LeaseGrantor;
 use crate::raft::node_lease::leader_loop::{InFlightCommands, LeaderLoop, watch_lost_links};
 use crate::raft::node_lease::renewal::LeaseRenewer;
 use crate::raft::replica::{EffectReceiver, LocalReplica};
-use crate::raft::router::run_maintenance;
+use crate::delegation::router::run_maintenance;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::storage::snapshot_store::SnapshotStore;
 use crate::raft::storage::state_machine::StateMachine;
@@ -52,60 +51,11 @@ use crate::raft::submit::reconnect_limiter;
 use crate::raft::submit::submit_limiter::SubmitLimiter;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::raft::task_scope::TaskScope;
-use crate::wal::{LogPosition, WalConfig, WalError};
+use crate::wal::{LogPosition, WalConfig};
 
 /// How long this host may take to get the address at which the other nodes find this one.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error(transparent)]
-    DataDirectory(#[from] DirectoryRecordError),
-    #[error("the data directory belongs to node {stored}, not to node {configured}")]
-    OtherNode { stored: NodeId, configured: NodeId },
-    #[error(
-        "the data directory belongs to cluster {0}, but its log is gone. The node has lost its \
-         votes and must not take part again: replace it (`holdfast node replace`)"
-    )]
-    LogMissing(Guid),
-    #[error(
-        "the log begins after entry {purged}, but the saved snapshot ends with entry {covered}: \
-         the entries between them are lost. Check the disk and replace this node: it comes back \
-         with an empty data directory and under a new id"
-    )]
-    SnapshotMissing { purged: u64, covered: u64 },
-    #[error(transparent)]
-    Address(#[from] PeerAddressError),
-    #[error("node {0} is not among the members that its data directory names")]
-    NotAMember(NodeId),
-    #[error(
-        "the other nodes connect to node {node} at {logged}, but its configuration file says \
-         {configured}: restore cluster.listen. To give a node another address, replace it by one \
-         with another id (`holdfast node replace`)"
-    )]
-    OtherAddress { node: NodeId, logged: String, configured: String },
-    #[error("the timers cannot be used: {0}")]
-    Timers(#[from] openraft::ConfigError),
-    #[error("the snapshot cannot be read: {0}")]
-    Storage(#[from] std::io::Error),
-    #[error("the log cannot be opened: {0}")]
-    Log(#[from] WalError),
-    #[error(
-        "cannot listen for the other nodes on {0}: {1}. If that address is in use, this node runs \
-         already, or a copy of it runs: never copy a data directory"
-    )]
-    Serve(SocketAddr, String),
-    #[error("Raft does not run: {0}")]
-    Raft(String),
-    #[error("the cluster refuses this node: {0}")]
-    Rejected(String),
-    #[error("the cluster refuses the join: {0:?}")]
-    JoinRefused(CommandRefusal),
-    #[error("the node was shut down before it had joined the cluster")]
-    Closed,
-}
 
 /// Checks that the snapshot holds all purged entries. Entries are purged only once a durable snapshot holds them, so
 /// otherwise that snapshot is lost.
@@ -135,19 +85,6 @@ fn check_addresses(
         return Err(StartError::NotAMember(config.node));
     }
     Ok(parse_peer_address(&config.identity.peer_address, &config.security)?)
-}
-
-/// The ports that a node needs.
-pub struct MemberPorts {
-    /// The directory of the log.
-    pub disk: Arc<dyn Disk>,
-    /// The key-value store of the data directory.
-    pub kv: Arc<dyn KeyValueStore>,
-    pub clock: Arc<dyn Clock>,
-    pub random: Arc<dyn RandomSource>,
-    pub fencer: Arc<dyn Fencer>,
-    pub storage: Arc<dyn StorageCheck>,
-    pub peer_handler: Arc<dyn PeerHandler>,
 }
 
 /// A node that has joined.
@@ -204,16 +141,6 @@ impl ClusterMember {
     }
 }
 
-/// A node that is starting.
-pub(super) struct MemberStartup {
-    pub(super) config: MemberConfig,
-    pub(super) ports: MemberPorts,
-    pub(super) data_directory: DataDirectoryRecord,
-    tasks: Arc<TaskScope>,
-    own_address: SocketAddr,
-    view: Arc<StartupView>,
-}
-
 impl MemberStartup {
     /// Binds this node's address. After a boot, the network may come up later than this node.
     async fn listen(&self) -> Result<PeerListener, StartError> {
@@ -242,14 +169,7 @@ impl MemberStartup {
     async fn run(mut self) -> Result<StartedMember, StartError> {
         let directory_id = self.data_directory.directory_id(self.ports.random.as_ref()).await?;
         self.config.identity.data_directory_id = Some(directory_id);
-        let awaits_admission =
-            self.data_directory.joins_existing_cluster() && !self.data_directory.is_initialized();
-        let roster = MemberRoster::new(
-            self.config.node,
-            self.data_directory.members(),
-            self.data_directory.arbiters(),
-            awaits_admission,
-        );
+        let roster = self.initial_roster();
         let handshake = self.handshake_identity(directory_id, &roster);
         let (replica, effects) = LocalReplica::new(self.config.node);
         self.view.set_replica(replica.clone());
@@ -299,19 +219,25 @@ impl MemberStartup {
             joined = joined => joined?,
         };
         handshake.incarnation.store(incarnation.number.0, Ordering::Release);
+        let node = self.start_member(incarnation, session_prefix, services, identities);
+        Ok(StartedMember { node, effects })
+    }
+
+    /// Starts the tasks of a node whose join is applied.
+    fn start_member(&self, incarnation: NodeIncarnation, session_prefix: u32, services: StartupServices, identities: Arc<PeerIdentities>) -> Arc<ClusterMember> {
         if !self.is_arbiter() {
-            self.start_incarnation(incarnation, &replica, &services);
+            self.start_incarnation(incarnation, &services.submitter.replica, &services);
         }
         let node = ClusterMember {
             incarnation,
             session_prefix,
-            raft,
-            replica,
+            raft: services.submitter.raft.clone(),
+            replica: services.submitter.replica.clone(),
+            links: services.submitter.links.clone(),
             submitter: services.submitter,
             read_batcher: Default::default(),
-            log_health,
-            links,
-            roster,
+            log_health: services.log_health,
+            roster: services.member_changes.roster.clone(),
             member_changes: services.member_changes,
             identities,
             peer_handler: self.ports.peer_handler.clone(),
@@ -322,7 +248,19 @@ impl MemberStartup {
         let node = Arc::new(node);
         self.tasks.spawn(node.clone().watch_raft());
         self.tasks.spawn(node.clone().watch_rejection());
-        Ok(StartedMember { node, effects })
+        node
+    }
+
+    /// The members that the data directory lists.
+    fn initial_roster(&self) -> Arc<MemberRoster> {
+        let awaits_admission =
+            self.data_directory.joins_existing_cluster() && !self.data_directory.is_initialized();
+        MemberRoster::new(
+            self.config.node,
+            self.data_directory.members(),
+            self.data_directory.arbiters(),
+            awaits_admission,
+        )
     }
 
     fn handshake_identity(
@@ -338,7 +276,7 @@ impl MemberStartup {
             machine_version: self.config.identity.supported_version(),
             boot_id: self.config.identity.boot_id.as_str().into(),
             roster: roster.clone(),
-            founders: FoundingMembers::of(&self.data_directory),
+            founders: Arc::new(founding_members(&self.data_directory)),
             log_end: Arc::new(OwnLogEnd::new(&self.config.identity)),
         }
     }
@@ -366,10 +304,6 @@ impl MemberStartup {
         }
         self.tasks.spawn(track_membership(raft.clone(), roster.clone(), links.clone()));
         Ok(())
-    }
-
-    pub(super) fn is_arbiter(&self) -> bool {
-        self.data_directory.arbiters().contains(&self.config.node)
     }
 
     /// Starts Raft. Also returns the term in which the node's previous process led, if it ended as the leader.
@@ -407,17 +341,9 @@ impl MemberStartup {
         Ok((raft, health, won.map(|vote| vote.term)))
     }
 
-    fn start_services(
-        &self,
-        raft: &Raft,
-        log: &Arc<LogHealth>,
-        replica: &Arc<LocalReplica>,
-        links: &Arc<PeerLinks>,
-        (handshake, identities): (&HandshakeIdentity, &Arc<PeerIdentities>),
-    ) -> StartupServices {
-        let roster = &handshake.roster;
-        let clock = self.ports.clock.clone();
-        let granted_leases = Arc::new(GrantedLeases::default());
+    /// Starts the proposer, and returns the submitter that feeds it.
+    fn start_submitter(&self, raft: &Raft, log: &Arc<LogHealth>, replica: &Arc<LocalReplica>, links: &Arc<PeerLinks>, granted_leases: &Arc<GrantedLeases>) -> Arc<CommandSubmitter> {
+        let clock = &self.ports.clock;
         let (proposer, proposer_task) = EntryProposer::new(
             raft.clone(),
             log.clone(),
@@ -426,7 +352,7 @@ impl MemberStartup {
             clock.clone(),
         );
         self.tasks.spawn(proposer_task.run());
-        let submitter = Arc::new(CommandSubmitter {
+        Arc::new(CommandSubmitter {
             node: self.config.node,
             raft: raft.clone(),
             replica: replica.clone(),
@@ -447,7 +373,22 @@ impl MemberStartup {
             }),
             clock: clock.clone(),
             commit_latencies: Arc::default(),
-        });
+        })
+    }
+
+    /// Starts the tasks that every member runs, even before its join.
+    fn start_services(
+        &self,
+        raft: &Raft,
+        log: &Arc<LogHealth>,
+        replica: &Arc<LocalReplica>,
+        links: &Arc<PeerLinks>,
+        (handshake, identities): (&HandshakeIdentity, &Arc<PeerIdentities>),
+    ) -> StartupServices {
+        let roster = &handshake.roster;
+        let clock = self.ports.clock.clone();
+        let granted_leases = Arc::new(GrantedLeases::default());
+        let submitter = self.start_submitter(raft, log, replica, links, &granted_leases);
         let grantor = LeaseGrantor::new(submitter.clone(), clock.clone(), granted_leases);
         let fencing =
             FencingService::new(submitter.clone(), self.ports.fencer.clone(), clock.clone());
@@ -551,12 +492,3 @@ impl MemberStartup {
     }
 }
 
-/// What several tasks of the node share.
-pub(super) struct StartupServices {
-    pub(super) submitter: Arc<CommandSubmitter>,
-    grantor: Arc<LeaseGrantor>,
-    fencing: Arc<FencingService>,
-    pub(super) member_changes: Arc<MemberChangeExecutor>,
-    log_health: Arc<LogHealth>,
-    pub(super) waits_for_storage: Arc<AtomicBool>,
-}

@@ -13,7 +13,9 @@ use async_trait::async_trait;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
-use super::start::{MemberPorts, StartError, StartedMember};
+use super::context::MemberPorts;
+use super::error::StartError;
+use super::start::StartedMember;
 use super::view::StartupView;
 use crate::command::NodeIncarnation;
 use crate::peer::{PeerHandler, PeerReply, PeerRequest};

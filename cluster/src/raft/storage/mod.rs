@@ -1,6 +1,8 @@
-//! What openraft is given to store: types, the log, snapshots and the state machine.
+//! What openraft is given to store: the log, snapshots and the state machine.
 
 pub mod log_store;
 pub mod snapshot_store;
 pub mod state_machine;
-pub mod type_config;
+
+/// openraft, instantiated with this package's types and state machine.
+pub(crate) type Raft = openraft::Raft<crate::raft::type_config::TypeConfig, state_machine::StateMachine>;

@@ -15,7 +15,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::snapshot_store::SnapshotStore;
-use super::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
+use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
 use crate::blocking::block_in_place;
 use crate::command::Command;
 use crate::effect::EffectId;

@@ -19,12 +19,12 @@ use tokio::time::{sleep, timeout};
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
 use crate::ports::Clock;
-use crate::raft::Raft;
+use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::MAX_COMMAND_BYTES;
 use crate::raft::node_lease::expiry::GrantedLeases;
 use crate::raft::replica::LocalReplica;
-use crate::raft::storage::type_config::{CommandBytes, TypeConfig};
+use crate::raft::type_config::{CommandBytes, TypeConfig};
 use crate::state::CommandEntry;
 use crate::{encoding, sometimes};
 

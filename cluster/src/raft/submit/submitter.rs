@@ -21,7 +21,7 @@ use crate::handle::{NodeLease, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
-use crate::raft::Raft;
+use crate::raft::storage::Raft;
 use crate::raft::network::{FrameBody, MAX_COMMAND_BYTES, PeerLinks, pb};
 use crate::raft::replica::LocalReplica;
 use crate::raft::task_scope::TaskScope;

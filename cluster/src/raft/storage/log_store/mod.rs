@@ -23,7 +23,7 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
+use crate::raft::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
 use crate::disk::Disk;
 use crate::observe::{self, NodeEvent};
 use crate::sometimes;

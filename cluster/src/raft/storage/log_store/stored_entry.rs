@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 use prost::Message;
 
 use super::{log_id, position};
-use crate::raft::storage::type_config::{CommandBytes, Entry, Membership, PeerNode};
+use crate::raft::type_config::{CommandBytes, Entry, Membership, PeerNode};
 use crate::wal::LogEntry;
 
 /// A stored entry that this version cannot read: a newer one wrote it.

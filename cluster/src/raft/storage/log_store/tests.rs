@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::disk::sim::{SimDisk, SimLatency};
-use crate::raft::storage::type_config::{CommandBytes, Membership, PeerNode, StoredMembership};
+use crate::raft::type_config::{CommandBytes, Membership, PeerNode, StoredMembership};
 
 const IDENTITY: WalIdentity = WalIdentity { cluster: [1; 16], node: 0 };
 

@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 
 use crate::command::NodeIdentity;
 use crate::planted::{self, PlantedBug};
-use crate::raft::Raft;
-use crate::raft::network::pb;
-use crate::raft::storage::type_config::LogId;
+use crate::raft::storage::Raft;
+use crate::raft::messages::pb;
+use crate::raft::type_config::LogId;
 use crate::wal::{LogPosition, Wal};
 
 /// Planted bugs by which nodes forget what they acknowledged. The simulator finds them only if such a node goes on.

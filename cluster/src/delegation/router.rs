@@ -8,13 +8,14 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::machine::{CommandFootprint, CommandRoute};
+use super::recording;
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
-use crate::delegation::{CommandFootprint, CommandRoute};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::planted::{self, PlantedBug};
-use crate::raft::member::ClusterMember;
+use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
@@ -37,10 +38,19 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// How often it is checked whether directories are unused.
 const IDLE_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-impl ClusterMember {
+/// Routes the commands of one incarnation.
+pub struct CommandRouter<'a> {
+    pub incarnation: NodeIncarnation,
+    /// Sends recalls to other nodes, and reports holders that do not reply.
+    pub cluster: &'a dyn Cluster,
+    pub submitter: &'a Arc<CommandSubmitter>,
+    pub read_batcher: &'a ReadIndexBatcher,
+}
+
+impl CommandRouter<'_> {
     /// Decides a command here, or submits it to the log. Time in which a node is busy with its storage does not count
     /// towards `limit`.
-    pub(super) async fn decide(
+    pub async fn decide(
         &self,
         mut command: Command,
         limit: Duration,
@@ -49,7 +59,7 @@ impl ClusterMember {
         let mut pause = RETRY_PAUSE;
         loop {
             let now = self.submitter.clock.boot();
-            command = match self.replica.decide(command, now) {
+            command = match self.submitter.replica.decide(command, now) {
                 CommandRoute::Decided { outcome, stale_listings } => {
                     for dir in stale_listings {
                         Box::pin(self.break_directory_leases(dir, limit)).await?;
@@ -71,7 +81,7 @@ impl ClusterMember {
                     command
                 }
                 CommandRoute::SubmitToLog(command, footprint) => {
-                    let pin = FootprintPin { submitter: &self.submitter, footprint };
+                    let pin = FootprintPin { submitter: self.submitter, footprint };
                     while pin.is_blocked_by_storage_step() {
                         self.back_off(&mut pause).await?;
                         deadline = Instant::now() + limit;
@@ -85,7 +95,7 @@ impl ClusterMember {
                             self.conflicting_delegation(&command)
                         }
                         Outcome::Refused(CommandRefusal::ObjectNameNotFound) => {
-                            self.replica.state().delegation_hiding_open(self.incarnation, &command)
+                            self.submitter.replica.state().delegation_hiding_open(self.incarnation, &command)
                         }
                         _ => None,
                     };
@@ -126,7 +136,7 @@ impl ClusterMember {
         limit: Duration,
     ) -> Result<(), SubmitError> {
         sometimes!("step_decided_alone_breaks_a_directory_lease");
-        let submitter = Arc::clone(&self.submitter);
+        let submitter = Arc::clone(self.submitter);
         let breaking = tokio::spawn(async move {
             loop {
                 match submitter.submit(Command::BreakDirectoryLeases { dir }, limit).await {
@@ -140,15 +150,15 @@ impl ClusterMember {
 
     /// Finds out whether an open can be served without being recorded. Outside the directories of this node, that needs
     /// the leader's read index: another node may just have marked the file for deletion.
-    pub(super) async fn check_transient_open(
+    pub async fn check_transient_open(
         &self,
         command: &Command,
         limit: Duration,
     ) -> Result<bool, SubmitError> {
         let Some(open) = TransientOpen::from_command(command) else { return Ok(false) };
-        let is_allowed = || self.replica.state().allows_transient(self.incarnation, open);
+        let is_allowed = || self.submitter.replica.state().allows_transient(self.incarnation, open);
         let now = self.submitter.clock.boot();
-        if self.replica.with_delegated(|machine| machine.covers_transient_open(open, now))
+        if self.submitter.replica.with_delegated(|machine| machine.covers_transient_open(open, now))
             == Some(true)
         {
             return Ok(is_allowed());
@@ -168,10 +178,9 @@ impl ClusterMember {
 
     /// Records files in the log. Goes on even if the request is dropped.
     async fn record_files(&self, files: BTreeSet<FileKey>) -> Result<(), SubmitError> {
-        let submitter = Arc::clone(&self.submitter);
-        let recording =
-            tokio::spawn(async move { crate::delegation::record_files(&submitter, files).await });
-        recording.await.map_err(|_| SubmitError::Ended)?
+        let submitter = Arc::clone(self.submitter);
+        let task = tokio::spawn(async move { recording::record_files(&submitter, files).await });
+        task.await.map_err(|_| SubmitError::Ended)?
     }
 
     /// The directory whose holder must return it before the command can be decided.
@@ -179,22 +188,22 @@ impl ClusterMember {
         let NodeIncarnation { node, number } = self.incarnation;
         // The next submit of this command is later than every delegation that this node knows of.
         let submit_id = SubmitId { node, incarnation: number, sequence: u64::MAX };
-        self.replica.state().conflicting_delegation(submit_id, command)
+        self.submitter.replica.state().conflicting_delegation(submit_id, command)
     }
 
     /// Has the holder of a directory return it. Gives up if the holder has not replied for `limit`.
     async fn recall(&self, dir: FileKey, limit: Duration) -> Result<(), SubmitError> {
-        let holder = self.replica.state().delegation(dir).map(|it| it.holder);
+        let holder = self.submitter.replica.state().delegation(dir).map(|it| it.holder);
         let Some(holder) = holder else { return Ok(()) };
         sometimes!("delegated_directory_is_recalled");
         let mut last_reply_at = Instant::now();
         let is_delegated = || {
-            let state = self.replica.state();
+            let state = self.submitter.replica.state();
             state.delegation(dir).is_some_and(|it| it.holder == holder)
         };
         while is_delegated() {
             let request = PeerRequest::RecallDelegation { dir };
-            let pending_reply = self.request_peer(holder.node, request, RECALL_REQUEST_TIMEOUT);
+            let pending_reply = self.cluster.request_peer(holder.node, request, RECALL_REQUEST_TIMEOUT);
             let reply = tokio::select! {
                 biased;
                 reply = pending_reply => reply,
@@ -205,7 +214,7 @@ impl ClusterMember {
                 Ok(PeerReply::Done) => return Ok(()),
                 Ok(_) => last_reply_at = Instant::now(),
                 Err(_) if last_reply_at.elapsed() >= HOLDER_SILENCE_MAX => {
-                    self.report_stuck(holder)
+                    self.cluster.report_stuck(holder)
                 }
                 Err(_) => {}
             }
@@ -218,33 +227,33 @@ impl ClusterMember {
     fn request_delegation_if_due(&self, command: &Command) {
         let now = self.submitter.clock.boot();
         let candidate =
-            self.replica.with_delegated(|machine| machine.delegation_to_request(command, now));
+            self.submitter.replica.with_delegated(|machine| machine.delegation_to_request(command, now));
         if let Some(Some((dir, location))) = candidate {
-            let submitter = Arc::clone(&self.submitter);
+            let submitter = Arc::clone(self.submitter);
             tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
         }
     }
 
     /// Returns a directory that another node needs. If that takes long, the result is unknown and the return goes on: a
     /// node that does not reply would be fenced.
-    pub(super) async fn return_with_timeout(&self, dir: FileKey) -> Result<(), SubmitError> {
+    pub async fn return_with_timeout(&self, dir: FileKey) -> Result<(), SubmitError> {
         let returning = timeout(RETURN_REPLY_TIMEOUT, self.return_and_wait(dir));
         returning.await.map_err(|_| SubmitError::Unknown)?
     }
 
     async fn return_and_wait(&self, dir: FileKey) -> Result<(), SubmitError> {
         let is_delegated = || {
-            let state = self.replica.state();
+            let state = self.submitter.replica.state();
             state.delegation(dir).is_some_and(|it| it.holder == self.incarnation)
         };
         if !is_delegated() {
             return Ok(());
         }
-        if self.replica.with_delegated(|machine| machine.start_returning(dir)) == Some(true) {
-            let submitter = Arc::clone(&self.submitter);
+        if self.submitter.replica.with_delegated(|machine| machine.start_returning(dir)) == Some(true) {
+            let submitter = Arc::clone(self.submitter);
             let returning =
                 tokio::spawn(
-                    async move { crate::delegation::return_delegation(&submitter, dir).await },
+                    async move { recording::return_delegation(&submitter, dir).await },
                 );
             return returning.await.map_err(|_| SubmitError::Ended)?;
         }
@@ -256,7 +265,7 @@ impl ClusterMember {
 }
 
 /// Makes late records, asks for further ids, and returns unused directories.
-pub(super) async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
+pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
     loop {
         if submitter.replica.with_delegated(|machine| machine.is_unused()) != Some(false) {
             // Without anything to decide about, there is nothing to do but to return directories.
@@ -270,14 +279,14 @@ pub(super) async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
             sometimes!("durable_open_is_recorded_late");
             let submitter = Arc::clone(&submitter);
             // If this life has ended, nothing needs to be recorded or returned.
-            tokio::spawn(async move { crate::delegation::record_files(&submitter, files).await });
+            tokio::spawn(async move { recording::record_files(&submitter, files).await });
         }
         let idle = submitter.replica.with_delegated(|machine| machine.start_returning_idle(now));
         for dir in idle.unwrap_or_default() {
             sometimes!("idle_directory_is_returned");
             let submitter = Arc::clone(&submitter);
             tokio::spawn(
-                async move { crate::delegation::return_delegation(&submitter, dir).await },
+                async move { recording::return_delegation(&submitter, dir).await },
             );
         }
         if let Some(Some((dir, location))) =
@@ -345,7 +354,7 @@ impl Drop for FootprintPin<'_> {
                 submitter.replica.with_delegated(|machine| machine.start_returning_for(&footprint));
             for dir in directories.unwrap_or_default() {
                 sometimes!("delegation_ends_because_an_outcome_is_unknown");
-                if crate::delegation::return_delegation(&submitter, dir).await.is_err() {
+                if recording::return_delegation(&submitter, dir).await.is_err() {
                     return;
                 }
             }

@@ -1,4 +1,5 @@
-//! Encoding of Raft's own types. Messages from other nodes are checked here, once.
+//! The protobuf messages between nodes, and the encoding of Raft's own types as such. What other nodes send is
+//! validated here, once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +9,16 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
-use super::pb;
-use crate::raft::storage::type_config::{
+
+use crate::raft::type_config::{
     CommandBytes, Entry, LogId, Membership, PeerNode, StoredMembership, TypeConfig, Vote,
 };
+
+/// The messages of `proto/holdfast/node.proto` and the stubs of its service.
+pub mod pb {
+    #![allow(clippy::all, missing_docs)]
+    tonic::include_proto!("holdfast.node");
+}
 
 /// A malformed message, and the part that is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

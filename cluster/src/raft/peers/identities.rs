@@ -21,8 +21,8 @@ use tokio::sync::{Mutex, watch};
 use super::log_ends::AcknowledgedLogEnds;
 use crate::kv::KeyValueStore;
 use crate::planted::{self, PlantedBug};
-use crate::raft::network::pb;
-use crate::raft::node_lease::incarnations;
+use crate::raft::messages::pb;
+use crate::raft::incarnations;
 use crate::raft::replica::LocalReplica;
 use crate::sometimes;
 

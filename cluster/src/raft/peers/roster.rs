@@ -7,13 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_proto::types::NodeId;
-use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::RwLock;
 
 use crate::members::MemberInfo;
-use crate::raft::Raft;
-use crate::raft::network::PeerLinks;
-use crate::raft::storage::type_config::StoredMembership;
+use crate::raft::type_config::StoredMembership;
 
 /// The members of the cluster, and whether this node is one.
 pub struct MemberRoster {
@@ -98,7 +95,7 @@ impl MemberRoster {
             return;
         }
         let voters: Vec<u64> = membership.membership().voter_ids().collect();
-        let member = |(node, peer): (&u64, &crate::raft::storage::type_config::PeerNode)| {
+        let member = |(node, peer): (&u64, &crate::raft::type_config::PeerNode)| {
             let is_voter = voters.contains(node);
             let address = peer.addr.clone();
             let is_arbiter = peer.arbiter;
@@ -112,25 +109,10 @@ impl MemberRoster {
     }
 }
 
-/// Updates roster and links whenever Raft's membership changes, until Raft ends.
-pub async fn track_membership(raft: Raft, roster: Arc<MemberRoster>, links: Arc<PeerLinks>) {
-    let mut metrics = raft.server_metrics();
-    loop {
-        let membership = metrics.borrow_watched().membership_config.clone();
-        roster.update(&membership);
-        if !roster.awaits_admission() {
-            links.update_members(&roster.members());
-        }
-        if metrics.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::storage::type_config::{Membership, PeerNode};
+    use crate::raft::type_config::{Membership, PeerNode};
 
     fn directory(nodes: &[u64]) -> BTreeMap<NodeId, String> {
         nodes.iter().map(|node| (NodeId(*node), format!("127.0.0.{node}:7"))).collect()
@@ -146,7 +128,7 @@ mod tests {
             .collect();
         let configs: Vec<BTreeSet<u64>> = vec![voters.iter().copied().collect()];
         let membership = Membership::new(configs, nodes).expect("a membership");
-        let id = crate::raft::storage::type_config::LogId::new_term_index(1, index);
+        let id = crate::raft::type_config::LogId::new_term_index(1, index);
         StoredMembership::new(Some(id), membership)
     }
 

@@ -1,0 +1,60 @@
+//! Why a node does not start.
+
+use std::net::SocketAddr;
+
+use holdfast_proto::types::{Guid, NodeId};
+
+use super::data_directory::DirectoryRecordError;
+use crate::outcome::CommandRefusal;
+use crate::raft::network::PeerAddressError;
+use crate::wal::WalError;
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    DataDirectory(#[from] DirectoryRecordError),
+    #[error("the data directory belongs to node {stored}, not to node {configured}")]
+    OtherNode { stored: NodeId, configured: NodeId },
+    #[error(
+        "the data directory belongs to cluster {0}, but its log is gone. The node has lost its \
+         votes and must not take part again: replace it (`holdfast node replace`)"
+    )]
+    LogMissing(Guid),
+    #[error(
+        "the log begins after entry {purged}, but the saved snapshot ends with entry {covered}: \
+         the entries between them are lost. Check the disk and replace this node: it comes back \
+         with an empty data directory and under a new id"
+    )]
+    SnapshotMissing { purged: u64, covered: u64 },
+    #[error(transparent)]
+    Address(#[from] PeerAddressError),
+    #[error("node {0} is not among the members that its data directory names")]
+    NotAMember(NodeId),
+    #[error(
+        "the other nodes connect to node {node} at {logged}, but its configuration file says \
+         {configured}: restore cluster.listen. To give a node another address, replace it by one \
+         with another id (`holdfast node replace`)"
+    )]
+    OtherAddress { node: NodeId, logged: String, configured: String },
+    #[error("the timers cannot be used: {0}")]
+    Timers(#[from] openraft::ConfigError),
+    #[error("the snapshot cannot be read: {0}")]
+    Storage(#[from] std::io::Error),
+    #[error("the log cannot be opened: {0}")]
+    Log(#[from] WalError),
+    #[error(
+        "cannot listen for the other nodes on {0}: {1}. If that address is in use, this node runs \
+         already, or a copy of it runs: never copy a data directory"
+    )]
+    Serve(SocketAddr, String),
+    #[error("Raft does not run: {0}")]
+    Raft(String),
+    #[error("the cluster refuses this node: {0}")]
+    Rejected(String),
+    #[error("the cluster refuses the join: {0:?}")]
+    JoinRefused(CommandRefusal),
+    #[error("the node was shut down before it had joined the cluster")]
+    Closed,
+}
+
