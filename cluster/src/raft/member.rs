@@ -35,7 +35,7 @@ use crate::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::membership::{MemberChangeExecutor, leadership_successors};
 use crate::raft::peers::roster::MemberRoster;
-use crate::raft::network::peer_requests;
+use crate::raft::network::peer_requests::{self, RequestError};
 use crate::raft::submit::proposer::ProposalResult;
 use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
@@ -135,14 +135,6 @@ impl ClusterMember {
     /// The node that seems to lead.
     pub async fn leader(&self) -> Option<NodeId> {
         self.raft.current_leader().await.map(NodeId)
-    }
-
-    /// Saves a snapshot soon, whatever the policy says.
-    ///
-    /// # Errors
-    /// Raft has stopped.
-    pub async fn trigger_snapshot(&self) -> Result<(), String> {
-        self.raft.trigger().snapshot().await.map_err(|fatal| fatal.to_string())
     }
 
     fn router(&self) -> CommandRouter<'_> {
@@ -437,7 +429,7 @@ impl PeerServices for MemberServices {
         encode_change_status(self.member_changes.step(change).await)
     }
 
-    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, String> {
+    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, RequestError> {
         peer_requests::forward(&self.submitter.links, from, forwarded).await
     }
 

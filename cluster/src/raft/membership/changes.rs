@@ -15,13 +15,13 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use crate::raft::peers::roster::MemberRoster;
-use super::plan::{MembershipAction, MembershipView, leadership_successors, newcomer};
+use super::plan::{MemberChangeError, MembershipAction, MembershipView, leadership_successors, newcomer};
 use crate::command::Command;
 use crate::members::{MemberChange, MemberChangeStatus};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::leadership_transfer;
-use crate::raft::network::{FrameBody, PeerLinks, decode_reply, encode_request};
+use crate::raft::network::{ConnectError, FrameBody, PeerLinks, decode_reply, encode_request};
 use crate::raft::type_config::{PeerNode, TypeConfig};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
@@ -153,7 +153,7 @@ impl MemberChangeExecutor {
 
     async fn add_learner(&self, node: NodeId, address: String) -> StepResult {
         let probe = timeout(PROBE_TIMEOUT, self.links.probe(node.0, &address)).await;
-        let welcome = probe.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+        let welcome = probe.unwrap_or_else(|_| Err(ConnectError::new("no answer in time")));
         let welcome = welcome.map_err(|reason| {
             MemberChangeStatus::Refused(format!(
                 "no node {0} waits to be added at {address}: {reason}. First create its data \
@@ -242,11 +242,9 @@ impl MemberChangeExecutor {
         }
         match reply {
             Some(PeerReply::NotNow) => {
-                Err(MemberChangeStatus::Refused(super::plan::not_drained_message(
-                    node,
-                    state.node_sessions(incarnation).count(),
-                    state.node_opens(incarnation).count(),
-                )))
+                let sessions = state.node_sessions(incarnation).count();
+let opens = state.node_opens(incarnation).count();
+Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
             }
             _ => Err(not_proven_ended(node)),
         }

@@ -47,6 +47,56 @@ pub enum MembershipAction {
     Retire { old: NodeId, new: Option<NodeId> },
 }
 
+/// Why a change of the members is refused. The messages are for administrators.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberChangeError {
+    #[error("{0} is not a valid node id: ids are 1 to {max}", max = u16::MAX)]
+    InvalidId(u64),
+    #[error("the new node needs another id: choose one that was never used, not {0}")]
+    SameId(u64),
+    #[error("node {node} is a member already, at {address}: choose an id that was never used")]
+    AlreadyMember { node: u64, address: String },
+    #[error(
+        "node {0} was removed from this cluster, and its id cannot be used again: create the new \
+         node's data directory with another id"
+    )]
+    IdWasRemoved(u64),
+    #[error("{address} is the address of node {node}: each node needs its own")]
+    AddressInUse { address: String, node: u64 },
+    #[error(
+        "node {0} is being added, and members change one at a time: wait until it votes, or \
+         cancel that with `holdfast node remove {0}`"
+    )]
+    OtherNodeBeingAdded(u64),
+    #[error("a cluster has at most {max} nodes: remove one first", max = MEMBERS_MAX)]
+    TooManyMembers,
+    #[error("there is no node {node}: the members are {members}")]
+    UnknownNode { node: u64, members: String },
+    #[error("node {old} is not a member any more: add node {new} instead")]
+    ReplacedNodeGone { old: u64, new: u64 },
+    #[error(
+        "node {0} is the only node that votes: the cluster cannot work without it. Add another \
+         node first, or replace node {0}"
+    )]
+    OnlyVoter(u64),
+    #[error(
+        "node {node} serves clients ({sessions} sessions, {opens} opens): first run `holdfast node \
+         drain {node}`, or stop the node"
+    )]
+    NotDrained { node: u64, sessions: usize, opens: usize },
+    #[error(
+        "without node {without}, {live} of {voters} nodes would be live, and a quorum takes \
+         {needed}: start the others first, or add a node"
+    )]
+    NoQuorum { without: u64, live: usize, voters: usize, needed: usize },
+}
+
+impl From<MemberChangeError> for MemberChangeStatus {
+    fn from(error: MemberChangeError) -> MemberChangeStatus {
+        MemberChangeStatus::Refused(error.to_string())
+    }
+}
+
 /// The node that a change adds.
 pub fn newcomer(change: &MemberChange) -> Option<NodeId> {
     match change {
@@ -87,56 +137,49 @@ impl MembershipView {
             MemberChange::Replace { old, new, address } => self.replace(*old, *new, address),
         };
         planned
-            .unwrap_or_else(|reason| MembershipAction::Report(MemberChangeStatus::Refused(reason)))
+            .unwrap_or_else(|error| MembershipAction::Report(error.into()))
     }
 
-    fn add(&self, node: NodeId, address: &str) -> Result<MembershipAction, String> {
+    fn add(&self, node: NodeId, address: &str) -> Result<MembershipAction, MemberChangeError> {
         let Some(member) = self.check_new_member(node, address, None)? else {
             return Ok(MembershipAction::AddLearner { node, address: address.to_owned() });
         };
         if member.is_voter {
             return Ok(self.join_status(node));
         }
-        Ok(match self.check_caught_up(node) {
-            Ok(()) => MembershipAction::Promote { node },
-            Err(progress) => MembershipAction::Report(MemberChangeStatus::InProgress(progress)),
+        Ok(match self.catch_up_progress(node) {
+None => MembershipAction::Promote { node },
+            Some(progress) => MembershipAction::Report(MemberChangeStatus::InProgress(progress)),
         })
     }
 
-    fn remove(&self, node: NodeId) -> Result<MembershipAction, String> {
+    fn remove(&self, node: NodeId) -> Result<MembershipAction, MemberChangeError> {
         let Some(member) = self.member(node) else {
-            return self
-                .check_already_removed(node)
-                .map(|text| MembershipAction::Report(MemberChangeStatus::Done(text)));
+            self.check_already_removed(node)?;
+let text = format!("node {} is not a member any more", node.0);
+return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         };
         self.check_drained(node)?;
         if member.is_voter {
             let remaining: Vec<&MemberInfo> =
                 self.voters().filter(|other| other.node != node).collect();
             if remaining.is_empty() {
-                return Err(format!(
-                    "node {0} is the only node that votes: the cluster cannot work without it. Add \
-                     another node first, or replace node {0}",
-                    node.0
-                ));
+                return Err(MemberChangeError::OnlyVoter(node.0));
             }
             self.check_quorum(&remaining.iter().map(|member| member.node).collect(), node)?;
         }
         Ok(self.retire(node, None))
     }
 
-    fn replace(&self, old: NodeId, new: NodeId, address: &str) -> Result<MembershipAction, String> {
+    fn replace(&self, old: NodeId, new: NodeId, address: &str) -> Result<MembershipAction, MemberChangeError> {
         if old == new {
-            return Err(format!(
-                "the new node needs another id: choose one that was never used, not {}",
-                old.0
-            ));
+            return Err(MemberChangeError::SameId(old.0));
         }
         if self.member(old).is_none() {
-            let removed_message = self.check_already_removed(old)?;
+            self.check_already_removed(old)?;
             return match self.member(new) {
                 Some(member) if member.is_voter => Ok(self.join_status(new)),
-                _ => Err(format!("{removed_message}: add node {} instead", new.0)),
+                _ => Err(MemberChangeError::ReplacedNodeGone { old: old.0, new: new.0 }),
             };
         }
         self.check_drained(old)?;
@@ -144,7 +187,7 @@ impl MembershipView {
             return Ok(MembershipAction::AddLearner { node: new, address: address.to_owned() });
         };
         if !member.is_voter
-            && let Err(progress) = self.check_caught_up(new)
+            && let Some(progress) = self.catch_up_progress(new)
         {
             return Ok(MembershipAction::Report(MemberChangeStatus::InProgress(progress)));
         }
@@ -161,53 +204,40 @@ impl MembershipView {
         node: NodeId,
         address: &str,
         replaces: Option<NodeId>,
-    ) -> Result<Option<&MemberInfo>, String> {
+    ) -> Result<Option<&MemberInfo>, MemberChangeError> {
         if node.0 == 0 || node.0 > u64::from(u16::MAX) {
-            return Err(format!("{} is not a valid node id: ids are 1 to {}", node.0, u16::MAX));
+            return Err(MemberChangeError::InvalidId(node.0));
         }
         if let Some(member) = self.member(node) {
             return match member.address == address {
                 true => Ok(Some(member)),
-                false => Err(format!(
-                    "node {} is a member already, at {}: choose an id that was never used",
-                    node.0, member.address
-                )),
+                false => Err(MemberChangeError::AlreadyMember { node: node.0, address: member.address.clone() }),
             };
         }
         if self.state.is_removed(node) {
-            return Err(format!(
-                "node {} was removed from this cluster, and its id cannot be used again: create \
-                 the new node's data directory with another id",
-                node.0
-            ));
+            return Err(MemberChangeError::IdWasRemoved(node.0));
         }
         if let Some(other) = self.members.iter().find(|member| member.address == address) {
-            return Err(format!(
-                "{address} is the address of node {}: each node needs its own",
-                other.node.0
-            ));
+            return Err(MemberChangeError::AddressInUse { address: address.to_owned(), node: other.node.0 });
         }
         if let Some(other) = self.members.iter().find(|member| !member.is_voter) {
-            return Err(format!(
-                "node {0} is being added, and members change one at a time: wait until it votes, \
-                 or cancel that with `holdfast node remove {0}`",
-                other.node.0
-            ));
+            return Err(MemberChangeError::OtherNodeBeingAdded(other.node.0));
         }
         let staying = self.members.iter().filter(|member| Some(member.node) != replaces).count();
         if staying >= MEMBERS_MAX {
-            return Err(format!("a cluster has at most {MEMBERS_MAX} nodes: remove one first"));
+            return Err(MemberChangeError::TooManyMembers);
         }
         Ok(None)
     }
 
-    fn check_caught_up(&self, node: NodeId) -> Result<(), String> {
+    /// How far a learner has caught up, for administrators. None once it may be promoted.
+    fn catch_up_progress(&self, node: NodeId) -> Option<String> {
         match self.lag {
-            None => Err(format!("node {} has not received any log entries yet", node.0)),
+            None => Some(format!("node {} has not received any log entries yet", node.0)),
             Some(lag) if lag > PROMOTION_LAG_MAX => {
-                Err(format!("node {} is receiving the log: {lag} entries are left", node.0))
+                Some(format!("node {} is receiving the log: {lag} entries are left", node.0))
             }
-            Some(_) => Ok(()),
+            Some(_) => None,
         }
     }
 
@@ -226,12 +256,13 @@ impl MembershipView {
         })
     }
 
-    fn check_already_removed(&self, node: NodeId) -> Result<String, String> {
+    /// Succeeds if a node that is not a member was one before.
+    fn check_already_removed(&self, node: NodeId) -> Result<(), MemberChangeError> {
         if self.state.is_removed(node) {
-            return Ok(format!("node {} is not a member any more", node.0));
+            return Ok(());
         }
         let member_ids: Vec<String> = self.members.iter().map(|m| m.node.0.to_string()).collect();
-        Err(format!("there is no node {}: the members are {}", node.0, member_ids.join(", ")))
+        Err(MemberChangeError::UnknownNode { node: node.0, members: member_ids.join(", ") })
     }
 
     /// Removes `old`. Its removal from Raft's membership needs a quorum of the voters from before, after `old` has ended.
@@ -253,29 +284,24 @@ impl MembershipView {
     }
 
     /// Refuses to remove a node with sessions or opens, which must be drained first.
-    fn check_drained(&self, node: NodeId) -> Result<(), String> {
+    fn check_drained(&self, node: NodeId) -> Result<(), MemberChangeError> {
         let Some(record) = self.state.node(node) else { return Ok(()) };
         let incarnation = record.node_incarnation(node);
         let opens = self.state.node_opens(incarnation).count();
         let sessions = self.state.node_sessions(incarnation).count();
         if opens + sessions > 0 {
-            return Err(not_drained_message(node, sessions, opens));
+            return Err(MemberChangeError::NotDrained { node: node.0, sessions, opens });
         }
         Ok(())
     }
 
-    fn check_quorum(&self, voters: &BTreeSet<NodeId>, without: NodeId) -> Result<(), String> {
+    fn check_quorum(&self, voters: &BTreeSet<NodeId>, without: NodeId) -> Result<(), MemberChangeError> {
         let live = voters.iter().filter(|node| self.is_live(**node)).count();
         let needed = voters.len() / 2 + 1;
         if live >= needed {
             return Ok(());
         }
-        Err(format!(
-            "without node {}, {live} of {} nodes would be live, and a quorum takes {needed}: start \
-             the others first, or add a node",
-            without.0,
-            voters.len()
-        ))
+        Err(MemberChangeError::NoQuorum { without: without.0, live, voters: voters.len(), needed })
     }
 
     fn is_live(&self, node: NodeId) -> bool {
@@ -295,15 +321,6 @@ impl MembershipView {
     fn voters(&self) -> impl Iterator<Item = &MemberInfo> {
         self.members.iter().filter(|member| member.is_voter)
     }
-}
-
-/// The refusal to remove a node that serves clients.
-pub fn not_drained_message(node: NodeId, sessions: usize, opens: usize) -> String {
-    format!(
-        "node {0} serves clients ({sessions} sessions, {opens} opens): first run `holdfast node \
-         drain {0}`, or stop the node",
-        node.0
-    )
 }
 
 #[cfg(test)]

@@ -6,17 +6,17 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_proto::types::{Incarnation, NodeId};
+use holdfast_proto::types::{Guid, Incarnation, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::peer_requests::RequestError;
 use super::reply_sender::ReplySender;
 use super::lease_messages::{FenceRequester, RenewalHealth, decode_incarnation};
 use super::append_sessions::AppendSessions;
@@ -55,7 +55,7 @@ pub trait PeerServices: Send + Sync {
     /// Takes the next step of a change of the members, if this node leads.
     async fn change_members(&self, change: MemberChange) -> pb::MembersChanged;
     /// Forwards a request to a node that the requesting node cannot reach.
-    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, String>;
+    async fn forward(&self, from: u64, forwarded: pb::PassOn) -> Result<pb::Answer, RequestError>;
     /// Answers a request of [`crate::peer`].
     async fn handle_request(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply;
 }
@@ -126,6 +126,24 @@ impl Peer for PeerAcceptor {
     }
 }
 
+/// Why a hello is not meant for this node.
+#[derive(Debug, thiserror::Error)]
+enum HelloError {
+    #[error("protocol version {0} is not supported here")]
+    UnsupportedVersion(u32),
+    #[error(
+        "this is cluster {cluster}, and node {from} belongs to another one: its configuration file \
+         names an address of this cluster, or its data directory was created without \
+         \"--cluster-id {cluster}\""
+    )]
+    OtherCluster { cluster: Guid, from: u64 },
+    #[error(
+        "this is node {node}, not node {to}: the configuration file of node {from} gives this \
+         address to another node"
+    )]
+    OtherNode { node: u64, to: u64, from: u64 },
+}
+
 /// One peer's stream.
 struct IncomingStream {
     identity: HandshakeIdentity,
@@ -141,58 +159,30 @@ struct IncomingStream {
 
 impl IncomingStream {
     async fn run(mut self, mut inbound: Streaming<pb::Packet>) {
-        let peer = match inbound.message().await.map(|first| first.map(from_packet)) {
-            Ok(Some(Ok((_, FrameBody::Hello(hello))))) => match self.check_hello(&hello) {
-                Ok(()) => {
-                    match self.identities.check(hello.from, &hello.folder, hello.log.as_ref()).await
-                    {
-                        Ok(()) => {
-                            self.services.record_boot_id(hello.from, hello.boot_id);
-                            hello.from
-                        }
-                        Err(reason) => {
-                            tracing::warn!(
-                                from = hello.from,
-                                why = reason,
-                                "refused a node that must not take part in the cluster"
-                            );
-                            return self.replies.reply(0, FrameBody::TurnedAway(reason));
-                        }
-                    }
-                }
-                Err(refusal) => {
-                    tracing::warn!(from = hello.from, ?refusal, "refused the connection of a node");
-                    return self.replies.reply(0, refusal);
-                }
-            },
-            _ => return self.replies.fail(0, "the first frame must be a handshake".to_owned()),
+        let first = inbound.message().await.map(|first| first.map(from_packet));
+        let Ok(Some(Ok((_, FrameBody::Hello(hello))))) = first else {
+            return self.replies.fail(0, "the first frame must be a handshake".to_owned());
         };
-        let incarnation = self.identity.incarnation.load(Ordering::Acquire);
-        let directory = self.identity.directory_id.0.to_vec().into();
-        let waiting = self.identity.roster.awaits_admission();
-        let arbiter = self.identity.roster.is_arbiter();
-        let machine_version = self.identity.machine_version;
-        let welcome = pb::Welcome {
-            version: PROTOCOL_VERSION,
-            incarnation,
-            folder: directory,
-            waiting,
-            arbiter,
-            machine_version,
-            log: self.identity.log_end.end(),
-        };
-        self.replies.reply(0, FrameBody::Welcome(welcome));
+        let peer = hello.from;
+        if let Err(refusal) = self.check_hello(&hello) {
+            tracing::warn!(from = peer, ?refusal, "refused the connection of a node");
+            return self.replies.reply(0, refusal);
+        }
+        if let Err(error) = self.identities.check(peer, &hello.folder, hello.log.as_ref()).await {
+            let reason = error.to_string();
+            tracing::warn!(from = peer, why = reason, "refused a node that must not take part in the cluster");
+            return self.replies.reply(0, FrameBody::TurnedAway(reason));
+        }
+        self.services.record_boot_id(peer, hello.boot_id);
+        self.replies.reply(0, FrameBody::Welcome(self.identity.welcome()));
         loop {
             match inbound.message().await.map(|packet| packet.map(from_packet)) {
                 Ok(Some(Ok((tag, body)))) => {
                     if let Some(reason) = self.identities.removal_reason(peer) {
                         tracing::warn!(
-                            from = peer,
-                            why = reason,
-                            "refused a node that must not take part in the cluster"
-                        );
-                        return;
-                    }
+                            from = peer, why = reason.to_string(), "refused a node that must not take part in the cluster");
+return;
+}
                     self.dispatch(peer, tag, body);
                 }
                 Ok(Some(Err(error))) => {
@@ -209,7 +199,7 @@ impl IncomingStream {
 
     /// Checks whether a node may open this stream. The error is the reply that it gets instead of a welcome.
     fn check_hello(&self, hello: &pb::Hello) -> Result<(), FrameBody> {
-        self.check_address(hello).map_err(FrameBody::Failed)?;
+        self.check_address(hello).map_err(|error| FrameBody::Failed(error.to_string()))?;
         let conflict = self.identity.founders.conflict(hello);
         if let Some(reason) = &conflict
             && !(self.identity.founders.is_bootstrapped() && hello.begun)
@@ -230,14 +220,14 @@ impl IncomingStream {
             };
             return Err(FrameBody::Failed(conflict.unwrap_or_else(unknown)));
         }
-        self.remote.verify_node_id(hello.from).map_err(FrameBody::Failed)
+        self.remote.verify_node_id(hello.from).map_err(|error| FrameBody::Failed(error.to_string()))
     }
 
     /// Refuses a founder that lists other founders than this node. Of the two, the one that has not begun the cluster
     /// must not begin it.
     fn refuse_conflicting_founder(&self, hello: &pb::Hello, reason: &str) -> FrameBody {
-        if let Err(unproven) = self.remote.verify_node_id(hello.from) {
-            return FrameBody::Failed(unproven);
+        if let Err(error) = self.remote.verify_node_id(hello.from) {
+            return FrameBody::Failed(error.message);
         }
         if !self.identity.founders.is_bootstrapped() {
             self.identities.record_rejection(reason.to_owned());
@@ -248,24 +238,18 @@ impl IncomingStream {
         }
     }
 
-    fn check_address(&self, hello: &pb::Hello) -> Result<(), String> {
+    /// Checks that a hello is of this protocol version, and meant for this node of this cluster.
+    fn check_address(&self, hello: &pb::Hello) -> Result<(), HelloError> {
         if hello.version != PROTOCOL_VERSION {
-            return Err(format!("protocol version {} is not supported here", hello.version));
+            return Err(HelloError::UnsupportedVersion(hello.version));
         }
-        if hello.cluster_id[..] != self.identity.cluster_id.0 {
-            return Err(format!(
-                "this is cluster {0}, and node {1} belongs to another one: its configuration file \
-                 names an address of this cluster, or its data directory was created without \
-                 \"--cluster-id {0}\"",
-                self.identity.cluster_id, hello.from
-            ));
+        let cluster = self.identity.cluster_id;
+        if hello.cluster_id[..] != cluster.0 {
+            return Err(HelloError::OtherCluster { cluster, from: hello.from });
         }
-        if hello.to != self.identity.node {
-            return Err(format!(
-                "this is node {}, not node {}: the configuration file of node {} gives this \
-                 address to another node",
-                self.identity.node, hello.to, hello.from
-            ));
+        let node = self.identity.node;
+        if hello.to != node {
+            return Err(HelloError::OtherNode { node, to: hello.to, from: hello.from });
         }
         Ok(())
     }
@@ -292,7 +276,7 @@ impl IncomingStream {
                 tokio::spawn(async move {
                     match handler.handle(body).await {
                         Ok(reply) => replies.reply(tag, reply),
-                        Err(reason) => replies.fail(tag, reason),
+                        Err(error) => replies.fail(tag, error.to_string()),
                     }
                 });
             }
@@ -344,17 +328,17 @@ struct RequestHandler {
 }
 
 impl RequestHandler {
-    async fn handle(self, body: FrameBody) -> Result<FrameBody, String> {
+    async fn handle(self, body: FrameBody) -> Result<FrameBody, RequestError> {
         let services = &self.services;
         Ok(match body {
             FrameBody::Vote(vote) => self.vote(vote).await?,
             FrameBody::TransferLeader(transfer) => {
                 let request =
-                    decode_transfer_request(transfer).map_err(|error| error.to_string())?;
+                    decode_transfer_request(transfer)?;
                 let taken = self.raft.handle_transfer_leader(request).await;
-                match taken.map_err(|fatal| fatal.to_string())? {
+                match taken.map_err(|fatal| RequestError::Raft(fatal.to_string()))? {
                     Ok(()) => FrameBody::Done(pb::Done {}),
-                    Err(refused) => return Err(format!("{refused:?}")),
+                    Err(refused) => return Err(RequestError::Raft(format!("{refused:?}"))),
                 }
             }
             FrameBody::Submit(submit) => FrameBody::Submitted(services.propose(submit.entry).await),
@@ -364,7 +348,7 @@ impl RequestHandler {
                     fit_to_lead: !renew.log_troubled,
                     applied_index: renew.applied,
                 };
-                let incarnation = renew.life.ok_or("which incarnation?")?;
+                let incarnation = renew.life.ok_or(RequestError::MissingIncarnation)?;
 let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
                 self.identities.log_ends.record_followers(&self.raft, self.own_process);
                 renewed.logs = self.identities.log_ends.all();
@@ -375,12 +359,12 @@ let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
                     true => FenceRequester::Administrator,
                     false => FenceRequester::Node(NodeId(self.peer)),
                 };
-                let incarnation = stuck.life.ok_or("which incarnation?")?;
+                let incarnation = stuck.life.ok_or(RequestError::MissingIncarnation)?;
 services.request_fence(decode_incarnation(incarnation), requester);
                 FrameBody::Done(pb::Done {})
             }
             FrameBody::ChangeMembers(change) => {
-                let change = decode_member_change(change).map_err(|error| error.to_string())?;
+                let change = decode_member_change(change)?;
                 FrameBody::MembersChanged(services.change_members(change).await)
             }
             FrameBody::PassOn(forwarded) => {
@@ -393,25 +377,25 @@ services.request_fence(decode_incarnation(incarnation), requester);
                     number: Incarnation(ask.from_incarnation),
                 };
                 let time_limit = request_timeout(&ask);
-                let request = decode_request(ask).map_err(|error| error.to_string())?;
+                let request = decode_request(ask)?;
                 // A node that gets no reply sends the request again, so work without a waiting caller must not pile up.
                 let reply = timeout(time_limit, services.handle_request(from, request)).await;
-                FrameBody::Answer(encode_reply(reply.map_err(|_| "no answer in time")?))
+                FrameBody::Answer(encode_reply(reply.map_err(|_| RequestError::TimedOut)?))
             }
-            _ => return Err("not a question".to_owned()),
+            _ => return Err(RequestError::NotARequest),
         })
     }
 
-    async fn vote(&self, vote: pb::Vote) -> Result<FrameBody, String> {
+    async fn vote(&self, vote: pb::Vote) -> Result<FrameBody, RequestError> {
         let pre = vote.pre;
-        let request = decode_vote_request(vote).map_err(|error| error.to_string())?;
+        let request = decode_vote_request(vote)?;
         let response = match pre {
             true => self.raft.pre_vote(request).await,
             false => self.raft.vote(request).await,
         };
         response
             .map(|response| FrameBody::Voted(encode_vote_reply(&response)))
-            .map_err(|e| e.to_string())
+            .map_err(|error| RequestError::Raft(error.to_string()))
     }
 }
 

@@ -49,6 +49,17 @@ impl HandshakeIdentity {
             member_since: self.roster.member_since(),
             founders: self.founders.members.clone(),
             begun: self.founders.is_bootstrapped(),
+            log: self.log_end.end(), } }
+
+    /// The reply to an accepted hello.
+    pub fn welcome(&self) -> pb::Welcome {
+        pb::Welcome {
+            version: PROTOCOL_VERSION,
+            incarnation: self.incarnation.load(Ordering::Acquire),
+            folder: self.directory_id.0.to_vec().into(),
+            waiting: self.roster.awaits_admission(),
+            arbiter: self.roster.is_arbiter(),
+            machine_version: self.machine_version,
             log: self.log_end.end(),
         }
     }

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
+use super::ConnectError;
 use super::frame::{FrameBody, from_packet, to_packet};
 use super::handshake::{HandshakeIdentity, LinkEvent};
 use super::pb::peer_client::PeerClient as Stub;
@@ -235,8 +236,8 @@ impl PeerLink {
                     // There is no receiver any more once the node shuts down.
                     let _ = self.events.send(LinkEvent::Lost { peer: self.peer });
                 }
-                Err(reason) => {
-                    tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
+                Err(ConnectError { message: reason }) => {
+tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
                     self.set_down(&reason, false);
                 }
             }
@@ -279,17 +280,17 @@ impl PeerLink {
         }
     }
 
-    async fn connect(&self) -> Result<EstablishedStream, String> {
+    async fn connect(&self) -> Result<EstablishedStream, ConnectError> {
         timeout(CONNECT_TIMEOUT, self.handshake())
             .await
-            .unwrap_or_else(|_| Err("no connection in time".to_owned()))
+            .unwrap_or_else(|_| Err(ConnectError::new("no connection in time")))
     }
 
     /// Returns what the node at the other end reports about itself, and closes the stream.
     ///
     /// # Errors
     /// The node does not reply, or is not the one meant. The text is for administrators.
-    pub async fn probe(&self) -> Result<pb::Welcome, String> {
+    pub async fn probe(&self) -> Result<pb::Welcome, ConnectError> {
         self.exchange_hello().await.map(|(welcome, _)| welcome)
     }
 
@@ -298,21 +299,19 @@ impl PeerLink {
         self.set_down("it is not a member any more", false);
     }
 
-    async fn handshake(&self) -> Result<EstablishedStream, String> {
+    async fn handshake(&self) -> Result<EstablishedStream, ConnectError> {
         let (welcome, stream) = self.exchange_hello().await?;
         // A node that has lost its data directory could contradict its earlier replies.
         let checked = self.identities.check(self.peer, &welcome.folder, welcome.log.as_ref()).await;
-        checked.inspect_err(|reason| {
-            tracing::warn!(
-                peer = self.peer,
-                why = reason,
+        checked.map_err(ConnectError::new).inspect_err(|error| {
+tracing::warn!(peer = self.peer, why = error.message,
                 "refused a node that must not take part in the cluster"
             )
         })?;
         Ok(stream)
     }
 
-    async fn exchange_hello(&self) -> Result<(pb::Welcome, EstablishedStream), String> {
+    async fn exchange_hello(&self) -> Result<(pb::Welcome, EstablishedStream), ConnectError> {
         let (channel, remote) = self.dialer.dial().await?;
         let mut stub = Stub::new(channel)
             .max_decoding_message_size(MAX_PACKET_BYTES)
@@ -324,7 +323,8 @@ impl PeerLink {
         let explain = |status| self.dialer.explain(&status);
         let mut inbound = stub.link(outbound).await.map_err(explain)?.into_inner();
         let first = inbound.message().await.map_err(explain)?;
-        match from_packet(first.ok_or("the connection ended during the handshake")?) {
+        let ended = || ConnectError::new("the connection ended during the handshake");
+match from_packet(first.ok_or_else(ended)?) {
             Ok((_, FrameBody::Welcome(welcome))) => {
                 let machine_version = welcome.machine_version.max(version::FIRST);
                 Ok((welcome, EstablishedStream { outbox, inbound, remote, machine_version }))
@@ -336,7 +336,7 @@ impl PeerLink {
                     "another node refuses this node for good"
                 );
                 self.identities.record_rejection(reason.clone());
-                Err(reason)
+                Err(ConnectError::new(reason))
             }
             Ok((_, FrameBody::Failed(reason))) => {
                 tracing::warn!(
@@ -344,10 +344,10 @@ impl PeerLink {
                     why = reason,
                     "another node refuses the connection of this node"
                 );
-                Err(reason)
+                Err(ConnectError::new(reason))
             }
-            Ok(_) => Err("the first message is not a handshake".to_owned()),
-            Err(error) => Err(error.to_string()),
+            Ok(_) => Err(ConnectError::new("the first message is not a handshake")),
+            Err(error) => Err(ConnectError::new(error)),
         }
     }
 

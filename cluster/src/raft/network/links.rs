@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
+use super::ConnectError;
 use super::{
     HandshakeIdentity, LinkEvent, PeerDialer, PeerLink, PeerSecurity, parse_peer_address, pb,
 };
@@ -116,8 +117,8 @@ impl PeerLinks {
     ///
     /// # Errors
     /// The node does not reply, is of another cluster, or is another node. The text is for administrators.
-    pub async fn probe(&self, node: u64, address: &str) -> Result<pb::Welcome, String> {
-        parse_peer_address(address, &self.security).map_err(|error| error.to_string())?;
+    pub async fn probe(&self, node: u64, address: &str) -> Result<pb::Welcome, ConnectError> {
+        parse_peer_address(address, &self.security).map_err(ConnectError::new)?;
         self.new_link(node, address).probe().await
     }
 
@@ -126,8 +127,8 @@ impl PeerLinks {
         let others = members.iter().filter(|member| member.node.0 != self.identity.node);
         let probes = others.map(async |member| {
             let probe = timeout(PROBE_TIMEOUT, self.probe(member.node.0, &member.address)).await;
-            let reason = probe.unwrap_or_else(|_| Err("no answer in time".to_owned())).err()?;
-            Some((member.clone(), reason))
+            let error = probe.unwrap_or_else(|_| Err(ConnectError::new("no answer in time"))).err()?;
+Some((member.clone(), error.message))
         });
         join_all(probes).await.into_iter().flatten().collect()
     }

@@ -41,7 +41,7 @@ pub use raft_client::RaftClientFactory;
 pub use lease_messages::{FenceRequester, RenewalHealth, RenewalVerdict, encode_incarnation};
 #[cfg(not(madsim))]
 pub use transport::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
-pub use transport::{PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name};
+pub use transport::{ConnectError, PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name};
 
 /// The version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION: u32 = 1;

@@ -10,10 +10,32 @@ use futures::FutureExt;
 use futures::future::select_ok;
 use tokio::time::{Instant, timeout};
 
+use crate::raft::messages::MalformedMessage;
 use crate::raft::network::{FrameBody, LinkError, PeerLinks, pb, request_timeout};
 
 /// After this time without a reply, other nodes are asked to forward the request.
 const FORWARD_AFTER: Duration = Duration::from_millis(150);
+
+/// Why this node does not carry out the request of another one. The text is sent as the reply.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error(transparent)]
+    Malformed(#[from] MalformedMessage),
+    /// A forwarded request got no reply.
+    #[error(transparent)]
+    Forwarding(#[from] LinkError),
+    /// Raft has refused the request, or has stopped.
+    #[error("{0}")]
+    Raft(String),
+    #[error("which incarnation?")]
+    MissingIncarnation,
+    #[error("there is no question")]
+    NothingToForward,
+    #[error("not a question")]
+    NotARequest,
+    #[error("no answer in time")]
+    TimedOut,
+}
 
 /// Sends a request to a node, directly or through others that may reach it.
 ///
@@ -53,18 +75,16 @@ pub async fn send_directly(
 /// Forwards a request of the node `from`.
 ///
 /// # Errors
-/// The request cannot be forwarded, or gets no reply. The text is for administrators.
+/// The request cannot be forwarded, or gets no reply.
 pub async fn forward(
     links: &PeerLinks,
     from: u64,
     forwarded: pb::PassOn,
-) -> Result<pb::Answer, String> {
-    let request = forwarded.ask.ok_or("there is no question")?;
+) -> Result<pb::Answer, RequestError> {
+    let request = forwarded.ask.ok_or(RequestError::NothingToForward)?;
     let limit = request_timeout(&request);
     let request = pb::Ask { asked_by: from, ..request };
-    call(links, forwarded.to, FrameBody::Ask(request), limit)
-        .await
-        .map_err(|error| error.to_string())
+    Ok(call(links, forwarded.to, FrameBody::Ask(request), limit).await?)
 }
 
 /// Has all other nodes forward a request. The first reply counts.

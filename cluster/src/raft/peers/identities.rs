@@ -26,6 +26,35 @@ use crate::raft::incarnations;
 use crate::raft::replica::LocalReplica;
 use crate::sometimes;
 
+/// Why a node must not take part in the cluster. Each variant holds the node's id.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerIdentityError {
+    #[error("node {0} does not send the id of its data directory")]
+    MissingDirectoryId(u64),
+    #[error(
+        "node {0} was removed from the cluster, and its id cannot be used again. To use its \
+         host again, create a data directory with a new id there, and add that node"
+    )]
+    Removed(u64),
+    #[error(
+        "the data directory of node {0} is not the one with which it took part in this cluster. \
+         It lacks the node's votes, so the node must not return under its old id. Start it with \
+         its former data directory. If that is lost, remove node {0} from the cluster, and let \
+         a node with an empty data directory join under a new id"
+    )]
+    LostDirectory(u64),
+    #[error(
+        "the data directory of node {0} is older than what the node had acknowledged to this \
+         cluster: it was restored from a backup or a snapshot, and lacks votes and changes on \
+         which the other nodes rely. Replace the node: create a data directory with a new id on \
+         its host (holdfast cluster init --join), and let the new node take the place of node \
+         {0} (holdfast node replace)"
+    )]
+    OutdatedDirectory(u64),
+    #[error("cannot check whether node {0} still has its data directory: {1}")]
+    Store(u64, io::Error),
+}
+
 /// What this node knows about the other nodes' data directories.
 pub struct PeerIdentities {
     kv: Arc<dyn KeyValueStore>,
@@ -59,17 +88,17 @@ impl PeerIdentities {
     /// Checks what a node sent in a handshake, and stores it if nothing is known yet.
     ///
     /// # Errors
-    /// Why the node must not take part, for people.
+    /// The node must not take part.
     pub async fn check(
         &self,
         node: u64,
         directory_id: &[u8],
         log: Option<&pb::LogEnd>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerIdentityError> {
         let directory_id = directory_id
             .try_into()
             .map(Guid)
-            .map_err(|_| format!("node {node} does not send the id of its data directory"))?;
+            .map_err(|_| PeerIdentityError::MissingDirectoryId(node))?;
         let mut directory_ids = self.directory_ids.lock().await;
         let state = self.replica.state();
         if let Some(reason) = self.removal_reason(node) {
@@ -79,30 +108,30 @@ impl PeerIdentities {
             .and_then(|id| id.data_directory_id);
         let stored = match directory_ids.get(&node) {
             Some(directory_id) => Some(*directory_id),
-            None => self.load(node).await.map_err(|error| check_failed_message(node, &error))?,
+            None => self.load(node).await.map_err(|error| PeerIdentityError::Store(node, error))?,
         };
         if logged.or(stored).is_some_and(|expected| expected != directory_id)
             && !planted::is(PlantedBug::WipedNodeRejoins)
         {
             sometimes!("turned_away_without_its_folder");
-            return Err(lost_directory_message(node));
+            return Err(PeerIdentityError::LostDirectory(node));
         }
         if log.is_some_and(|log| !self.log_ends.admit(node, log)) {
             sometimes!("turned_away_with_an_older_folder");
-            return Err(outdated_directory_message(node));
+            return Err(PeerIdentityError::OutdatedDirectory(node));
         }
         if stored.is_none() {
             self.save(node, directory_id)
                 .await
-                .map_err(|error| check_failed_message(node, &error))?;
+                .map_err(|error| PeerIdentityError::Store(node, error))?;
         }
         directory_ids.insert(node, directory_id);
         Ok(())
     }
 
     /// Why a node that was removed must not take part.
-    pub fn removal_reason(&self, node: u64) -> Option<String> {
-        self.replica.state().is_removed(NodeId(node)).then(|| removed(node))
+    pub fn removal_reason(&self, node: u64) -> Option<PeerIdentityError> {
+        self.replica.state().is_removed(NodeId(node)).then_some(PeerIdentityError::Removed(node))
     }
 
     async fn load(&self, node: u64) -> io::Result<Option<Guid>> {
@@ -162,39 +191,6 @@ impl PeerIdentities {
     }
 }
 
-/// The message about a node that was removed.
-pub fn removed(node: u64) -> String {
-    format!(
-        "node {node} was removed from the cluster, and its id cannot be used again. To use its \
-         host again, create a data directory with a new id there, and add that node"
-    )
-}
-
-/// The message about a node that has lost its data directory.
-pub fn lost_directory_message(node: u64) -> String {
-    format!(
-        "the data directory of node {node} is not the one with which it took part in this cluster. \
-         It lacks the node's votes, so the node must not return under its old id. Start it with \
-         its former data directory. If that is lost, remove node {node} from the cluster, and let \
-         a node with an empty data directory join under a new id"
-    )
-}
-
-/// The message about a node whose data directory was restored from a copy.
-fn outdated_directory_message(node: u64) -> String {
-    format!(
-        "the data directory of node {node} is older than what the node had acknowledged to this \
-         cluster: it was restored from a backup or a snapshot, and lacks votes and changes on \
-         which the other nodes rely. Replace the node: create a data directory with a new id on \
-         its host (holdfast cluster init --join), and let the new node take the place of node \
-         {node} (holdfast node replace)"
-    )
-}
-
-fn check_failed_message(node: u64, error: &io::Error) -> String {
-    format!("cannot check whether node {node} still has its data directory: {error}")
-}
-
 fn store_key(node: u64) -> Vec<u8> {
     format!("peer/{node}/folder").into_bytes()
 }
@@ -219,7 +215,7 @@ mod tests {
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(3, &[8; 16], None).await.unwrap();
-        let refused = identities.check(2, &[8; 16], None).await.unwrap_err();
+        let refused = identities.check(2, &[8; 16], None).await.unwrap_err().to_string();
         assert!(refused.contains("node 2") && refused.contains("new id"), "{refused}");
         disk.crash();
         let identities = known(&disk).await;
@@ -243,7 +239,7 @@ mod tests {
         identities.save_log_ends().await.unwrap();
         disk.crash();
         let identities = known(&disk).await;
-        let refused = identities.check(2, &[7; 16], Some(&log(2, 8))).await.unwrap_err();
+        let refused = identities.check(2, &[7; 16], Some(&log(2, 8))).await.unwrap_err().to_string();
         assert!(refused.contains("backup") && refused.contains("node replace"), "{refused}");
         identities.check(2, &[7; 16], Some(&log(2, 9))).await.unwrap();
         identities.check(2, &[7; 16], None).await.unwrap();

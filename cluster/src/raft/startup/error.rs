@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use holdfast_proto::types::{Guid, NodeId};
 
+use crate::raft::peers::identities::PeerIdentityError;
 use super::data_directory::DirectoryRecordError;
 use crate::outcome::CommandRefusal;
 use crate::raft::network::PeerAddressError;
@@ -58,3 +59,8 @@ pub enum StartError {
     Closed,
 }
 
+impl From<PeerIdentityError> for StartError {
+    fn from(error: PeerIdentityError) -> StartError {
+        StartError::Rejected(error.to_string())
+    }
+}

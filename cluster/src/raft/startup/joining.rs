@@ -18,7 +18,7 @@ use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::peers::roster::MemberRoster;
-use crate::raft::peers::identities::{lost_directory_message, removed};
+use crate::raft::peers::identities::PeerIdentityError;
 use crate::raft::network::peer_requests;
 use crate::raft::network::{PeerLinks, decode_reply, encode_request};
 use crate::raft::incarnations;
@@ -86,7 +86,7 @@ impl MemberStartup {
             return Ok((NodeIncarnation { node, number: Incarnation(0) }, 0));
         }
         if replica.state().is_removed(node) {
-            return Err(StartError::Rejected(removed(node.0)));
+            return Err(PeerIdentityError::Removed(node.0).into());
         }
         if let Some(max_delay) = self.ports.storage.max_rejoin_delay() {
             self.readmit(services, max_delay).await?;
@@ -111,10 +111,10 @@ impl MemberStartup {
                     id = self.join_id();
                 }
                 Ok(Outcome::Refused(CommandRefusal::OtherDirectory)) => {
-                    return Err(StartError::Rejected(lost_directory_message(node.0)));
+                    return Err(PeerIdentityError::LostDirectory(node.0).into());
                 }
                 Ok(Outcome::Refused(CommandRefusal::Removed)) => {
-                    return Err(StartError::Rejected(removed(node.0)));
+                    return Err(PeerIdentityError::Removed(node.0).into());
                 }
                 Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {
                     return Err(StartError::Rejected(version_too_old_message(node)));

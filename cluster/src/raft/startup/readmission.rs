@@ -13,7 +13,7 @@ use super::context::{MemberStartup, StartupServices};
 use super::error::StartError;
 use crate::handle::SubmitError;
 use crate::planted::{self, PlantedBug};
-use crate::raft::peers::identities::lost_directory_message;
+use crate::raft::peers::identities::PeerIdentityError;
 use crate::state::{IncarnationEnd, NodeRecord, NodeStatus};
 
 /// Where the node's store keeps its [`FenceHistory`].
@@ -67,7 +67,7 @@ impl MemberStartup {
             if record.identity.data_directory_id.is_some_and(|directory_id| {
                 Some(directory_id) != self.config.identity.data_directory_id
             }) {
-                return Err(StartError::Rejected(lost_directory_message(node.0)));
+                return Err(PeerIdentityError::LostDirectory(node.0).into());
             }
             let proof = self.wait_for_previous_incarnation_end(services).await;
             if unfenced().is_some() {

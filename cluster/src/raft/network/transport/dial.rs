@@ -14,6 +14,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
+use super::ConnectError;
 use super::connection::PeerConnection;
 use super::credentials::PeerCredentials;
 use super::log_throttle::LogThrottle;
@@ -39,26 +40,26 @@ impl PeerDialer {
     ///
     /// # Errors
     /// Why there is none. The caller bounds the time.
-    pub async fn dial(&self) -> Result<(Channel, RemotePeer), String> {
-        let stream = TcpStream::connect(&self.address).await.map_err(|e| e.to_string())?;
-        stream.set_nodelay(true).map_err(|e| e.to_string())?;
+    pub async fn dial(&self) -> Result<(Channel, RemotePeer), ConnectError> {
+        let stream = TcpStream::connect(&self.address).await.map_err(ConnectError::new)?;
+        stream.set_nodelay(true).map_err(ConnectError::new)?;
         let connection = match &self.security {
             PeerSecurity::Loopback => {
                 peer_uid::check_listener(&stream)
                     .await
-                    .inspect_err(|reason| self.log_failure(reason))?;
+                    .inspect_err(|error| self.log_failure(&error.message))?;
                 PeerConnection::plain(stream)
             }
             PeerSecurity::Certificates(credentials) => self
                 .connect_tls(stream, credentials)
                 .await
-                .inspect_err(|reason| self.log_failure(reason))?,
+                .inspect_err(|error| self.log_failure(&error.message))?,
         };
         let remote = connection.remote().clone();
         let channel = endpoint(&self.address)?
             .connect_with_connector(SingleUseConnector(Some(connection)))
             .await
-            .map_err(|error| format_error_chain(&error))?;
+            .map_err(|error| ConnectError::new(format_error_chain(&error)))?;
         Ok((channel, remote))
     }
 
@@ -66,27 +67,27 @@ impl PeerDialer {
         &self,
         stream: TcpStream,
         credentials: &Arc<PeerCredentials>,
-    ) -> Result<PeerConnection, String> {
+    ) -> Result<PeerConnection, ConnectError> {
         let name =
-            credentials.name_of(self.peer).map_err(|error| tls_error::explain_tls_error(&error))?;
+            credentials.name_of(self.peer).map_err(|error| ConnectError::new(tls_error::explain_tls_error(&error)))?;
         let current = credentials.current();
         let stream = TlsConnector::from(current.client.clone())
             .connect(name, stream)
             .await
-            .map_err(|error| tls_error::explain_handshake_error(&error))?;
+            .map_err(|error| ConnectError::new(tls_error::explain_handshake_error(&error)))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let remote = RemotePeer::authenticated(chain, credentials.clone(), current);
         Ok(PeerConnection::tls(TlsStream::Client(stream), remote))
     }
 
     /// Explains the failure of a call on a new connection.
-    pub fn explain(&self, status: &Status) -> String {
+    pub fn explain(&self, status: &Status) -> ConnectError {
         match tls_error::find_and_explain(status) {
             Some(reason) => {
                 self.log_failure(&reason);
-                reason
+ConnectError::new(reason)
             }
-            None => format_error_chain(status),
+            None => ConnectError::new(format_error_chain(status)),
         }
     }
 
@@ -104,8 +105,8 @@ impl PeerDialer {
 }
 
 /// Sends keep-alives, so that a peer that died silently is noticed even without requests.
-fn endpoint(address: &str) -> Result<Endpoint, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| e.to_string())?;
+fn endpoint(address: &str) -> Result<Endpoint, ConnectError> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(ConnectError::new)?;
     Ok(endpoint
         .http2_keep_alive_interval(Duration::from_millis(500))
         .keep_alive_timeout(Duration::from_secs(1))

@@ -74,6 +74,20 @@ impl PeerSecurity {
     }
 }
 
+/// Why a connection between two nodes is not established. The message is for administrators.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct ConnectError {
+    pub message: String,
+}
+
+impl ConnectError {
+    /// An error with the text of `cause`.
+    pub fn new(cause: impl ToString) -> ConnectError {
+        ConnectError { message: cause.to_string() }
+    }
+}
+
 /// The name that a node's certificate bears, as a DNS name in its subjectAltName.
 pub fn peer_name(cluster_id: Guid, node: u64) -> String {
     format!("node-{node}.{cluster_id}.holdfast")

@@ -11,6 +11,8 @@ use std::thread;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
+use super::ConnectError;
+
 /// The state of a listening socket in the table.
 const STATE_LISTEN: &str = "0A";
 /// How often the table is read. It changes meanwhile, so that a row can be missed.
@@ -26,23 +28,23 @@ struct SocketKey {
 /// Refuses a connection unless the process that dialled belongs to this process's user.
 ///
 /// # Errors
-/// Why, for people.
-pub(super) async fn check_dialler(stream: &TcpStream) -> Result<(), String> {
+/// The process belongs to another user, or its user cannot be determined.
+pub(super) async fn check_dialler(stream: &TcpStream) -> Result<(), ConnectError> {
     let ends = stream.peer_addr().and_then(|theirs| Ok((theirs, stream.local_addr()?)));
-    let (local, ours) = ends.map_err(|error| error.to_string())?;
+    let (local, ours) = ends.map_err(ConnectError::new)?;
     check(SocketKey { local, remote: Some(ours) }).await
 }
 
 /// Refuses a connection unless the process that listens belongs to this process's user.
 ///
 /// # Errors
-/// Why, for people.
-pub(super) async fn check_listener(stream: &TcpStream) -> Result<(), String> {
-    let local = stream.peer_addr().map_err(|error| error.to_string())?;
+/// The process belongs to another user, or its user cannot be determined.
+pub(super) async fn check_listener(stream: &TcpStream) -> Result<(), ConnectError> {
+    let local = stream.peer_addr().map_err(ConnectError::new)?;
     check(SocketKey { local, remote: None }).await
 }
 
-async fn check(socket: SocketKey) -> Result<(), String> {
+async fn check(socket: SocketKey) -> Result<(), ConnectError> {
     // On a thread of its own, because storage that hangs may hold all threads of the runtime.
     let (sender, receiver) = oneshot::channel();
     let spawned = thread::Builder::new().name("connection-owner".to_owned()).spawn(move || {
@@ -53,14 +55,16 @@ async fn check(socket: SocketKey) -> Result<(), String> {
         Ok(_) => receiver.await.map_err(io::Error::other).flatten(),
         Err(error) => Err(error),
     };
-    match owner.map_err(|error| format!("cannot find out whose process it is: {error}"))? {
-        Some(user) if user == rustix::process::geteuid().as_raw() => Ok(()),
-        Some(user) => Err(format!(
+    let message = match owner {
+        Ok(Some(user)) if user == rustix::process::geteuid().as_raw() => return Ok(()),
+        Ok(Some(user)) => format!(
             "it is a process of another user ({user}): run all nodes of a host as one user, or \
              give them certificates"
-        )),
-        None => Err("it has ended, or no process of this host owns the connection".to_owned()),
-    }
+        ),
+        Ok(None) => "it has ended, or no process of this host owns the connection".to_owned(),
+        Err(error) => format!("cannot find out whose process it is: {error}"),
+    };
+    Err(ConnectError { message })
 }
 
 fn find_owner(socket: &SocketKey) -> io::Result<Option<u32>> {

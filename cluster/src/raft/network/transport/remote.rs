@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::sleep;
 use tonic::{Request, Status};
 
+use super::ConnectError;
 use super::credentials::{PeerCredentials, TlsConfigs};
 use super::tls_error;
 
@@ -63,13 +64,11 @@ impl RemotePeer {
     ///
     /// # Errors
     /// The certificate bears another name. The text is for administrators.
-    pub fn verify_node_id(&self, node: u64) -> Result<(), String> {
+    pub fn verify_node_id(&self, node: u64) -> Result<(), ConnectError> {
         let Some(verified) = &self.0 else { return Ok(()) };
         verified.credentials.verify_name(&verified.chain, node).map_err(|error| {
-            format!(
-                "its certificate is not for node {node}: {}",
-                tls_error::explain_tls_error(&error)
-            )
+            let reason = tls_error::explain_tls_error(&error);
+ConnectError::new(format!("its certificate is not for node {node}: {reason}"))
         })
     }
 

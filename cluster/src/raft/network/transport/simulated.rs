@@ -8,6 +8,7 @@ use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
+use super::ConnectError;
 use super::PeerSecurity;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,17 +28,17 @@ impl PeerDialer {
     ///
     /// # Errors
     /// Why there is none.
-    pub async fn dial(&self) -> Result<(Channel, RemotePeer), String> {
+    pub async fn dial(&self) -> Result<(Channel, RemotePeer), ConnectError> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
-            .map_err(|e| e.to_string())?
+            .map_err(ConnectError::new)?
             .connect_timeout(CONNECT_TIMEOUT);
-        let channel = endpoint.connect().await.map_err(|e| e.to_string())?;
+        let channel = endpoint.connect().await.map_err(ConnectError::new)?;
         Ok((channel, RemotePeer))
     }
 
     /// Explains the failure of a call on a new connection.
-    pub fn explain(&self, status: &Status) -> String {
-        status.to_string()
+    pub fn explain(&self, status: &Status) -> ConnectError {
+ConnectError::new(status)
     }
 }
 
@@ -58,7 +59,7 @@ impl RemotePeer {
     ///
     /// # Errors
     /// None in the simulator.
-    pub fn verify_node_id(&self, _node: u64) -> Result<(), String> {
+    pub fn verify_node_id(&self, _node: u64) -> Result<(), ConnectError> {
         Ok(())
     }
 

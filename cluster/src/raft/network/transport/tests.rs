@@ -175,7 +175,7 @@ async fn a_certificate_is_valid_only_for_its_own_node() {
     let mut port = TestPort::open(with_certificates(&ca, 1)).await;
     let connection = port.assert_accepts(1, with_certificates(&ca, 2)).await;
     assert_eq!(connection.remote().verify_node_id(2), Ok(()));
-    let other = connection.remote().verify_node_id(3).expect_err("node 2 is not node 3");
+    let other = connection.remote().verify_node_id(3).expect_err("node 2 is not node 3").message;
     assert!(other.contains("node 3") && other.contains("node-2."), "{other}");
 }
 
@@ -185,7 +185,7 @@ async fn a_connection_to_another_node_than_intended_fails() {
     let ca = TestCa::new(CLUSTER);
     let mut port = TestPort::open(with_certificates(&ca, 1)).await;
     let dialer = port.dialer(3, with_certificates(&ca, 2));
-    let reason = dialer.dial().await.expect_err("node 1 is not node 3");
+    let reason = dialer.dial().await.expect_err("node 1 is not node 3").message;
     assert!(reason.contains("node-3."), "{reason}");
     log.wait_for_warning("cannot connect to a node").await;
     port.assert_accepted_none();
@@ -199,7 +199,7 @@ async fn a_foreign_authority_is_refused_by_both_ends() {
     let foreign = TestCa::new(CLUSTER);
     let mut port = TestPort::open(with_certificates(&ca, 1)).await;
     let reason =
-        port.dialer(1, with_certificates(&foreign, 2)).dial().await.expect_err("a foreign server");
+        port.dialer(1, with_certificates(&foreign, 2)).dial().await.expect_err("a foreign server").message;
     assert!(reason.contains("no authority that is trusted here"), "{reason}");
     // A client that trusts the port, but shows a certificate that the port does not trust.
     let received = refused_by(&port, raw_client(&ca, Some(&foreign.issue(2)))).await;
@@ -236,7 +236,7 @@ async fn plain_text_and_tls_do_not_mix() {
     port.assert_accepts(1, with_certificates(&ca, 2)).await;
 
     let mut port = TestPort::open(PeerSecurity::Loopback).await;
-    let reason = port.dialer(1, with_certificates(&ca, 2)).dial().await.expect_err("no TLS there");
+    let reason = port.dialer(1, with_certificates(&ca, 2)).dial().await.expect_err("no TLS there").message;
     assert!(!reason.is_empty());
     log.wait_for_warning(
         "it speaks TLS, and the configuration file of this node names no certificates",
