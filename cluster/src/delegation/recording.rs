@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep};
 
+use super::machine::DelegatedMachine;
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
@@ -45,13 +46,8 @@ pub async fn return_delegation(
     dir: FileKey,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    let files = loop {
-        match replica.with_delegated(|machine| machine.files_to_record_for_return(dir)) {
-            Some(Some(files)) => break files,
-            Some(None) => sleep(STEP_POLL_INTERVAL).await,
-            None => return Ok(()),
-        }
-    };
+    let files = wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
+let Some(files) = files.await else { return Ok(()) };
     sometimes!("delegated_directory_is_returned_with_open_files", !files.is_empty());
     let result = move_to_log(submitter, &files, Some(dir)).await;
     let now = submitter.clock.boot();
@@ -65,17 +61,11 @@ async fn move_to_log(
     returned_dir: Option<FileKey>,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    while replica.with_delegated(|machine| machine.try_start_recording(files)) == Some(false) {
+    while replica.delegated_satisfies(|machine| !machine.try_start_recording(files)) {
         sleep(STEP_POLL_INTERVAL).await;
     }
-    let states = loop {
-        match replica.with_delegated(|machine| machine.states_to_record(files)) {
-            Some(Some(states)) => break states,
-            // A storage step changes one of them at the moment.
-            Some(None) => sleep(STEP_POLL_INTERVAL).await,
-            None => return Ok(()),
-        }
-    };
+let states = wait_for_storage_steps(submitter, |machine| machine.states_to_record(files));
+let Some(states) = states.await else { return Ok(()) };
     let mut parts = split_into_entries(states);
     let last = parts.pop().unwrap_or_default();
     for files in parts {
@@ -86,6 +76,17 @@ async fn move_to_log(
     }
     replica.finish_recording(files);
     Ok(())
+}
+
+/// Polls `read`, which returns `None` while a storage step is in progress, until it returns a value. `None` if
+/// delegation is disabled.
+async fn wait_for_storage_steps<T>(submitter: &CommandSubmitter, read: impl Fn(&mut DelegatedMachine) -> Option<T>) -> Option<T> {
+    loop {
+        if let Some(value) = submitter.replica.with_delegated(&read)? {
+            return Some(value);
+        }
+        sleep(STEP_POLL_INTERVAL).await;
+    }
 }
 
 /// Divides files into parts that fit into one entry each.

@@ -158,8 +158,7 @@ impl CommandRouter<'_> {
         let Some(open) = TransientOpen::from_command(command) else { return Ok(false) };
         let is_allowed = || self.submitter.replica.state().allows_transient(self.incarnation, open);
         let now = self.submitter.clock.boot();
-        if self.submitter.replica.with_delegated(|machine| machine.covers_transient_open(open, now))
-            == Some(true)
+        if self.submitter.replica.delegated_satisfies(|machine| machine.covers_transient_open(open, now))
         {
             return Ok(is_allowed());
         }
@@ -228,7 +227,7 @@ impl CommandRouter<'_> {
         let now = self.submitter.clock.boot();
         let candidate =
             self.submitter.replica.with_delegated(|machine| machine.delegation_to_request(command, now));
-        if let Some(Some((dir, location))) = candidate {
+        if let Some((dir, location)) = candidate.flatten() {
             let submitter = Arc::clone(self.submitter);
             tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
         }
@@ -249,7 +248,7 @@ impl CommandRouter<'_> {
         if !is_delegated() {
             return Ok(());
         }
-        if self.submitter.replica.with_delegated(|machine| machine.start_returning(dir)) == Some(true) {
+        if self.submitter.replica.delegated_satisfies(|machine| machine.start_returning(dir)) {
             let submitter = Arc::clone(self.submitter);
             let returning =
                 tokio::spawn(
@@ -267,7 +266,7 @@ impl CommandRouter<'_> {
 /// Makes late records, asks for further ids, and returns unused directories.
 pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
     loop {
-        if submitter.replica.with_delegated(|machine| machine.is_unused()) != Some(false) {
+        if !submitter.replica.delegated_satisfies(|machine| !machine.is_unused()) {
             // Without anything to decide about, there is nothing to do but to return directories.
             let _ =
                 timeout(IDLE_MAINTENANCE_INTERVAL, submitter.replica.delegated_decision()).await;
@@ -289,8 +288,8 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
                 async move { recording::return_delegation(&submitter, dir).await },
             );
         }
-        if let Some(Some((dir, location))) =
-            submitter.replica.with_delegated(|machine| machine.delegation_to_renew())
+        let renewal = submitter.replica.with_delegated(|machine| machine.delegation_to_renew());
+if let Some((dir, location)) = renewal.flatten()
         {
             let submitter = Arc::clone(&submitter);
             tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
@@ -325,8 +324,7 @@ impl FootprintPin<'_> {
             && self
                 .submitter
                 .replica
-                .with_delegated(|machine| machine.is_blocked_by_storage_step(&self.footprint))
-                == Some(true)
+                .delegated_satisfies(|machine| machine.is_blocked_by_storage_step(&self.footprint))
     }
 
     /// The command's outcome is known.

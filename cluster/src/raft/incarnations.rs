@@ -32,6 +32,14 @@ pub fn status(state: &ClusterState, incarnation: NodeIncarnation) -> Option<Inca
     Some(status_of_record(&record.status))
 }
 
+/// True if `incarnation` has joined and has not ended.
+pub fn is_live_or_suspected(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
+    matches!(
+        status(state, incarnation),
+        Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. })
+    )
+}
+
 /// Every node's latest incarnation, in the order of the nodes.
 pub fn all(
     state: &ClusterState,

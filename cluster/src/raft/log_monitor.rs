@@ -11,6 +11,7 @@ use futures::future::join;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
+use crate::raft::peers::log_ends::NodeProcess;
 use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::membership::leadership_successors;
@@ -39,8 +40,7 @@ const RAFT_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Watches over the log while the node runs.
 pub struct LogMonitor {
     pub identities: Arc<PeerIdentities>,
-    /// This node's id, and a number that identifies its process.
-    pub own_process: (u64, u64),
+    pub own_process: NodeProcess,
     pub health: Arc<LogHealth>,
     pub submitter: Arc<CommandSubmitter>,
     pub grantor: Arc<LeaseGrantor>,

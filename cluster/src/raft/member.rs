@@ -235,10 +235,15 @@ impl Cluster for ClusterMember {
         loop {
             // Registered before the state is read, so that no settlement is missed.
             let settled = self.replica.register_wait(wait);
-            if let Some(known) = recorded_wait_status(&self.replica.state(), wait) {
+            let recorded = match wait_status(&self.replica.state(), wait) {
+WaitStatus::Waiting => None,
+WaitStatus::Settled(outcome) => Some(Ok(outcome)),
+WaitStatus::OutcomeEvicted => Some(Err(SubmitError::Unknown)),
+};
+if let Some(result) = recorded {
                 drop(settled);
                 self.replica.prune_wait(wait);
-                return known.ok_or(SubmitError::Unknown);
+                return result;
             }
             tokio::select! {
                 biased;
@@ -257,7 +262,7 @@ impl Cluster for ClusterMember {
     }
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
-        self.replica.with_delegated(|local| local.may_respond_before_end_duty(duty)) == Some(true)
+        self.replica.delegated_satisfies(|machine| machine.may_respond_before_end_duty(duty))
     }
 
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {
@@ -376,13 +381,21 @@ impl Cluster for ClusterMember {
     }
 }
 
-/// How a wait has ended, as far as that is remembered; none while it goes on.
-fn recorded_wait_status(state: &ClusterState, wait: SubmitId) -> Option<Option<Outcome>> {
+/// What the state records about a command that had to wait.
+enum WaitStatus {
+    Waiting,
+    Settled(Outcome),
+    /// The wait has ended, but newer outcomes have displaced its own.
+    OutcomeEvicted,
+}
+
+fn wait_status(state: &ClusterState, wait: SubmitId) -> WaitStatus {
     match state.outcome_of(wait) {
-        Some(Outcome::Waiting(_)) => None,
+        Some(Outcome::Waiting(_)) => WaitStatus::Waiting,
+        Some(outcome) => WaitStatus::Settled(outcome.clone()),
         // Newer outcomes have displaced its record, but the request still waits.
-        None if state.wait(wait).is_some() => None,
-        known => Some(known.cloned()),
+        None if state.wait(wait).is_some() => WaitStatus::Waiting,
+        None => WaitStatus::OutcomeEvicted,
     }
 }
 

@@ -25,6 +25,14 @@ pub mod pb {
 #[error("malformed message between nodes: {0}")]
 pub struct MalformedMessage(pub &'static str);
 
+/// The phase of an election in which a vote is requested.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum VoteKind {
+    /// Only finds out whether the vote would be granted; the voter stores nothing.
+    PreVote,
+    Vote,
+}
+
 /// The outcome of one append request.
 pub type AppendOutcome = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
 
@@ -106,15 +114,14 @@ fn decode_entry(wire: pb::LogEntry) -> Result<Entry, MalformedMessage> {
     Ok(Entry { log_id, payload })
 }
 
+/// Encodes an append outside any session.
 pub fn encode_append_request(
-    session: u64,
-    first: bool,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> pb::Append {
     pb::Append {
-        session,
-        first,
-        end: false,
+        session: 0,
+first: false,
+end: false,
         vote: Some(encode_ballot(&request.vote)),
         previous: request.prev_log_id.as_ref().map(encode_log_id),
         entries: request.entries.iter().map(encode_entry).collect(),
@@ -165,12 +172,12 @@ pub fn decode_append_reply(wire: pb::Appended) -> Result<AppendOutcome, Malforme
     })
 }
 
-pub fn encode_vote_request(pre: bool, request: &VoteRequest<TypeConfig>) -> pb::Vote {
+pub fn encode_vote_request(kind: VoteKind, request: &VoteRequest<TypeConfig>) -> pb::Vote {
     pb::Vote {
         vote: Some(encode_ballot(&request.vote)),
         last_log: request.last_log_id.as_ref().map(encode_log_id),
         leadership_transfer: request.leadership_transfer,
-        pre,
+        pre: kind == VoteKind::PreVote,
     }
 }
 

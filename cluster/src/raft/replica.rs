@@ -197,6 +197,11 @@ impl LocalReplica {
         self.delegated.lock().as_mut().map(act)
     }
 
+    /// True if delegation is enabled, and `predicate` holds for the delegated machine.
+    pub fn delegated_satisfies(&self, predicate: impl FnOnce(&mut DelegatedMachine) -> bool) -> bool {
+        self.with_delegated(predicate).unwrap_or(false)
+    }
+
     /// Decides a command here, or tells where it has to be decided. `now`: time on the boot clock.
     pub fn decide(&self, command: Command, now: Duration) -> CommandRoute {
         let mut delegated = self.delegated.lock();

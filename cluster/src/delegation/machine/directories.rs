@@ -137,9 +137,11 @@ impl DelegatedMachine {
     /// The files whose state has to be recorded before a directory is returned. None while a storage step is under way
     /// in it.
     pub fn files_to_record_for_return(&self, dir: FileKey) -> Option<BTreeSet<FileKey>> {
-        let is_busy = self.delegated.has_storage_steps_in(dir)
-            && !planted::is(PlantedBug::ReturnedDuringStep);
-        (!is_busy).then(|| self.delegated.open_files_in(dir))
+        let has_storage_steps = self.delegated.has_storage_steps_in(dir);
+if has_storage_steps && !planted::is(PlantedBug::ReturnedDuringStep) {
+return None;
+}
+Some(self.delegated.open_files_in(dir))
     }
 
     /// Ends the return of a directory. If it is still in use, it is not asked for again for a while.

@@ -46,9 +46,9 @@ impl DelegatedMachine {
             return self.commit_step(step, now);
         }
         let footprint = CommandFootprint::of(&entry.command, [&self.delegated, &self.replicated]);
-        let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file))
-            && !planted::is(PlantedBug::DecidedWhileRecorded);
-        if !is_being_recorded && let Some(step) = self.try_step(&entry, &footprint) {
+        let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file));
+let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhileRecorded);
+        if !awaits_recording && let Some(step) = self.try_step(&entry, &footprint) {
             for dir in footprint.parents() {
                 self.directory_usage.record_use(dir, now);
             }
@@ -57,12 +57,12 @@ impl DelegatedMachine {
         let command = entry.command;
         let delegated_files: BTreeSet<_> =
             footprint.files().filter(|file| self.delegated.file(*file).is_some()).collect();
-        let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it))
-            && (delegated_files.is_empty() || !planted::is(PlantedBug::RecordedDuringStep));
-        let route = if is_in_storage_step {
+        let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it));
+let ignores_step = !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
+let route = if is_in_storage_step && !ignores_step {
             sometimes!("command_waits_for_a_step_decided_alone");
             CommandRoute::AwaitStorageStep(command)
-        } else if is_being_recorded {
+        } else if awaits_recording {
             CommandRoute::AwaitRecording(command)
         } else if !delegated_files.is_empty() {
             CommandRoute::RecordFirst(command, delegated_files)
@@ -176,13 +176,13 @@ impl DelegatedMachine {
 
     /// True for a CREATE that does not depend on what other nodes know, and that its share lets one node decide.
     pub(super) fn allows_terms(&self, terms: &OpenTerms) -> bool {
-        let is_linked = terms.has_hard_links && !planted::is(PlantedBug::SecondNameUnnoticed);
+        let has_hard_links = terms.has_hard_links && !planted::is(PlantedBug::SecondNameUnnoticed);
         let share = self.replicated.share(terms.share);
         let is_recorded_first = terms.durability != OpenDurability::None
             && share.is_some_and(|share| share.settings.record_durable_first);
         let must_log_deletion = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
             && self.is_continuously_available(terms.share);
-        !is_linked
+        !has_hard_links
             && !terms.replay
             && terms.app_instance.is_none()
             && !is_recorded_first

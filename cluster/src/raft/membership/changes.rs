@@ -46,6 +46,13 @@ pub struct MemberChangeExecutor {
 /// The result of a step. An error ends the step early.
 type StepResult<T = MemberChangeStatus> = Result<T, MemberChangeStatus>;
 
+/// What becomes of the voters that a change of Raft's membership removes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RemovedVoters {
+    BecomeLearners,
+    LeaveCluster,
+}
+
 impl MemberChangeExecutor {
     /// No change is under way.
     pub fn new(
@@ -94,11 +101,11 @@ impl MemberChangeExecutor {
             MembershipAction::AddLearner { node, address } => self.add_learner(node, address).await,
             MembershipAction::Promote { node } => {
                 let promoted = ChangeMembers::AddVoterIds(BTreeSet::from([node.0]));
-                self.change_membership(promoted, true).await?;
+                self.change_membership(promoted, RemovedVoters::BecomeLearners).await?;
                 Ok(in_progress(&format!("node {} votes", node.0)))
             }
             MembershipAction::Demote { node } => {
-                self.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), true)
+                self.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), RemovedVoters::BecomeLearners)
                     .await?;
                 Ok(in_progress(&format!("node {} does not vote any more", node.0)))
             }
@@ -128,7 +135,7 @@ impl MemberChangeExecutor {
     /// Ends a joint configuration that another leader has left behind.
     pub(super) async fn finish_joint_config(&self) -> StepResult {
         sometimes!("leader_was_lost_during_a_change_of_members");
-        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await?;
+        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), RemovedVoters::LeaveCluster).await?;
         Ok(in_progress("finished a change that another leader had begun"))
     }
 
@@ -172,7 +179,7 @@ impl MemberChangeExecutor {
         }
         let learner =
             BTreeMap::from([(node.0, PeerNode { addr: address, arbiter: welcome.arbiter })]);
-        self.change_membership(ChangeMembers::AddNodes(learner), true).await?;
+        self.change_membership(ChangeMembers::AddNodes(learner), RemovedVoters::BecomeLearners).await?;
         Ok(in_progress(&format!("node {} receives the log", node.0)))
     }
 
@@ -216,7 +223,7 @@ impl MemberChangeExecutor {
                 change,
             ]),
         };
-        self.change_membership(change, false).await
+        self.change_membership(change, RemovedVoters::LeaveCluster).await
     }
 
     /// Makes sure that the node's life has ended. If not, the node must be drained, and is asked to end it.
@@ -257,8 +264,8 @@ Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
     async fn change_membership(
         &self,
         change: ChangeMembers<u64, PeerNode>,
-        retain: bool,
-    ) -> StepResult<()> {
+        removed_voters: RemovedVoters) -> StepResult<()> {
+let retain = removed_voters == RemovedVoters::BecomeLearners;
         let changed = self.submitter.raft.change_membership(change, retain);
         match timeout(CHANGE_TIMEOUT, changed).await {
             Ok(Ok(_)) => {

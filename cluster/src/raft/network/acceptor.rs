@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::raft::peers::log_ends::NodeProcess;
 use super::peer_requests::RequestError;
 use super::reply_sender::ReplySender;
 use super::lease_messages::{FenceRequester, RenewalHealth, decode_incarnation};
@@ -266,7 +267,7 @@ return;
             FrameBody::SnapshotPiece(piece) => self.receive_snapshot_piece(tag, piece),
             body => {
                 let handler = RequestHandler {
-                    own_process: (self.identity.node, self.identity.log_end.process_id()),
+                    own_process: self.identity.process(),
                     raft: self.raft.clone(),
                     identities: self.identities.clone(),
                     services: self.services.clone(),
@@ -319,8 +320,7 @@ return;
 
 /// A request whose order among others does not matter.
 struct RequestHandler {
-    /// This node's id, and the number that identifies its process.
-    own_process: (u64, u64),
+    own_process: NodeProcess,
     raft: Raft,
     identities: Arc<PeerIdentities>,
     services: Arc<dyn PeerServices>,

@@ -7,7 +7,7 @@ use holdfast_proto::types::Guid;
 
 use super::{PROTOCOL_VERSION, pb};
 use crate::raft::peers::roster::MemberRoster;
-use crate::raft::peers::log_ends::OwnLogEnd;
+use crate::raft::peers::log_ends::{NodeProcess, OwnLogEnd};
 use crate::raft::peers::founders::FoundingMembers;
 
 /// Events of the streams, for the tasks that watch the other nodes.
@@ -36,7 +36,12 @@ pub struct HandshakeIdentity {
 }
 
 impl HandshakeIdentity {
-    /// The first frame of a stream to a node.
+    /// This node and its current process.
+pub fn process(&self) -> NodeProcess {
+NodeProcess { node: self.node, process_id: self.log_end.process_id() }
+}
+
+/// The first frame of a stream to a node.
     pub fn hello(&self, to: u64) -> pb::Hello {
         pb::Hello {
             version: PROTOCOL_VERSION,

@@ -101,7 +101,7 @@ pub struct PendingReply {
     link: Arc<PeerLink>,
     tag: u64,
     sent_at: Instant,
-    answer: oneshot::Receiver<Result<FrameBody, LinkError>>,
+    receiver: oneshot::Receiver<Result<FrameBody, LinkError>>,
 }
 
 impl PeerLink {
@@ -189,7 +189,7 @@ impl PeerLink {
                 self.reset.notify_one();
             }
         }
-        Ok(PendingReply { link: self.clone(), tag, sent_at: now, answer: reply })
+        Ok(PendingReply { link: self.clone(), tag, sent_at: now, receiver: reply })
     }
 
     /// Sends a request and waits for its reply.
@@ -201,7 +201,7 @@ impl PeerLink {
         body: FrameBody,
         limit: Duration,
     ) -> Result<FrameBody, LinkError> {
-        let reply = self.send_request(body)?.answer(limit).await?;
+        let reply = self.send_request(body)?.wait(limit).await?;
         gap::after_reply(&reply).await;
         if gap::is_reply_lost(&reply) {
             return Err(LinkError::TimedOut(self.peer));
@@ -232,13 +232,13 @@ impl PeerLink {
                     let reason = self.keep_open(stream).await;
                     down_since = Instant::now();
                     tracing::info!(peer = self.peer, why = reason, "lost the connection to a node");
-                    self.set_down(&reason, true);
+                    self.set_down(&reason, LinkError::Broken(self.peer));
                     // There is no receiver any more once the node shuts down.
                     let _ = self.events.send(LinkEvent::Lost { peer: self.peer });
                 }
                 Err(ConnectError { message: reason }) => {
 tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
-                    self.set_down(&reason, false);
+                    self.set_unreachable(&reason);
                 }
             }
             // Clients wait for a node that restarts at once, so the pause adds little to the time for which it was away.
@@ -260,7 +260,7 @@ tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
                 next = self.reconnect_with_new_certificates(&remote) => next,
             };
             // Requests on the old stream are not answered on the new one.
-            self.set_down("opened again with new certificates", true);
+            self.set_down("opened again with new certificates", LinkError::Broken(self.peer));
         }
     }
 
@@ -296,7 +296,7 @@ tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
 
     /// Ends a link that is not used any more. [`run`](Self::run) must not be driven after that.
     pub fn retire(&self) {
-        self.set_down("it is not a member any more", false);
+        self.set_unreachable("it is not a member any more");
     }
 
     async fn handshake(&self) -> Result<EstablishedStream, ConnectError> {
@@ -365,7 +365,12 @@ match from_packet(first.ok_or_else(ended)?) {
         state.phase = LinkPhase::Up { outbox, machine_version };
     }
 
-    fn set_down(&self, reason: &str, was_up: bool) {
+    fn set_unreachable(&self, reason: &str) {
+self.set_down(reason, LinkError::Unreachable(self.peer, reason.to_owned()));
+}
+
+/// Fails all pending requests with `error`. New ones fail with `reason` until the next attempt to connect.
+fn set_down(&self, reason: &str, error: LinkError) {
         let pending = {
             let mut state = self.state.lock();
             state.phase = LinkPhase::BackingOff(reason.to_owned());
@@ -373,12 +378,8 @@ match from_packet(first.ok_or_else(ended)?) {
             std::mem::take(&mut state.pending)
         };
         for (_, tx) in pending {
-            let error = match was_up {
-                true => LinkError::Broken(self.peer),
-                false => LinkError::Unreachable(self.peer, reason.to_owned()),
-            };
             // The caller may have given up.
-            let _ = tx.send(Err(error));
+            let _ = tx.send(Err(error.clone()));
         }
     }
 
@@ -432,9 +433,9 @@ impl PendingReply {
     ///
     /// # Errors
     /// None came in time, or the other node could not carry the request out.
-    pub async fn answer(&mut self, limit: Duration) -> Result<FrameBody, LinkError> {
+    pub async fn wait(&mut self, limit: Duration) -> Result<FrameBody, LinkError> {
         let peer = self.link.peer;
-        match timeout(limit, &mut self.answer).await {
+        match timeout(limit, &mut self.receiver).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(_)) => Err(LinkError::Broken(peer)),
             Err(_) => {

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep};
 
 use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink, PendingReply};
-use crate::raft::messages as wire;
+use crate::raft::messages::{self as wire, VoteKind};
 use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
@@ -65,9 +65,9 @@ impl RaftClientFactory {
         RaftClientFactory { own_id, links }
     }
 
-    fn client(&self, target: u64, node: &PeerNode, heartbeat: bool) -> RaftPeerClient {
+    fn client(&self, target: u64, node: &PeerNode, kind: ClientKind) -> RaftPeerClient {
         let link = self.links.get_or_connect(target, &node.addr);
-        RaftPeerClient { own_id: self.own_id, target, link, heartbeat }
+        RaftPeerClient { own_id: self.own_id, target, link, kind }
     }
 }
 
@@ -75,11 +75,11 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftPeerClient;
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
-        self.client(target, node, false)
+        self.client(target, node, ClientKind::Replication)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
-        self.client(target, node, true)
+        self.client(target, node, ClientKind::Heartbeat)
     }
 }
 
@@ -92,8 +92,17 @@ impl RaftNetworkFactory<TypeConfig> for NoLinks {
     type Network = RaftPeerClient;
 
     async fn new_client(&mut self, target: u64, _node: &PeerNode) -> RaftPeerClient {
-        RaftPeerClient { own_id: 0, target, link: None, heartbeat: false }
+        RaftPeerClient { own_id: 0, target, link: None, kind: ClientKind::Replication }
     }
+}
+
+/// What Raft uses a client for.
+#[derive(Clone, Copy)]
+enum ClientKind {
+    /// Appends are pipelined in sessions.
+    Replication,
+    /// Each append is sent outside any session.
+    Heartbeat,
 }
 
 /// Raft's calls to one peer.
@@ -102,7 +111,7 @@ pub struct RaftPeerClient {
     target: u64,
     /// None for a member whose address may not be used.
     link: Option<Arc<PeerLink>>,
-    heartbeat: bool,
+    kind: ClientKind,
 }
 
 impl RaftPeerClient {
@@ -135,12 +144,12 @@ impl RaftPeerClient {
 
     async fn request_vote(
         &mut self,
-        pre: bool,
+        kind: VoteKind,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let limit = option.soft_ttl().min(VOTE_TIMEOUT);
-        let body = FrameBody::Vote(wire::encode_vote_request(pre, &request));
+        let body = FrameBody::Vote(wire::encode_vote_request(kind, &request));
         match self.link()?.call(body, limit).await {
             Ok(FrameBody::Voted(voted)) => wire::decode_vote_reply(voted).map_err(network_error),
             Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
@@ -161,7 +170,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = FrameBody::Append(wire::encode_append_request(0, false, &request));
+        let body = FrameBody::Append(wire::encode_append_request(&request));
         match self.link()?.call(body, APPEND_TIMEOUT).await {
             Ok(FrameBody::Appended(appended)) => wire::decode_append_reply(appended)
                 .map(AppendEntriesResponse::from)
@@ -181,7 +190,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     {
         Box::pin(async move {
             let link = self.link()?.clone();
-            let session = if self.heartbeat { 0 } else { link.new_session() };
+            let session = match self.kind { ClientKind::Heartbeat => 0, ClientKind::Replication => link.new_session() };
             let session = AppendSession {
                 client: self,
                 link,
@@ -203,7 +212,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(false, request, option).await
+        self.request_vote(VoteKind::Vote, request, option).await
     }
 
     async fn pre_vote(
@@ -211,7 +220,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(true, request, option).await
+        self.request_vote(VoteKind::PreVote, request, option).await
     }
 
     async fn full_snapshot(
@@ -300,10 +309,10 @@ where
                 None => SessionEvent::Send(self.input.next().await),
                 Some(first) if may_send => tokio::select! {
                     biased;
-                    reply = first.reply.answer(APPEND_TIMEOUT) => SessionEvent::Reply(reply),
+                    reply = first.reply.wait(APPEND_TIMEOUT) => SessionEvent::Reply(reply),
                     request = self.input.next() => SessionEvent::Send(request),
                 },
-                Some(first) => SessionEvent::Reply(first.reply.answer(APPEND_TIMEOUT).await),
+                Some(first) => SessionEvent::Reply(first.reply.wait(APPEND_TIMEOUT).await),
             };
             let result = match step {
                 SessionEvent::Send(None) => {
@@ -338,7 +347,7 @@ where
         let first = !self.sent_any;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-        let body = FrameBody::Append(wire::encode_append_request(self.session, first, &request));
+        let body = FrameBody::Append(pb::Append { session: self.session, first, ..wire::encode_append_request(&request) });
         let reply = self.link.send_request(body).map_err(|error| {
             self.client.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)
         })?;

@@ -36,6 +36,14 @@ pub struct GrantedLeases {
     grants: Mutex<TermGrants>,
 }
 
+/// Whether the leader may propose a command now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProposalAdmission {
+    Admitted,
+    /// The command fences an incarnation whose node lease may still be valid. It may be admitted after this time.
+    RetryAfter(Duration),
+}
+
 /// Another node that was seen to lead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct PreviousLeader {
@@ -100,15 +108,15 @@ impl GrantedLeases {
 
     /// How long the leader of `term` must wait before it may propose `command`. None: it may propose it now, and from
     /// now on the incarnation gets no lease.
-    pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> Option<Duration> {
+    pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> ProposalAdmission {
         if let Command::FenceNode { incarnation, proof: FenceProof::Rejoined, .. } = command {
             let mut grants = self.grants.lock();
             grants.advance_to_term(term, now);
             grants.process_exited.insert(*incarnation);
         }
-        let (incarnation, extra_delay) = lease_dependent_fence(command)?;
+        let Some((incarnation, extra_delay)) = lease_dependent_fence(command) else { return ProposalAdmission::Admitted };
         if planted::is(PlantedBug::ProofBeforeLeaseEnd) {
-            return None;
+            return ProposalAdmission::Admitted;
         }
         let mut grants = self.grants.lock();
         grants.advance_to_term(term, now);
@@ -121,10 +129,10 @@ impl GrantedLeases {
             };
         if grants.term == term && remaining.is_zero() {
             *grants.fences_proposed.entry(incarnation).or_default() += 1;
-            return None;
+            return ProposalAdmission::Admitted;
         }
         sometimes!("proof_waits_for_the_end_of_a_lease");
-        Some(remaining)
+        ProposalAdmission::RetryAfter(remaining)
     }
 
     /// Called when an end that was proposed in `term` was refused, or did not get into the log. The incarnation may get
@@ -209,6 +217,7 @@ fn lease_dependent_fence(command: &Command) -> Option<(NodeIncarnation, Duration
 mod tests {
     use holdfast_proto::types::Incarnation;
 
+    use super::ProposalAdmission::{Admitted, RetryAfter};
     use super::*;
 
     const INCARNATION: NodeIncarnation =
@@ -230,14 +239,13 @@ mod tests {
     fn nothing_but_timed_fencing_waits_for_the_lease_of_an_ended_process() {
         let leases = GrantedLeases::default();
         assert!(leases.try_grant(3, INCARNATION, ms(10_000)));
-        assert!(leases.admit_proposal(3, &by_command(), ms(10_001)).is_some());
-        assert_eq!(leases.admit_proposal(3, &fence(FenceProof::Rejoined), ms(10_002)), None);
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(10_003)), None);
-        assert!(leases.admit_proposal(3, &fence(FenceProof::LeaseExpired), ms(10_004)).is_some());
+        assert_ne!(leases.admit_proposal(3, &by_command(), ms(10_001)), Admitted);
+        assert_eq!(leases.admit_proposal(3, &fence(FenceProof::Rejoined), ms(10_002)), Admitted);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(10_003)), Admitted);
+        assert_ne!(leases.admit_proposal(3, &fence(FenceProof::LeaseExpired), ms(10_004)), Admitted);
         let incarnation = NodeIncarnation { number: Incarnation(6), ..INCARNATION };
         let note = Command::RecordFencing { incarnation, fencer: NodeId(1), in_progress: true };
-        assert!(
-            leases.admit_proposal(3, &note, ms(10_005)).is_some(),
+        assert_ne!(leases.admit_proposal(3, &note, ms(10_005)), Admitted,
             "the successor has a process"
         );
     }
@@ -247,10 +255,10 @@ mod tests {
         let leases = GrantedLeases::default();
         leases.start_term(3, ms(10_000));
         // The lease of an earlier leader may hold for its whole length.
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(11_500)), Some(ms(30)));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(11_500)), RetryAfter(ms(30)));
         assert!(leases.try_grant(3, INCARNATION, ms(11_500)));
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_000)), Some(ms(30)));
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_030)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_000)), RetryAfter(ms(30)));
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(13_030)), Admitted);
     }
 
     #[test]
@@ -261,7 +269,7 @@ mod tests {
             // The leader is seen repeatedly.
             leases.record_other_leader(4, NodeId(led_by), ms(8_000));
             leases.start_term(term, ms(10_000));
-            leases.admit_proposal(term, &by_command(), ms(10_000)).unwrap() - CLOCK_DRIFT_MAX
+            match leases.admit_proposal(term, &by_command(), ms(10_000)) { RetryAfter(delay) => delay - CLOCK_DRIFT_MAX, Admitted => panic!("admitted at once") }
         };
         assert_eq!(left(5, 1_000, 2), LEADER_LEASE_LENGTH);
         // A leader that had just been elected may have a lease from its predecessor.
@@ -275,12 +283,12 @@ mod tests {
     fn no_lease_is_granted_in_a_term_that_has_proposed_the_end() {
         let leases = GrantedLeases::default();
         leases.start_term(3, ms(0));
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), Admitted);
         assert!(!leases.try_grant(3, INCARNATION, ms(2_001)));
         // The new term's leader has the entry, or the entry is lost.
         assert!(leases.try_grant(4, INCARNATION, ms(2_002)));
         assert!(!leases.try_grant(3, INCARNATION, ms(2_003)));
-        assert!(leases.admit_proposal(3, &by_command(), ms(9_000)).is_some());
+        assert_ne!(leases.admit_proposal(3, &by_command(), ms(9_000)), Admitted);
     }
 
     #[test]
@@ -289,9 +297,9 @@ mod tests {
         leases.start_term(3, ms(0));
         assert!(leases.try_grant(3, INCARNATION, ms(5_000)));
         leases.retain(ms(5_001), |_| false);
-        assert!(leases.admit_proposal(3, &by_command(), ms(5_001)).is_some());
+        assert_ne!(leases.admit_proposal(3, &by_command(), ms(5_001)), Admitted);
         leases.retain(ms(6_530), |_| false);
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(6_530)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(6_530)), Admitted);
     }
 
     #[test]
@@ -300,13 +308,13 @@ mod tests {
         leases.start_term(3, ms(0));
         assert!(leases.try_grant(3, INCARNATION, ms(1_000)));
         let timed = fence(FenceProof::LeaseExpired);
-        assert_eq!(leases.admit_proposal(3, &timed, ms(2_600)), Some(TIMED_FENCING_DELAY - ms(70)));
+        assert_eq!(leases.admit_proposal(3, &timed, ms(2_600)), RetryAfter(TIMED_FENCING_DELAY - ms(70)));
         // The incarnation has renewed its lease meanwhile.
         assert!(leases.try_grant(3, INCARNATION, ms(2_700)));
         let over = ms(2_700) + NODE_LEASE_LENGTH + CLOCK_DRIFT_MAX + TIMED_FENCING_DELAY;
-        assert!(leases.admit_proposal(3, &timed, over - ms(1)).is_some());
-        assert_eq!(leases.admit_proposal(3, &timed, over), None);
-        assert_eq!(leases.admit_proposal(3, &by_command(), over), None);
+        assert_ne!(leases.admit_proposal(3, &timed, over - ms(1)), Admitted);
+        assert_eq!(leases.admit_proposal(3, &timed, over), Admitted);
+        assert_eq!(leases.admit_proposal(3, &by_command(), over), Admitted);
         // Two ends were proposed, and one of them is refused.
         leases.record_fence_not_applied(3, INCARNATION);
         assert!(!leases.try_grant(3, INCARNATION, over));
@@ -318,9 +326,9 @@ mod tests {
     fn a_refused_end_of_an_older_term_does_not_affect_a_newer_one() {
         let leases = GrantedLeases::default();
         leases.start_term(3, ms(0));
-        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), None);
+        assert_eq!(leases.admit_proposal(3, &by_command(), ms(2_000)), Admitted);
         leases.start_term(5, ms(3_000));
-        assert_eq!(leases.admit_proposal(5, &by_command(), ms(5_000)), None);
+        assert_eq!(leases.admit_proposal(5, &by_command(), ms(5_000)), Admitted);
         leases.record_fence_not_applied(3, INCARNATION);
         assert!(!leases.try_grant(5, INCARNATION, ms(5_001)));
         leases.record_fence_not_applied(5, INCARNATION);
@@ -337,9 +345,9 @@ mod tests {
             fencer: NodeId(1),
             in_progress,
         };
-        assert_eq!(leases.admit_proposal(3, &note(false), ms(2_001)), None);
-        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_500)), Some(ms(30)));
-        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_530)), None);
+        assert_eq!(leases.admit_proposal(3, &note(false), ms(2_001)), Admitted);
+        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_500)), RetryAfter(ms(30)));
+        assert_eq!(leases.admit_proposal(3, &note(true), ms(3_530)), Admitted);
         assert!(!leases.try_grant(3, INCARNATION, ms(3_531)));
     }
 
@@ -349,7 +357,7 @@ mod tests {
         leases.start_term(3, ms(0));
         assert!(leases.try_grant(3, INCARNATION, ms(1)));
         let ended = FenceProof::ProcessEnded { pid: 7, lock_dropped: true };
-        assert_eq!(leases.admit_proposal(3, &fence(ended), ms(2)), None);
-        assert_eq!(leases.admit_proposal(3, &Command::Tick, ms(2)), None);
+        assert_eq!(leases.admit_proposal(3, &fence(ended), ms(2)), Admitted);
+        assert_eq!(leases.admit_proposal(3, &Command::Tick, ms(2)), Admitted);
     }
 }

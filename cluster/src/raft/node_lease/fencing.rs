@@ -55,6 +55,24 @@ struct IncarnationTasks {
     fence_task: Option<JoinHandle<()>>,
 }
 
+/// Why this node fences an incarnation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FenceTrigger {
+    /// A suspicion names this node as the fencer. Fencing stops if the suspicion is cleared or names another node.
+    NamedAsFencer,
+    /// This host has observed the exit of the process. Fencing continues until the incarnation has ended in the log.
+    ProcessExited,
+}
+
+/// What a fencer records in the log about its attempts on one incarnation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FencingStatus {
+    /// The incarnation may lose access to a volume at any moment, so it gets no node lease.
+    InProgress,
+    /// All attempts of this fencer have failed, so they no longer keep the incarnation from getting a node lease.
+    Failed,
+}
+
 impl FencingService {
     /// Watches no incarnation yet.
     pub fn new(
@@ -97,14 +115,14 @@ impl FencingService {
         let own_id = self.submitter.node;
         let mut tasks = self.tasks.lock();
         tasks.retain(|incarnation, incarnation_tasks| {
-            let is_needed = is_live_or_suspected(state, *incarnation);
+            let is_needed = incarnations::is_live_or_suspected(state, *incarnation);
             if !is_needed {
                 incarnation_tasks.abort();
             }
             is_needed
         });
         if let Ok(mut attempts_in_progress) = self.attempts_in_progress.try_lock() {
-            attempts_in_progress.retain(|incarnation, _| is_live_or_suspected(state, *incarnation));
+            attempts_in_progress.retain(|incarnation, _| incarnations::is_live_or_suspected(state, *incarnation));
         }
         for (incarnation, status) in incarnations::all(state) {
             if incarnation.node == own_id || status == IncarnationStatus::Ended {
@@ -118,7 +136,7 @@ impl FencingService {
             });
             let is_idle = incarnation_tasks.fence_task.as_ref().is_none_or(JoinHandle::is_finished);
             if status == (IncarnationStatus::Suspected { fencer: own_id }) && is_idle {
-                let fence_task = self.clone().fence_all_groups(incarnation, identity.clone(), true);
+                let fence_task = self.clone().fence_all_groups(incarnation, identity.clone(), FenceTrigger::NamedAsFencer);
                 incarnation_tasks.fence_task = Some(tokio::spawn(fence_task));
             }
         }
@@ -131,7 +149,7 @@ impl FencingService {
     ) {
         self.fencer.wait_for_exit(incarnation, &identity).await;
         tracing::warn!(life = ?incarnation, "the process of a node has ended");
-        self.fence_all_groups(incarnation, identity, false).await;
+        self.fence_all_groups(incarnation, identity, FenceTrigger::ProcessExited).await;
     }
 
     /// Fences a life until there is a proof in the log, or none is needed any more. Groups of volumes that have proofs
@@ -140,7 +158,7 @@ impl FencingService {
         self: Arc<Self>,
         incarnation: NodeIncarnation,
         identity: NodeIdentity,
-        is_named_fencer: bool,
+        trigger: FenceTrigger,
     ) {
         let groups =
             self.fencer.volume_groups(&self.submitter.replica.state().volumes_used_by(incarnation));
@@ -152,7 +170,7 @@ impl FencingService {
                 tokio::select! {
                     biased;
                     () = this.wait_until_fenced(incarnation, volumes) => {}
-                    () = this.fence_group(incarnation, identity, volumes, is_named_fencer) => {}
+                    () = this.fence_group(incarnation, identity, volumes, trigger) => {}
                 }
             })
             .collect();
@@ -175,9 +193,10 @@ impl FencingService {
         incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
-        is_named_fencer: bool,
+        trigger: FenceTrigger,
     ) {
-        let mut pause = RETRY_PAUSE;
+        let is_named_fencer = trigger == FenceTrigger::NamedAsFencer;
+let mut pause = RETRY_PAUSE;
         let started_at = Instant::now();
         loop {
             match incarnations::status(&self.submitter.replica.state(), incarnation) {
@@ -244,7 +263,7 @@ impl FencingService {
     /// Records in the log that a life is about to be cut off from some of its volumes. True if that has succeeded.
     async fn record_attempt_started(&self, incarnation: NodeIncarnation) -> bool {
         let mut attempts_in_progress = self.attempts_in_progress.lock().await;
-        let is_recorded = self.submit_fencing_status(incarnation, true).await;
+        let is_recorded = self.submit_fencing_status(incarnation, FencingStatus::InProgress).await;
         if is_recorded {
             *attempts_in_progress.entry(incarnation).or_default() += 1;
         }
@@ -257,15 +276,17 @@ impl FencingService {
         let mut attempts_in_progress = self.attempts_in_progress.lock().await;
         let remaining = attempts_in_progress.entry(incarnation).or_default();
         *remaining = remaining.saturating_sub(1);
-        // The task ends with the life.
-        let is_last = *remaining == 0 || planted::is(PlantedBug::FailedFenceForgetsOthers);
-        while is_last && !self.submit_fencing_status(incarnation, false).await {
+        let all_attempts_failed = *remaining == 0;
+let records_failure = all_attempts_failed || planted::is(PlantedBug::FailedFenceForgetsOthers);
+// The loop is bounded: its task is aborted when the incarnation ends.
+while records_failure && !self.submit_fencing_status(incarnation, FencingStatus::Failed).await {
             sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Records in the log that a life is being cut off, or that this has failed. True if that has succeeded.
-    async fn submit_fencing_status(&self, incarnation: NodeIncarnation, in_progress: bool) -> bool {
+    async fn submit_fencing_status(&self, incarnation: NodeIncarnation, status: FencingStatus) -> bool {
+let in_progress = status == FencingStatus::InProgress;
         let fencer = self.submitter.node;
         let command = Command::RecordFencing { incarnation, fencer, in_progress };
         self.submitter.submit(command, SUBMIT_TIMEOUT).await == Ok(Outcome::Done)
@@ -298,15 +319,9 @@ impl FencingService {
 impl IncarnationTasks {
     fn abort(&self) {
         self.exit_watcher.abort();
-        if let Some(proof) = &self.fence_task {
-            proof.abort();
+        if let Some(fence_task) = &self.fence_task {
+fence_task.abort();
         }
     }
 }
 
-fn is_live_or_suspected(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
-    matches!(
-        incarnations::status(state, incarnation),
-        Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. })
-    )
-}

@@ -71,8 +71,17 @@ pub struct InFlightCommands {
     tick: AtomicBool,
     version_upgrade: AtomicBool,
     /// Suspicions: how many fencers were named, and when the last one.
-    suspicions: Mutex<BTreeMap<NodeIncarnation, (usize, Duration)>>,
+    suspicions: Mutex<BTreeMap<NodeIncarnation, FencerRotation>>,
     timed_fencing: Arc<TimedFencing>,
+}
+
+/// The fencers that this leader has named for one suspected incarnation.
+#[derive(Default)]
+struct FencerRotation {
+    /// How many fencers were named.
+    attempts: usize,
+    /// When the last one was named, on the boot clock.
+    named_at: Duration,
 }
 
 impl LeaderLoop {
@@ -185,7 +194,7 @@ impl LeaderLoop {
         let of_incarnations =
             state.nodes().map(|(_, record)| record.identity.supported_version()).min();
         let Some(version) =
-            of_members.min(of_incarnations).filter(|of_members| *of_members > state.version())
+            of_members.min(of_incarnations).filter(|version| *version > state.version())
         else {
             return;
         };
@@ -269,12 +278,7 @@ impl LeaderLoop {
                 IncarnationStatus::Ended => {}
             }
         }
-        let is_live_or_suspected = |incarnation| {
-            matches!(
-                incarnations::status(state, incarnation),
-                Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. })
-            )
-        };
+let is_live_or_suspected = |incarnation| incarnations::is_live_or_suspected(state, incarnation);
         self.grantor.retain(now, is_live_or_suspected);
         self.in_flight
             .suspicions
@@ -286,7 +290,7 @@ impl LeaderLoop {
     fn suspect(&self, state: &ClusterState, incarnation: NodeIncarnation, now: Duration) {
         let attempt = {
             let mut suspicions = self.in_flight.suspicions.lock();
-            let (attempts, named_at) = suspicions.entry(incarnation).or_insert((0, Duration::ZERO));
+            let FencerRotation { attempts, named_at } = suspicions.entry(incarnation).or_default();
             if *attempts > 0 && now.saturating_sub(*named_at) < FENCER_TIMEOUT {
                 return;
             }

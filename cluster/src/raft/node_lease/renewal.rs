@@ -53,12 +53,14 @@ impl LeaseRenewer {
     async fn renew(self: Arc<Self>) {
         let lease = &self.submitter.lease;
         let sent_at = self.clock.boot();
-        let reply = self.request_renewal().await;
-        let is_own_grant =
-            matches!(reply, Some((_, true))) && !planted::is(PlantedBug::LeaderLeaseWhole);
-        let length = if is_own_grant { LEADER_LEASE_LENGTH } else { NODE_LEASE_LENGTH };
-        match reply.map(|(verdict, _)| verdict) {
-            Some(RenewalVerdict::Granted) => {
+        let (verdict, length) = match self.request_renewal().await {
+Some(LeaderReply::Local(verdict)) if planted::is(PlantedBug::LeaderLeaseWhole) => (verdict, NODE_LEASE_LENGTH),
+Some(LeaderReply::Local(verdict)) => (verdict, LEADER_LEASE_LENGTH),
+Some(LeaderReply::Remote(FrameBody::Renewed(renewed))) => (RenewalVerdict::from_wire(renewed.verdict()), NODE_LEASE_LENGTH),
+Some(LeaderReply::Remote(_)) | None => return,
+};
+match verdict {
+            RenewalVerdict::Granted => {
                 let valid_from = match planted::is(PlantedBug::LeaseFromReply) {
                     true => self.clock.boot(),
                     false => sent_at,
@@ -66,7 +68,7 @@ impl LeaseRenewer {
                 lease.renew(valid_from, length);
                 lease.set_connected(true);
             }
-            Some(RenewalVerdict::Ended) => {
+            RenewalVerdict::Ended => {
                 tracing::error!(
                     life = ?self.incarnation,
                     "this incarnation was fenced, or its fencer is gone: the node has to restart"
@@ -76,26 +78,22 @@ impl LeaseRenewer {
             }
             // The leader has missed this node for longer than this node's own clock shows. A host that paused the
             // machine has stopped its clock as well. What others were granted meanwhile is unknown here.
-            Some(RenewalVerdict::Suspected)
+            RenewalVerdict::Suspected
                 if sent_at < lease.last_renewal_sent_at() + 2 * RENEWAL_INTERVAL =>
             {
                 sometimes!("node_hears_that_it_was_away");
                 lease.expire_at(self.clock.boot());
             }
-            Some(
-                RenewalVerdict::Suspected | RenewalVerdict::Behind | RenewalVerdict::NotLeading,
-            )
-            | None => {}
+            RenewalVerdict::Suspected | RenewalVerdict::Behind | RenewalVerdict::NotLeading => {}
         }
     }
 
-    /// The leader's verdict, and whether this node is the leader.
-    async fn request_renewal(&self) -> Option<(RenewalVerdict, bool)> {
+    /// Sends one renewal to the leader, which may be this node. None if no leader has replied in time.
+    async fn request_renewal(&self) -> Option<LeaderReply<RenewalVerdict>> {
         let is_unfit = self.log_health.unfit_reason().is_some();
         let applied = self.submitter.replica.applied_index();
         let health = RenewalHealth { fit_to_lead: !is_unfit, applied_index: Some(applied) };
-        let reply = self
-            .submitter
+        self.submitter
             .call_leader(
                 Instant::now() + RENEWAL_TIMEOUT,
                 async |incarnation| self.grantor.renew(incarnation, health).await,
@@ -106,13 +104,6 @@ impl LeaseRenewer {
                     applied: Some(applied),
                 }),
             )
-            .await;
-        match reply? {
-            LeaderReply::Local(verdict) => Some((verdict, true)),
-            LeaderReply::Remote(FrameBody::Renewed(renewed)) => {
-                Some((RenewalVerdict::from_wire(renewed.verdict()), false))
-            }
-            LeaderReply::Remote(_) => None,
-        }
-    }
+            .await
+}
 }

@@ -110,8 +110,8 @@ impl PeerIdentities {
             Some(directory_id) => Some(*directory_id),
             None => self.load(node).await.map_err(|error| PeerIdentityError::Store(node, error))?,
         };
-        if logged.or(stored).is_some_and(|expected| expected != directory_id)
-            && !planted::is(PlantedBug::WipedNodeRejoins)
+        let has_other_directory = logged.or(stored).is_some_and(|expected| expected != directory_id);
+if has_other_directory && !planted::is(PlantedBug::WipedNodeRejoins)
         {
             sometimes!("turned_away_without_its_folder");
             return Err(PeerIdentityError::LostDirectory(node));

@@ -33,6 +33,14 @@ const BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES: [PlantedBug; 5] = [
     PlantedBug::WipedNodeRejoins,
 ];
 
+/// One process of a node.
+#[derive(Clone, Copy)]
+pub struct NodeProcess {
+    pub node: u64,
+    /// Differs between all processes of the node. In `pb::LogEnd`, this is the field `life`.
+    pub process_id: u64,
+}
+
 /// This node's own log, as the node reports it.
 pub struct OwnLogEnd {
     /// Identifies this process: no other process of this node has the same number.
@@ -79,9 +87,8 @@ impl AcknowledgedLogEnds {
     pub fn admit(&self, node: u64, reported: &pb::LogEnd) -> bool {
         let mut known = self.0.lock();
         let known = known.entry(node).or_insert_with(|| end(node, reported.life, 0, None));
-        if known.life != reported.life
-            && sort_key(reported) < sort_key(known)
-            && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
+        let has_lost_acknowledged = known.life != reported.life && sort_key(reported) < sort_key(known);
+if has_lost_acknowledged && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
         {
             return false;
         }
@@ -90,8 +97,8 @@ impl AcknowledgedLogEnds {
         true
     }
 
-    /// Records how far the logs of all nodes reach, if this node leads. `own_process` is its id and the number of its process.
-    pub fn record_followers(&self, raft: &Raft, own_process: (u64, u64)) {
+    /// Records how far the logs of all nodes reach, if this node leads.
+    pub fn record_followers(&self, raft: &Raft, own_process: NodeProcess) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         if let Some(acknowledged) = &metrics.replication {
@@ -102,15 +109,15 @@ impl AcknowledgedLogEnds {
     /// Records what the nodes have acknowledged to this one, which leads in `term`.
     fn record_acknowledged(
         &self,
-        own_process: (u64, u64),
+        own_process: NodeProcess,
         term: u64,
         acknowledged: &BTreeMap<u64, Option<LogId>>,
     ) {
         for (node, last) in acknowledged {
             let Some(last) = last else { continue };
-            let process_id = match own_process {
-                (own_process, process_id) if own_process == *node => Some(process_id),
-                _ => self.0.lock().get(node).map(|known| known.life),
+            let process_id = match own_process.node == *node {
+true => Some(own_process.process_id),
+false => self.0.lock().get(node).map(|known| known.life),
             };
             // A node that has not named its process runs an older version.
             let Some(process_id) = process_id else { continue };
@@ -147,7 +154,7 @@ fn sort_key(end: &pb::LogEnd) -> (u64, Option<(u64, u64)>) {
 mod tests {
     use super::*;
 
-    const LEADER: (u64, u64) = (1, 100);
+    const LEADER: NodeProcess = NodeProcess { node: 1, process_id: 100 };
 
     fn reported(process_id: u64, vote: u64, term: u64, index: u64) -> pb::LogEnd {
         end(0, process_id, vote, Some(LogPosition { term, index }))

@@ -53,7 +53,14 @@ pub enum DirectoryRecordError {
     Log(#[from] WalError),
 }
 
-/// The data directory of a node.
+/// How a node becomes a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NodeOrigin {
+    Founder,
+    AddedLater,
+}
+
+/// The record that binds a data directory to one node of one cluster.
 pub struct DataDirectoryRecord {
     kv: Arc<dyn KeyValueStore>,
     record: pb::FolderRecord,
@@ -74,7 +81,7 @@ impl DataDirectoryRecord {
         node: NodeId,
         bootstrap: &BootstrapConfig,
     ) -> Result<(), DirectoryRecordError> {
-        DataDirectoryRecord::write_new(kv, disk, node, bootstrap, false).await
+        DataDirectoryRecord::write_new(kv, disk, node, bootstrap, NodeOrigin::Founder).await
     }
 
     /// Makes the data directory of `node` in an existing cluster. Its log begins with what the leader sends, once the
@@ -88,7 +95,7 @@ impl DataDirectoryRecord {
         node: NodeId,
         bootstrap: &BootstrapConfig,
     ) -> Result<(), DirectoryRecordError> {
-        DataDirectoryRecord::write_new(kv, disk, node, bootstrap, true).await
+        DataDirectoryRecord::write_new(kv, disk, node, bootstrap, NodeOrigin::AddedLater).await
     }
 
     async fn write_new(
@@ -96,7 +103,7 @@ impl DataDirectoryRecord {
         disk: Arc<dyn Disk>,
         node: NodeId,
         bootstrap: &BootstrapConfig,
-        joins: bool,
+        origin: NodeOrigin,
     ) -> Result<(), DirectoryRecordError> {
         match DataDirectoryRecord::open(kv.clone()).await {
             Err(DirectoryRecordError::Empty) => {}
@@ -133,7 +140,7 @@ impl DataDirectoryRecord {
             initialized: false,
             // Drawn at the first start.
             identity: Bytes::new(),
-            joins,
+            joins: origin == NodeOrigin::AddedLater,
         };
         write(&kv, &record).await?;
         Ok(())

@@ -406,7 +406,7 @@ impl MemberStartup {
         let log_monitor = LogMonitor {
             waits_for_storage: waits_for_storage.clone(),
             identities: identities.clone(),
-            own_process: (handshake.node, handshake.log_end.process_id()),
+            own_process: handshake.process(),
             health: log.clone(),
             submitter: submitter.clone(),
             grantor: grantor.clone(),

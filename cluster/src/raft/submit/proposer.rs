@@ -22,7 +22,7 @@ use crate::ports::Clock;
 use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::MAX_COMMAND_BYTES;
-use crate::raft::node_lease::expiry::GrantedLeases;
+use crate::raft::node_lease::expiry::{GrantedLeases, ProposalAdmission};
 use crate::raft::replica::LocalReplica;
 use crate::raft::type_config::{CommandBytes, TypeConfig};
 use crate::state::CommandEntry;
@@ -152,8 +152,8 @@ impl ProposerTask {
                             &candidate.entry.command,
                             now,
                         ) {
-                            None => admitted.push(candidate),
-                            Some(wait) => reject_after(wait, candidate),
+                            ProposalAdmission::Admitted => admitted.push(candidate),
+                            ProposalAdmission::RetryAfter(wait) => reject_after(wait, candidate),
                         }
                     }
                     self.propose(term, admitted, permit).await;
@@ -319,15 +319,15 @@ mod tests {
             ClientWriteError::LogEntryDiscarded(forward),
         ];
         let results: WriteResults = stream::iter(errors.map(|error| Ok(Err(error)))).boxed();
-        let (result_senders, told): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        let (result_senders, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
         send_results(results, result_senders).await;
         let (replica, _effects) = LocalReplica::new(NodeId(1));
         let incarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(5) };
-        let mut go_on = Vec::new();
-        for told in told {
-            go_on.push(may_resume_grants(&replica, incarnation, told.await.unwrap()).await);
+        let mut resumes = Vec::new();
+        for receiver in receivers {
+            resumes.push(may_resume_grants(&replica, incarnation, receiver.await.unwrap()).await);
         }
-        assert_eq!(go_on, [true, false, false], "never appended, discarded, and Raft has stopped");
+        assert_eq!(resumes, [true, false, false], "never appended, discarded, and Raft has stopped");
     }
 
     #[test]
