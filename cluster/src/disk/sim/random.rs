@@ -1,23 +1,22 @@
 //! The simulated disk's own random numbers. The generator's whole state is one seed. A disk's behaviour therefore
 //! depends only on its seed and on the calls made to it.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 /// SplitMix64. Not for secrets.
 #[derive(Clone, Debug)]
-pub struct SimRandom(u64);
+pub struct SimRandom(SplitMix64);
 
 impl SimRandom {
     /// A generator that always gives the same numbers for the same seed.
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     /// Any number.
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `bound`; 0 if the bound is 0.
