@@ -6,20 +6,63 @@ use std::path::Path;
 /// Paths of modules, from the lowest layer to the highest. A module belongs to the longest path that contains it.
 const LAYERS: &[&str] = &[
     // The modules of the state machine, which this package re-exports.
-    "change", "command", "coverage", "effect", "encoding", "log_time", "outcome", "planted", "sometimes", "state", "version",
+    "change",
+    "command",
+    "coverage",
+    "effect",
+    "encoding",
+    "log_time",
+    "outcome",
+    "planted",
+    "sometimes",
+    "state",
+    "version",
     // Utilities, ports, and the interface to the server.
-    "blocking", "durations", "gap", "observe", "pauses", "shared_ticks", "signal", "members", "peer", "ports", "handle",
+    "blocking",
+    "durations",
+    "gap",
+    "observe",
+    "pauses",
+    "shared_ticks",
+    "signal",
+    "members",
+    "peer",
+    "ports",
+    "handle",
     // Local storage.
-    "disk", "kv", "wal", "wal::flusher",
+    "disk",
+    "kv",
+    "wal",
+    "wal::flusher",
     // Replication.
-    "delegation::machine", "raft::runtime", "raft::task_scope", "raft::stalls", "raft::incarnations", "raft::type_config",
-    "raft::messages", "raft::replica", "raft::log_health", "raft::storage", "raft::peers", "raft::network", "raft::network::acceptor",
-    "raft::config", "raft::leadership_transfer",
+    "delegation::machine",
+    "raft::runtime",
+    "raft::task_scope",
+    "raft::stalls",
+    "raft::incarnations",
+    "raft::type_config",
+    "raft::messages",
+    "raft::replica",
+    "raft::log_health",
+    "raft::storage",
+    "raft::peers",
+    "raft::network",
+    "raft::network::acceptor",
+    "raft::config",
+    "raft::leadership_transfer",
     // The proposer holds a fence back until the node lease has expired.
-    "raft::node_lease::timing", "raft::node_lease::expiry", "raft::submit",
+    "raft::node_lease::timing",
+    "raft::node_lease::expiry",
+    "raft::submit",
     // What submits commands.
-    "raft::node_lease", "raft::membership", "raft::log_monitor", "delegation", "raft::member", "raft::startup",
-    "raft::startup::start", "raft::startup::thread",
+    "raft::node_lease",
+    "raft::membership",
+    "raft::log_monitor",
+    "delegation",
+    "raft::member",
+    "raft::startup",
+    "raft::startup::start",
+    "raft::startup::thread",
 ];
 
 /// The index in [`LAYERS`] of a module, or of an item in it.
@@ -53,7 +96,8 @@ fn collect_modules(directory: &Path, prefix: &str, modules: &mut Vec<(String, St
 fn imports(module: &str, source: &str) -> Vec<String> {
     let product = source.split("\nmod tests {").next().unwrap_or_default();
     let lines = product.lines().filter(|line| !line.trim_start().starts_with("//"));
-    let parent = module.rsplit_once("::").map_or(String::new(), |(parent, _)| format!("{parent}::"));
+    let parent =
+        module.rsplit_once("::").map_or(String::new(), |(parent, _)| format!("{parent}::"));
     let code = lines.collect::<Vec<_>>().join("\n");
     let code = code.replace("\nuse super::", &format!("\nuse crate::{parent}"));
     let is_in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';

@@ -46,8 +46,9 @@ pub async fn return_delegation(
     dir: FileKey,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    let files = wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
-let Some(files) = files.await else { return Ok(()) };
+    let files =
+        wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
+    let Some(files) = files.await else { return Ok(()) };
     sometimes!("delegated_directory_is_returned_with_open_files", !files.is_empty());
     let result = move_to_log(submitter, &files, Some(dir)).await;
     let now = submitter.clock.boot();
@@ -64,8 +65,8 @@ async fn move_to_log(
     while replica.delegated_satisfies(|machine| !machine.try_start_recording(files)) {
         sleep(STEP_POLL_INTERVAL).await;
     }
-let states = wait_for_storage_steps(submitter, |machine| machine.states_to_record(files));
-let Some(states) = states.await else { return Ok(()) };
+    let states = wait_for_storage_steps(submitter, |machine| machine.states_to_record(files));
+    let Some(states) = states.await else { return Ok(()) };
     let mut parts = split_into_entries(states);
     let last = parts.pop().unwrap_or_default();
     for files in parts {
@@ -80,7 +81,10 @@ let Some(states) = states.await else { return Ok(()) };
 
 /// Polls `read`, which returns `None` while a storage step is in progress, until it returns a value. `None` if
 /// delegation is disabled.
-async fn wait_for_storage_steps<T>(submitter: &CommandSubmitter, read: impl Fn(&mut DelegatedMachine) -> Option<T>) -> Option<T> {
+async fn wait_for_storage_steps<T>(
+    submitter: &CommandSubmitter,
+    read: impl Fn(&mut DelegatedMachine) -> Option<T>,
+) -> Option<T> {
     loop {
         if let Some(value) = submitter.replica.with_delegated(&read)? {
             return Some(value);

@@ -94,9 +94,11 @@ impl CommandRouter<'_> {
                         Outcome::Refused(CommandRefusal::Delegated) => {
                             self.conflicting_delegation(&command)
                         }
-                        Outcome::Refused(CommandRefusal::ObjectNameNotFound) => {
-                            self.submitter.replica.state().delegation_hiding_open(self.incarnation, &command)
-                        }
+                        Outcome::Refused(CommandRefusal::ObjectNameNotFound) => self
+                            .submitter
+                            .replica
+                            .state()
+                            .delegation_hiding_open(self.incarnation, &command),
                         _ => None,
                     };
                     if blocking_delegation.is_none()
@@ -158,7 +160,10 @@ impl CommandRouter<'_> {
         let Some(open) = TransientOpen::from_command(command) else { return Ok(false) };
         let is_allowed = || self.submitter.replica.state().allows_transient(self.incarnation, open);
         let now = self.submitter.clock.boot();
-        if self.submitter.replica.delegated_satisfies(|machine| machine.covers_transient_open(open, now))
+        if self
+            .submitter
+            .replica
+            .delegated_satisfies(|machine| machine.covers_transient_open(open, now))
         {
             return Ok(is_allowed());
         }
@@ -202,7 +207,8 @@ impl CommandRouter<'_> {
         };
         while is_delegated() {
             let request = PeerRequest::RecallDelegation { dir };
-            let pending_reply = self.cluster.request_peer(holder.node, request, RECALL_REQUEST_TIMEOUT);
+            let pending_reply =
+                self.cluster.request_peer(holder.node, request, RECALL_REQUEST_TIMEOUT);
             let reply = tokio::select! {
                 biased;
                 reply = pending_reply => reply,
@@ -225,8 +231,10 @@ impl CommandRouter<'_> {
     /// Asks for the directory in which a client of this node works alone. The command that shows this is decided already.
     fn request_delegation_if_due(&self, command: &Command) {
         let now = self.submitter.clock.boot();
-        let candidate =
-            self.submitter.replica.with_delegated(|machine| machine.delegation_to_request(command, now));
+        let candidate = self
+            .submitter
+            .replica
+            .with_delegated(|machine| machine.delegation_to_request(command, now));
         if let Some((dir, location)) = candidate.flatten() {
             let submitter = Arc::clone(self.submitter);
             tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
@@ -251,9 +259,7 @@ impl CommandRouter<'_> {
         if self.submitter.replica.delegated_satisfies(|machine| machine.start_returning(dir)) {
             let submitter = Arc::clone(self.submitter);
             let returning =
-                tokio::spawn(
-                    async move { recording::return_delegation(&submitter, dir).await },
-                );
+                tokio::spawn(async move { recording::return_delegation(&submitter, dir).await });
             return returning.await.map_err(|_| SubmitError::Ended)?;
         }
         while is_delegated() {
@@ -284,13 +290,10 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
         for dir in idle.unwrap_or_default() {
             sometimes!("idle_directory_is_returned");
             let submitter = Arc::clone(&submitter);
-            tokio::spawn(
-                async move { recording::return_delegation(&submitter, dir).await },
-            );
+            tokio::spawn(async move { recording::return_delegation(&submitter, dir).await });
         }
         let renewal = submitter.replica.with_delegated(|machine| machine.delegation_to_renew());
-if let Some((dir, location)) = renewal.flatten()
-        {
+        if let Some((dir, location)) = renewal.flatten() {
             let submitter = Arc::clone(&submitter);
             tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
         }

@@ -15,11 +15,11 @@ use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
-use crate::raft::storage::Raft;
 use super::messages::encode_transfer_request;
 use super::network::{FrameBody, PeerLinks};
-use crate::raft::type_config::{LogId, NodeId, TypeConfig, Vote};
 use crate::members::MemberInfo;
+use crate::raft::storage::Raft;
+use crate::raft::type_config::{LogId, NodeId, TypeConfig, Vote};
 use crate::sometimes;
 
 /// Number of election time-outs that other nodes have to take over.

@@ -11,7 +11,6 @@ use futures::future::join;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
-use crate::raft::peers::log_ends::NodeProcess;
 use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::membership::leadership_successors;
@@ -22,6 +21,7 @@ use super::stalls::StallDetector;
 use super::storage::Raft;
 use super::submit::submitter::CommandSubmitter;
 use crate::command::NodeIncarnation;
+use crate::raft::peers::log_ends::NodeProcess;
 use crate::{shared_ticks, sometimes};
 
 /// How often the log is checked.
@@ -208,4 +208,3 @@ impl LogMonitor {
         &self.submitter.raft
     }
 }
-

@@ -10,32 +10,32 @@ use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::delegation::router::CommandRouter;
+use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::network::acceptor::PeerServices;
+use super::network::{FenceRequester, RenewalHealth, encode_incarnation};
 use super::network::{
     FrameBody, PeerLinks, decode_change_status, decode_reply, encode_change_status,
     encode_member_change, encode_request, pb,
 };
-use super::node_lease::timing::RENEWAL_INTERVAL;
-use super::network::{FenceRequester, RenewalHealth, encode_incarnation};
 use super::node_lease::fencing::FencingService;
 use super::node_lease::grantor::LeaseGrantor;
+use super::node_lease::timing::RENEWAL_INTERVAL;
 use super::replica::LocalReplica;
-use super::task_scope::TaskScope;
-use super::leadership_transfer;
 use super::storage::Raft;
+use super::task_scope::TaskScope;
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::delegation::router::CommandRouter;
 use crate::durations::DurationHistogram;
 use crate::handle::{Cluster, NodeLease, SubmitError};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
-use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::membership::{MemberChangeExecutor, leadership_successors};
-use crate::raft::peers::roster::MemberRoster;
 use crate::raft::network::peer_requests::{self, RequestError};
+use crate::raft::peers::identities::PeerIdentities;
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::proposer::ProposalResult;
 use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
@@ -138,7 +138,12 @@ impl ClusterMember {
     }
 
     fn router(&self) -> CommandRouter<'_> {
-        CommandRouter { incarnation: self.incarnation, cluster: self, submitter: &self.submitter, read_batcher: &self.read_batcher }
+        CommandRouter {
+            incarnation: self.incarnation,
+            cluster: self,
+            submitter: &self.submitter,
+            read_batcher: &self.read_batcher,
+        }
     }
 
     /// Asks the leader to have a node fenced that renews its lease.
@@ -236,11 +241,11 @@ impl Cluster for ClusterMember {
             // Registered before the state is read, so that no settlement is missed.
             let settled = self.replica.register_wait(wait);
             let recorded = match wait_status(&self.replica.state(), wait) {
-WaitStatus::Waiting => None,
-WaitStatus::Settled(outcome) => Some(Ok(outcome)),
-WaitStatus::OutcomeEvicted => Some(Err(SubmitError::Unknown)),
-};
-if let Some(result) = recorded {
+                WaitStatus::Waiting => None,
+                WaitStatus::Settled(outcome) => Some(Ok(outcome)),
+                WaitStatus::OutcomeEvicted => Some(Err(SubmitError::Unknown)),
+            };
+            if let Some(result) = recorded {
                 drop(settled);
                 self.replica.prune_wait(wait);
                 return result;

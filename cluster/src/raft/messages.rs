@@ -9,7 +9,6 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
-
 use crate::raft::type_config::{
     CommandBytes, Entry, LogId, Membership, PeerNode, StoredMembership, TypeConfig, Vote,
 };
@@ -115,13 +114,11 @@ fn decode_entry(wire: pb::LogEntry) -> Result<Entry, MalformedMessage> {
 }
 
 /// Encodes an append outside any session.
-pub fn encode_append_request(
-    request: &AppendEntriesRequest<TypeConfig>,
-) -> pb::Append {
+pub fn encode_append_request(request: &AppendEntriesRequest<TypeConfig>) -> pb::Append {
     pb::Append {
         session: 0,
-first: false,
-end: false,
+        first: false,
+        end: false,
         vote: Some(encode_ballot(&request.vote)),
         previous: request.prev_log_id.as_ref().map(encode_log_id),
         entries: request.entries.iter().map(encode_entry).collect(),

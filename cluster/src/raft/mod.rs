@@ -37,13 +37,14 @@ pub mod type_config;
 #[cfg(fuzzing)]
 pub use network::any_bytes;
 
+pub use crate::handle::NODE_LEASE_LENGTH as NODE_LEASE;
+pub use crate::raft::startup::context::MemberPorts;
 pub use crate::raft::startup::data_directory::{
     BootstrapConfig, DataDirectoryRecord, DirectoryRecordError,
 };
+pub use crate::raft::startup::error::StartError;
 pub use crate::raft::startup::recovery::{RecoveryError, SurvivingNode};
 pub use crate::raft::startup::start::StartedMember;
-pub use crate::raft::startup::context::MemberPorts;
-pub use crate::raft::startup::error::StartError;
 #[cfg(not(madsim))]
 pub use crate::raft::startup::thread::ClusterThread;
 pub use crate::raft::startup::view::StartupView;
@@ -52,9 +53,8 @@ pub use member::ClusterMember;
 #[cfg(not(madsim))]
 pub use network::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
 pub use network::{PeerSecurity, peer_name};
-pub use crate::handle::NODE_LEASE_LENGTH as NODE_LEASE;
 pub use node_lease::timing::{
-    DRAIN_TIMEOUT as NODE_LEASE_DRAIN,
-    RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
+    DRAIN_TIMEOUT as NODE_LEASE_DRAIN, RENEWAL_INTERVAL as NODE_LEASE_RENEWAL,
+    TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
 };
 pub use replica::EffectReceiver;

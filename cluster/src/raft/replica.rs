@@ -198,7 +198,10 @@ impl LocalReplica {
     }
 
     /// True if delegation is enabled, and `predicate` holds for the delegated machine.
-    pub fn delegated_satisfies(&self, predicate: impl FnOnce(&mut DelegatedMachine) -> bool) -> bool {
+    pub fn delegated_satisfies(
+        &self,
+        predicate: impl FnOnce(&mut DelegatedMachine) -> bool,
+    ) -> bool {
         self.with_delegated(predicate).unwrap_or(false)
     }
 

@@ -54,9 +54,9 @@ pub use space::SpaceStatus;
 
 use crate::disk::Disk;
 use crate::durations::DurationHistogram;
-use shared::WalShared;
 use index::{LogIndex, SlotBody};
 use operation::{WalOperation, WalRequest};
+use shared::WalShared;
 
 /// Which node of which cluster a log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,9 +178,10 @@ impl Wal {
     /// # Errors
     /// `NotEmpty` if anything is there, `Io` for errors of the operating system.
     pub async fn create(disk: Arc<dyn Disk>, identity: WalIdentity) -> Result<(), WalError> {
-        shared::run_on_disk(disk.clone(), async move {
-            recovery::create(disk.as_ref(), identity).await
-        })
+        shared::run_on_disk(
+            disk.clone(),
+            async move { recovery::create(disk.as_ref(), identity).await },
+        )
         .await?
     }
 

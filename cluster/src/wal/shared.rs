@@ -135,4 +135,3 @@ pub(super) async fn run_on_disk<T: Send + 'static>(
         .and_then(|done| done.ok_or_else(|| io::Error::other("a blocking disk did not block")))
         .map_err(WalError::io("running disk work"))
 }
-

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::shared::WalShared;
 use super::index::SegmentOffset;
 use super::record::{self, WalRecord};
+use super::shared::WalShared;
 use super::{LogPosition, StoredVote, WalConfig, WalError, WalIdentity, segment};
 use crate::disk::{Disk, DiskFile};
 use crate::planted::{self, PlantedBug};

@@ -138,10 +138,10 @@ impl DelegatedMachine {
     /// in it.
     pub fn files_to_record_for_return(&self, dir: FileKey) -> Option<BTreeSet<FileKey>> {
         let has_storage_steps = self.delegated.has_storage_steps_in(dir);
-if has_storage_steps && !planted::is(PlantedBug::ReturnedDuringStep) {
-return None;
-}
-Some(self.delegated.open_files_in(dir))
+        if has_storage_steps && !planted::is(PlantedBug::ReturnedDuringStep) {
+            return None;
+        }
+        Some(self.delegated.open_files_in(dir))
     }
 
     /// Ends the return of a directory. If it is still in use, it is not asked for again for a while.

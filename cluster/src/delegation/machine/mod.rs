@@ -129,8 +129,7 @@ impl DelegatedMachine {
         self.waiting_pins = PinCounts::default();
         for (_, wait) in self.replicated.waits() {
             let is_own_request = wait.submit.node == self.incarnation.node;
-if is_own_request && !planted::is(PlantedBug::WaitingRequestUnpinned)
-            {
+            if is_own_request && !planted::is(PlantedBug::WaitingRequestUnpinned) {
                 self.waiting_pins
                     .add(&CommandFootprint::of(&wait.command, [&self.delegated, &self.replicated]));
             }
@@ -183,10 +182,10 @@ if is_own_request && !planted::is(PlantedBug::WaitingRequestUnpinned)
     /// The state of files that are to be recorded. None while a storage step concerns one of them.
     pub fn states_to_record(&self, files: &BTreeSet<FileKey>) -> Option<Vec<RecordedFile>> {
         let has_storage_step = files.iter().any(|file| self.has_storage_step_on(*file));
-if has_storage_step && !planted::is(PlantedBug::RecordedDuringStep) {
-return None;
-}
-Some(files.iter().filter_map(|file| self.delegated.export_file(*file)).collect())
+        if has_storage_step && !planted::is(PlantedBug::RecordedDuringStep) {
+            return None;
+        }
+        Some(files.iter().filter_map(|file| self.delegated.export_file(*file)).collect())
     }
 
     /// True while a storage step changes the file.

@@ -47,7 +47,7 @@ impl DelegatedMachine {
         }
         let footprint = CommandFootprint::of(&entry.command, [&self.delegated, &self.replicated]);
         let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file));
-let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhileRecorded);
+        let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhileRecorded);
         if !awaits_recording && let Some(step) = self.try_step(&entry, &footprint) {
             for dir in footprint.parents() {
                 self.directory_usage.record_use(dir, now);
@@ -58,8 +58,9 @@ let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhil
         let delegated_files: BTreeSet<_> =
             footprint.files().filter(|file| self.delegated.file(*file).is_some()).collect();
         let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it));
-let ignores_step = !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
-let route = if is_in_storage_step && !ignores_step {
+        let ignores_step =
+            !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
+        let route = if is_in_storage_step && !ignores_step {
             sometimes!("command_waits_for_a_step_decided_alone");
             CommandRoute::AwaitStorageStep(command)
         } else if awaits_recording {

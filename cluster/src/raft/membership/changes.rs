@@ -14,16 +14,18 @@ use openraft::{ChangeMembers, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
-use crate::raft::peers::roster::MemberRoster;
-use super::plan::{MemberChangeError, MembershipAction, MembershipView, leadership_successors, newcomer};
+use super::plan::{
+    MemberChangeError, MembershipAction, MembershipView, leadership_successors, newcomer,
+};
 use crate::command::Command;
 use crate::members::{MemberChange, MemberChangeStatus};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::leadership_transfer;
 use crate::raft::network::{ConnectError, FrameBody, PeerLinks, decode_reply, encode_request};
-use crate::raft::type_config::{PeerNode, TypeConfig};
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::CommandSubmitter;
+use crate::raft::type_config::{PeerNode, TypeConfig};
 use crate::sometimes;
 
 /// How long a change of Raft's membership is waited for. After that, the next request shows how far it has come.
@@ -105,8 +107,11 @@ impl MemberChangeExecutor {
                 Ok(in_progress(&format!("node {} votes", node.0)))
             }
             MembershipAction::Demote { node } => {
-                self.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), RemovedVoters::BecomeLearners)
-                    .await?;
+                self.change_membership(
+                    ChangeMembers::RemoveVoters(BTreeSet::from([node.0])),
+                    RemovedVoters::BecomeLearners,
+                )
+                .await?;
                 Ok(in_progress(&format!("node {} does not vote any more", node.0)))
             }
             MembershipAction::Retire { old, new } => self.retire(old, new).await,
@@ -135,7 +140,11 @@ impl MemberChangeExecutor {
     /// Ends a joint configuration that another leader has left behind.
     pub(super) async fn finish_joint_config(&self) -> StepResult {
         sometimes!("leader_was_lost_during_a_change_of_members");
-        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), RemovedVoters::LeaveCluster).await?;
+        self.change_membership(
+            ChangeMembers::AddVoterIds(BTreeSet::new()),
+            RemovedVoters::LeaveCluster,
+        )
+        .await?;
         Ok(in_progress("finished a change that another leader had begun"))
     }
 
@@ -179,7 +188,8 @@ impl MemberChangeExecutor {
         }
         let learner =
             BTreeMap::from([(node.0, PeerNode { addr: address, arbiter: welcome.arbiter })]);
-        self.change_membership(ChangeMembers::AddNodes(learner), RemovedVoters::BecomeLearners).await?;
+        self.change_membership(ChangeMembers::AddNodes(learner), RemovedVoters::BecomeLearners)
+            .await?;
         Ok(in_progress(&format!("node {} receives the log", node.0)))
     }
 
@@ -250,8 +260,8 @@ impl MemberChangeExecutor {
         match reply {
             Some(PeerReply::NotNow) => {
                 let sessions = state.node_sessions(incarnation).count();
-let opens = state.node_opens(incarnation).count();
-Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
+                let opens = state.node_opens(incarnation).count();
+                Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
             }
             _ => Err(not_proven_ended(node)),
         }
@@ -264,8 +274,9 @@ Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
     async fn change_membership(
         &self,
         change: ChangeMembers<u64, PeerNode>,
-        removed_voters: RemovedVoters) -> StepResult<()> {
-let retain = removed_voters == RemovedVoters::BecomeLearners;
+        removed_voters: RemovedVoters,
+    ) -> StepResult<()> {
+        let retain = removed_voters == RemovedVoters::BecomeLearners;
         let changed = self.submitter.raft.change_membership(change, retain);
         match timeout(CHANGE_TIMEOUT, changed).await {
             Ok(Ok(_)) => {

@@ -136,8 +136,7 @@ impl MembershipView {
             MemberChange::Remove { node } => self.remove(*node),
             MemberChange::Replace { old, new, address } => self.replace(*old, *new, address),
         };
-        planned
-            .unwrap_or_else(|error| MembershipAction::Report(error.into()))
+        planned.unwrap_or_else(|error| MembershipAction::Report(error.into()))
     }
 
     fn add(&self, node: NodeId, address: &str) -> Result<MembershipAction, MemberChangeError> {
@@ -148,7 +147,7 @@ impl MembershipView {
             return Ok(self.join_status(node));
         }
         Ok(match self.catch_up_progress(node) {
-None => MembershipAction::Promote { node },
+            None => MembershipAction::Promote { node },
             Some(progress) => MembershipAction::Report(MemberChangeStatus::InProgress(progress)),
         })
     }
@@ -156,8 +155,8 @@ None => MembershipAction::Promote { node },
     fn remove(&self, node: NodeId) -> Result<MembershipAction, MemberChangeError> {
         let Some(member) = self.member(node) else {
             self.check_already_removed(node)?;
-let text = format!("node {} is not a member any more", node.0);
-return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
+            let text = format!("node {} is not a member any more", node.0);
+            return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         };
         self.check_drained(node)?;
         if member.is_voter {
@@ -171,7 +170,12 @@ return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         Ok(self.retire(node, None))
     }
 
-    fn replace(&self, old: NodeId, new: NodeId, address: &str) -> Result<MembershipAction, MemberChangeError> {
+    fn replace(
+        &self,
+        old: NodeId,
+        new: NodeId,
+        address: &str,
+    ) -> Result<MembershipAction, MemberChangeError> {
         if old == new {
             return Err(MemberChangeError::SameId(old.0));
         }
@@ -211,14 +215,20 @@ return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         if let Some(member) = self.member(node) {
             return match member.address == address {
                 true => Ok(Some(member)),
-                false => Err(MemberChangeError::AlreadyMember { node: node.0, address: member.address.clone() }),
+                false => Err(MemberChangeError::AlreadyMember {
+                    node: node.0,
+                    address: member.address.clone(),
+                }),
             };
         }
         if self.state.is_removed(node) {
             return Err(MemberChangeError::IdWasRemoved(node.0));
         }
         if let Some(other) = self.members.iter().find(|member| member.address == address) {
-            return Err(MemberChangeError::AddressInUse { address: address.to_owned(), node: other.node.0 });
+            return Err(MemberChangeError::AddressInUse {
+                address: address.to_owned(),
+                node: other.node.0,
+            });
         }
         if let Some(other) = self.members.iter().find(|member| !member.is_voter) {
             return Err(MemberChangeError::OtherNodeBeingAdded(other.node.0));
@@ -295,7 +305,11 @@ return Ok(MembershipAction::Report(MemberChangeStatus::Done(text)));
         Ok(())
     }
 
-    fn check_quorum(&self, voters: &BTreeSet<NodeId>, without: NodeId) -> Result<(), MemberChangeError> {
+    fn check_quorum(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        without: NodeId,
+    ) -> Result<(), MemberChangeError> {
         let live = voters.iter().filter(|node| self.is_live(**node)).count();
         let needed = voters.len() / 2 + 1;
         if live >= needed {

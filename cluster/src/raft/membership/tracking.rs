@@ -22,4 +22,3 @@ pub async fn track_membership(raft: Raft, roster: Arc<MemberRoster>, links: Arc<
         }
     }
 }
-

@@ -16,28 +16,28 @@ use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::raft::peers::log_ends::NodeProcess;
-use super::peer_requests::RequestError;
-use super::reply_sender::ReplySender;
-use super::lease_messages::{FenceRequester, RenewalHealth, decode_incarnation};
 use super::append_sessions::AppendSessions;
 use super::frame::{FrameBody, from_packet};
 use super::handshake::HandshakeIdentity;
+use super::lease_messages::{FenceRequester, RenewalHealth, decode_incarnation};
 use super::member_messages::decode_member_change;
 use super::pb::peer_server::{Peer, PeerServer};
 use super::peer_messages::{decode_request, encode_reply, request_timeout};
-use crate::raft::messages::{
-    decode_transfer_request, decode_vote_request, encode_ballot, encode_vote_reply,
-};
+use super::peer_requests::RequestError;
+use super::reply_sender::ReplySender;
 use super::snapshot_transfer::{AssemblyStatus, SnapshotAssembler};
 use super::transport::{PeerListener, PeerSecurity, RemotePeer};
 use super::{MAX_PACKET_BYTES, PROTOCOL_VERSION, pb};
 use crate::command::NodeIncarnation;
 use crate::members::MemberChange;
 use crate::peer::{PeerReply, PeerRequest};
-use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
+use crate::raft::messages::{
+    decode_transfer_request, decode_vote_request, encode_ballot, encode_vote_reply,
+};
 use crate::raft::peers::identities::PeerIdentities;
+use crate::raft::peers::log_ends::NodeProcess;
+use crate::raft::storage::Raft;
 use crate::raft::task_scope::TaskScope;
 
 /// The services that a node offers its peers, apart from Raft itself.
@@ -171,7 +171,11 @@ impl IncomingStream {
         }
         if let Err(error) = self.identities.check(peer, &hello.folder, hello.log.as_ref()).await {
             let reason = error.to_string();
-            tracing::warn!(from = peer, why = reason, "refused a node that must not take part in the cluster");
+            tracing::warn!(
+                from = peer,
+                why = reason,
+                "refused a node that must not take part in the cluster"
+            );
             return self.replies.reply(0, FrameBody::TurnedAway(reason));
         }
         self.services.record_boot_id(peer, hello.boot_id);
@@ -181,9 +185,12 @@ impl IncomingStream {
                 Ok(Some(Ok((tag, body)))) => {
                     if let Some(reason) = self.identities.removal_reason(peer) {
                         tracing::warn!(
-                            from = peer, why = reason.to_string(), "refused a node that must not take part in the cluster");
-return;
-}
+                            from = peer,
+                            why = reason.to_string(),
+                            "refused a node that must not take part in the cluster"
+                        );
+                        return;
+                    }
                     self.dispatch(peer, tag, body);
                 }
                 Ok(Some(Err(error))) => {
@@ -333,8 +340,7 @@ impl RequestHandler {
         Ok(match body {
             FrameBody::Vote(vote) => self.vote(vote).await?,
             FrameBody::TransferLeader(transfer) => {
-                let request =
-                    decode_transfer_request(transfer)?;
+                let request = decode_transfer_request(transfer)?;
                 let taken = self.raft.handle_transfer_leader(request).await;
                 match taken.map_err(|fatal| RequestError::Raft(fatal.to_string()))? {
                     Ok(()) => FrameBody::Done(pb::Done {}),
@@ -349,7 +355,7 @@ impl RequestHandler {
                     applied_index: renew.applied,
                 };
                 let incarnation = renew.life.ok_or(RequestError::MissingIncarnation)?;
-let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
+                let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
                 self.identities.log_ends.record_followers(&self.raft, self.own_process);
                 renewed.logs = self.identities.log_ends.all();
                 FrameBody::Renewed(renewed)
@@ -360,7 +366,7 @@ let mut renewed = services.renew(decode_incarnation(incarnation), health).await;
                     false => FenceRequester::Node(NodeId(self.peer)),
                 };
                 let incarnation = stuck.life.ok_or(RequestError::MissingIncarnation)?;
-services.request_fence(decode_incarnation(incarnation), requester);
+                services.request_fence(decode_incarnation(incarnation), requester);
                 FrameBody::Done(pb::Done {})
             }
             FrameBody::ChangeMembers(change) => {
@@ -398,4 +404,3 @@ services.request_fence(decode_incarnation(incarnation), requester);
             .map_err(|error| RequestError::Raft(error.to_string()))
     }
 }
-

@@ -6,8 +6,8 @@ use super::frame::{FrameBody, from_packet, to_packet};
 use super::member_messages::{decode_change_status, decode_member_change};
 use super::pb;
 use super::peer_messages::{decode_reply, decode_request};
-use crate::raft::messages as raft;
 use super::snapshot_transfer::SnapshotAssembler;
+use crate::raft::messages as raft;
 
 /// Decodes `bytes` as a frame, and the contents of the frame as their receiver would.
 pub fn decode(bytes: &[u8]) {

@@ -8,9 +8,9 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
 use super::frame::FrameBody;
-use crate::raft::messages::{decode_append_request, encode_append_reply};
 use super::pb;
 use super::reply_sender::ReplySender;
+use crate::raft::messages::{decode_append_request, encode_append_reply};
 use crate::raft::storage::Raft;
 use crate::raft::type_config::TypeConfig;
 

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_proto::types::Guid;
 
 use super::{PROTOCOL_VERSION, pb};
-use crate::raft::peers::roster::MemberRoster;
-use crate::raft::peers::log_ends::{NodeProcess, OwnLogEnd};
 use crate::raft::peers::founders::FoundingMembers;
+use crate::raft::peers::log_ends::{NodeProcess, OwnLogEnd};
+use crate::raft::peers::roster::MemberRoster;
 
 /// Events of the streams, for the tasks that watch the other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,11 +37,11 @@ pub struct HandshakeIdentity {
 
 impl HandshakeIdentity {
     /// This node and its current process.
-pub fn process(&self) -> NodeProcess {
-NodeProcess { node: self.node, process_id: self.log_end.process_id() }
-}
+    pub fn process(&self) -> NodeProcess {
+        NodeProcess { node: self.node, process_id: self.log_end.process_id() }
+    }
 
-/// The first frame of a stream to a node.
+    /// The first frame of a stream to a node.
     pub fn hello(&self, to: u64) -> pb::Hello {
         pb::Hello {
             version: PROTOCOL_VERSION,
@@ -54,7 +54,9 @@ NodeProcess { node: self.node, process_id: self.log_end.process_id() }
             member_since: self.roster.member_since(),
             founders: self.founders.members.clone(),
             begun: self.founders.is_bootstrapped(),
-            log: self.log_end.end(), } }
+            log: self.log_end.end(),
+        }
+    }
 
     /// The reply to an accepted hello.
     pub fn welcome(&self) -> pb::Welcome {

@@ -237,7 +237,7 @@ impl PeerLink {
                     let _ = self.events.send(LinkEvent::Lost { peer: self.peer });
                 }
                 Err(ConnectError { message: reason }) => {
-tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
+                    tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
                     self.set_unreachable(&reason);
                 }
             }
@@ -304,7 +304,9 @@ tracing::debug!(peer = self.peer, why = reason, "cannot connect to a node");
         // A node that has lost its data directory could contradict its earlier replies.
         let checked = self.identities.check(self.peer, &welcome.folder, welcome.log.as_ref()).await;
         checked.map_err(ConnectError::new).inspect_err(|error| {
-tracing::warn!(peer = self.peer, why = error.message,
+            tracing::warn!(
+                peer = self.peer,
+                why = error.message,
                 "refused a node that must not take part in the cluster"
             )
         })?;
@@ -324,7 +326,7 @@ tracing::warn!(peer = self.peer, why = error.message,
         let mut inbound = stub.link(outbound).await.map_err(explain)?.into_inner();
         let first = inbound.message().await.map_err(explain)?;
         let ended = || ConnectError::new("the connection ended during the handshake");
-match from_packet(first.ok_or_else(ended)?) {
+        match from_packet(first.ok_or_else(ended)?) {
             Ok((_, FrameBody::Welcome(welcome))) => {
                 let machine_version = welcome.machine_version.max(version::FIRST);
                 Ok((welcome, EstablishedStream { outbox, inbound, remote, machine_version }))
@@ -366,11 +368,11 @@ match from_packet(first.ok_or_else(ended)?) {
     }
 
     fn set_unreachable(&self, reason: &str) {
-self.set_down(reason, LinkError::Unreachable(self.peer, reason.to_owned()));
-}
+        self.set_down(reason, LinkError::Unreachable(self.peer, reason.to_owned()));
+    }
 
-/// Fails all pending requests with `error`. New ones fail with `reason` until the next attempt to connect.
-fn set_down(&self, reason: &str, error: LinkError) {
+    /// Fails all pending requests with `error`. New ones fail with `reason` until the next attempt to connect.
+    fn set_down(&self, reason: &str, error: LinkError) {
         let pending = {
             let mut state = self.state.lock();
             state.phase = LinkPhase::BackingOff(reason.to_owned());

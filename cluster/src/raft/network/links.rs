@@ -127,8 +127,9 @@ impl PeerLinks {
         let others = members.iter().filter(|member| member.node.0 != self.identity.node);
         let probes = others.map(async |member| {
             let probe = timeout(PROBE_TIMEOUT, self.probe(member.node.0, &member.address)).await;
-            let error = probe.unwrap_or_else(|_| Err(ConnectError::new("no answer in time"))).err()?;
-Some((member.clone(), error.message))
+            let error =
+                probe.unwrap_or_else(|_| Err(ConnectError::new("no answer in time"))).err()?;
+            Some((member.clone(), error.message))
         });
         join_all(probes).await.into_iter().flatten().collect()
     }

@@ -3,8 +3,8 @@
 use holdfast_proto::types::NodeId;
 
 use super::pb;
-use crate::raft::messages::MalformedMessage;
 use crate::members::{MemberChange, MemberChangeStatus};
+use crate::raft::messages::MalformedMessage;
 
 /// Encodes a change.
 pub fn encode_member_change(change: &MemberChange) -> pb::ChangeMembers {

@@ -15,6 +15,7 @@ pub mod any_bytes;
 mod append_sessions;
 mod frame;
 mod handshake;
+mod lease_messages;
 mod link;
 mod links;
 mod member_messages;
@@ -22,7 +23,6 @@ mod peer_messages;
 pub mod peer_requests;
 mod raft_client;
 mod reply_sender;
-mod lease_messages;
 mod snapshot_transfer;
 mod transport;
 
@@ -30,6 +30,7 @@ pub use crate::raft::messages::pb;
 pub use address::{PeerAddressError, parse_peer_address};
 pub use frame::FrameBody;
 pub use handshake::{HandshakeIdentity, LinkEvent};
+pub use lease_messages::{FenceRequester, RenewalHealth, RenewalVerdict, encode_incarnation};
 pub use link::LinkError;
 pub use link::PeerLink;
 pub use links::PeerLinks;
@@ -38,10 +39,11 @@ pub use peer_messages::{decode_reply, encode_request, request_timeout};
 #[cfg(test)]
 pub use raft_client::NoLinks;
 pub use raft_client::RaftClientFactory;
-pub use lease_messages::{FenceRequester, RenewalHealth, RenewalVerdict, encode_incarnation};
+pub use transport::{
+    ConnectError, PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name,
+};
 #[cfg(not(madsim))]
 pub use transport::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
-pub use transport::{ConnectError, PeerDialer, PeerListener, PeerSecurity, format_error_chain, peer_name};
 
 /// The version of the protocol that this build speaks.
 pub const PROTOCOL_VERSION: u32 = 1;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use holdfast_proto::types::{FileKey, Guid, OpenId, SessionId, VolumeId};
 
 use super::pb;
-use crate::raft::messages::MalformedMessage;
 use crate::command::{LeaseName, OpenRef};
 use crate::peer::{EXAMINE_BYTES_MAX, PeerReply, PeerRequest};
+use crate::raft::messages::MalformedMessage;
 
 /// How long a request may take if its sender does not say how long it waits.
 const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);

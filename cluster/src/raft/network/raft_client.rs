@@ -30,10 +30,10 @@ use tokio::time::{Instant, sleep};
 
 use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink, PendingReply};
-use crate::raft::messages::{self as wire, VoteKind};
 use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
+use crate::raft::messages::{self as wire, VoteKind};
 use crate::raft::type_config::{LogId, PeerNode, TypeConfig};
 use bytes::Bytes;
 
@@ -190,7 +190,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     {
         Box::pin(async move {
             let link = self.link()?.clone();
-            let session = match self.kind { ClientKind::Heartbeat => 0, ClientKind::Replication => link.new_session() };
+            let session = match self.kind {
+                ClientKind::Heartbeat => 0,
+                ClientKind::Replication => link.new_session(),
+            };
             let session = AppendSession {
                 client: self,
                 link,
@@ -347,7 +350,11 @@ where
         let first = !self.sent_any;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-        let body = FrameBody::Append(pb::Append { session: self.session, first, ..wire::encode_append_request(&request) });
+        let body = FrameBody::Append(pb::Append {
+            session: self.session,
+            first,
+            ..wire::encode_append_request(&request)
+        });
         let reply = self.link.send_request(body).map_err(|error| {
             self.client.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)
         })?;

@@ -21,4 +21,3 @@ impl ReplySender {
         self.reply(tag, FrameBody::Failed(reason));
     }
 }
-

@@ -21,9 +21,9 @@ use std::time::Duration;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
-use crate::handle::NODE_LEASE_LENGTH;
 use super::timing::{LEADER_LEASE_LENGTH, TIMED_FENCING_DELAY};
 use crate::command::{Command, FenceProof, NodeIncarnation};
+use crate::handle::NODE_LEASE_LENGTH;
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
@@ -114,7 +114,9 @@ impl GrantedLeases {
             grants.advance_to_term(term, now);
             grants.process_exited.insert(*incarnation);
         }
-        let Some((incarnation, extra_delay)) = lease_dependent_fence(command) else { return ProposalAdmission::Admitted };
+        let Some((incarnation, extra_delay)) = lease_dependent_fence(command) else {
+            return ProposalAdmission::Admitted;
+        };
         if planted::is(PlantedBug::ProofBeforeLeaseEnd) {
             return ProposalAdmission::Admitted;
         }
@@ -179,13 +181,14 @@ impl TermGrants {
         let earlier_terms_end = match self.previous_leader {
             // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
             Some(leader) if leader.term + 1 == self.term && leader.node == incarnation.node => {
-                (self.term_started_at + LEADER_LEASE_LENGTH).max(leader.first_seen_at + NODE_LEASE_LENGTH)
+                (self.term_started_at + LEADER_LEASE_LENGTH)
+                    .max(leader.first_seen_at + NODE_LEASE_LENGTH)
             }
             _ => self.term_started_at + NODE_LEASE_LENGTH,
         };
-        self.last_granted_at
-            .get(&incarnation)
-            .map_or(earlier_terms_end, |granted_at| earlier_terms_end.max(*granted_at + NODE_LEASE_LENGTH))
+        self.last_granted_at.get(&incarnation).map_or(earlier_terms_end, |granted_at| {
+            earlier_terms_end.max(*granted_at + NODE_LEASE_LENGTH)
+        })
     }
 }
 
@@ -242,10 +245,15 @@ mod tests {
         assert_ne!(leases.admit_proposal(3, &by_command(), ms(10_001)), Admitted);
         assert_eq!(leases.admit_proposal(3, &fence(FenceProof::Rejoined), ms(10_002)), Admitted);
         assert_eq!(leases.admit_proposal(3, &by_command(), ms(10_003)), Admitted);
-        assert_ne!(leases.admit_proposal(3, &fence(FenceProof::LeaseExpired), ms(10_004)), Admitted);
+        assert_ne!(
+            leases.admit_proposal(3, &fence(FenceProof::LeaseExpired), ms(10_004)),
+            Admitted
+        );
         let incarnation = NodeIncarnation { number: Incarnation(6), ..INCARNATION };
         let note = Command::RecordFencing { incarnation, fencer: NodeId(1), in_progress: true };
-        assert_ne!(leases.admit_proposal(3, &note, ms(10_005)), Admitted,
+        assert_ne!(
+            leases.admit_proposal(3, &note, ms(10_005)),
+            Admitted,
             "the successor has a process"
         );
     }
@@ -269,7 +277,10 @@ mod tests {
             // The leader is seen repeatedly.
             leases.record_other_leader(4, NodeId(led_by), ms(8_000));
             leases.start_term(term, ms(10_000));
-            match leases.admit_proposal(term, &by_command(), ms(10_000)) { RetryAfter(delay) => delay - CLOCK_DRIFT_MAX, Admitted => panic!("admitted at once") }
+            match leases.admit_proposal(term, &by_command(), ms(10_000)) {
+                RetryAfter(delay) => delay - CLOCK_DRIFT_MAX,
+                Admitted => panic!("admitted at once"),
+            }
         };
         assert_eq!(left(5, 1_000, 2), LEADER_LEASE_LENGTH);
         // A leader that had just been elected may have a lease from its predecessor.
@@ -308,7 +319,10 @@ mod tests {
         leases.start_term(3, ms(0));
         assert!(leases.try_grant(3, INCARNATION, ms(1_000)));
         let timed = fence(FenceProof::LeaseExpired);
-        assert_eq!(leases.admit_proposal(3, &timed, ms(2_600)), RetryAfter(TIMED_FENCING_DELAY - ms(70)));
+        assert_eq!(
+            leases.admit_proposal(3, &timed, ms(2_600)),
+            RetryAfter(TIMED_FENCING_DELAY - ms(70))
+        );
         // The incarnation has renewed its lease meanwhile.
         assert!(leases.try_grant(3, INCARNATION, ms(2_700)));
         let over = ms(2_700) + NODE_LEASE_LENGTH + CLOCK_DRIFT_MAX + TIMED_FENCING_DELAY;

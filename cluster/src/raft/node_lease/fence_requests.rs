@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
 
-use crate::raft::network::FenceRequester;
 use crate::command::NodeIncarnation;
+use crate::raft::network::FenceRequester;
 
 /// How long a report or an order counts. By then there is a proof, or it is repeated.
 const REQUEST_VALIDITY: Duration = Duration::from_secs(15);

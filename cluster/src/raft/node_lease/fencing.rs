@@ -122,7 +122,8 @@ impl FencingService {
             is_needed
         });
         if let Ok(mut attempts_in_progress) = self.attempts_in_progress.try_lock() {
-            attempts_in_progress.retain(|incarnation, _| incarnations::is_live_or_suspected(state, *incarnation));
+            attempts_in_progress
+                .retain(|incarnation, _| incarnations::is_live_or_suspected(state, *incarnation));
         }
         for (incarnation, status) in incarnations::all(state) {
             if incarnation.node == own_id || status == IncarnationStatus::Ended {
@@ -136,7 +137,11 @@ impl FencingService {
             });
             let is_idle = incarnation_tasks.fence_task.as_ref().is_none_or(JoinHandle::is_finished);
             if status == (IncarnationStatus::Suspected { fencer: own_id }) && is_idle {
-                let fence_task = self.clone().fence_all_groups(incarnation, identity.clone(), FenceTrigger::NamedAsFencer);
+                let fence_task = self.clone().fence_all_groups(
+                    incarnation,
+                    identity.clone(),
+                    FenceTrigger::NamedAsFencer,
+                );
                 incarnation_tasks.fence_task = Some(tokio::spawn(fence_task));
             }
         }
@@ -196,7 +201,7 @@ impl FencingService {
         trigger: FenceTrigger,
     ) {
         let is_named_fencer = trigger == FenceTrigger::NamedAsFencer;
-let mut pause = RETRY_PAUSE;
+        let mut pause = RETRY_PAUSE;
         let started_at = Instant::now();
         loop {
             match incarnations::status(&self.submitter.replica.state(), incarnation) {
@@ -277,16 +282,23 @@ let mut pause = RETRY_PAUSE;
         let remaining = attempts_in_progress.entry(incarnation).or_default();
         *remaining = remaining.saturating_sub(1);
         let all_attempts_failed = *remaining == 0;
-let records_failure = all_attempts_failed || planted::is(PlantedBug::FailedFenceForgetsOthers);
-// The loop is bounded: its task is aborted when the incarnation ends.
-while records_failure && !self.submit_fencing_status(incarnation, FencingStatus::Failed).await {
+        let records_failure =
+            all_attempts_failed || planted::is(PlantedBug::FailedFenceForgetsOthers);
+        // The loop is bounded: its task is aborted when the incarnation ends.
+        while records_failure
+            && !self.submit_fencing_status(incarnation, FencingStatus::Failed).await
+        {
             sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Records in the log that a life is being cut off, or that this has failed. True if that has succeeded.
-    async fn submit_fencing_status(&self, incarnation: NodeIncarnation, status: FencingStatus) -> bool {
-let in_progress = status == FencingStatus::InProgress;
+    async fn submit_fencing_status(
+        &self,
+        incarnation: NodeIncarnation,
+        status: FencingStatus,
+    ) -> bool {
+        let in_progress = status == FencingStatus::InProgress;
         let fencer = self.submitter.node;
         let command = Command::RecordFencing { incarnation, fencer, in_progress };
         self.submitter.submit(command, SUBMIT_TIMEOUT).await == Ok(Outcome::Done)
@@ -320,8 +332,7 @@ impl IncarnationTasks {
     fn abort(&self) {
         self.exit_watcher.abort();
         if let Some(fence_task) = &self.fence_task {
-fence_task.abort();
+            fence_task.abort();
         }
     }
 }
-

@@ -12,17 +12,17 @@ use holdfast_proto::types::NodeId;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 
-use crate::handle::NODE_LEASE_LENGTH;
 use super::expiry::GrantedLeases;
 use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
 use super::timing::{RENEWAL_INTERVAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeIncarnation};
+use crate::handle::NODE_LEASE_LENGTH;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
-use crate::raft::network::{FenceRequester, RenewalHealth, RenewalVerdict};
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
+use crate::raft::network::{FenceRequester, RenewalHealth, RenewalVerdict};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 use crate::state::ClusterState;
@@ -214,7 +214,8 @@ impl LeaseGrantor {
     /// whole lease.
     pub fn is_overdue(&self, incarnation: NodeIncarnation, now: Duration) -> bool {
         let mut term_state = self.term_state.lock();
-        let suspect_at = *term_state.suspect_at.entry(incarnation).or_insert(now + NODE_LEASE_LENGTH);
+        let suspect_at =
+            *term_state.suspect_at.entry(incarnation).or_insert(now + NODE_LEASE_LENGTH);
         term_state.fence_requests.is_accepted(incarnation)
             || suspect_at.max(*self.grace_until.lock()) <= now
     }

@@ -24,10 +24,10 @@ use crate::log_time::LogTime;
 use crate::members::MemberInfo;
 use crate::outcome::Outcome;
 use crate::ports::Clock;
-use crate::raft::peers::roster::MemberRoster;
-use crate::raft::network::LinkEvent;
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
+use crate::raft::network::LinkEvent;
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
@@ -278,7 +278,8 @@ impl LeaderLoop {
                 IncarnationStatus::Ended => {}
             }
         }
-let is_live_or_suspected = |incarnation| incarnations::is_live_or_suspected(state, incarnation);
+        let is_live_or_suspected =
+            |incarnation| incarnations::is_live_or_suspected(state, incarnation);
         self.grantor.retain(now, is_live_or_suspected);
         self.in_flight
             .suspicions

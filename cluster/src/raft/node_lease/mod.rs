@@ -21,4 +21,3 @@ mod progress;
 pub mod renewal;
 mod timed_fencing;
 pub mod timing;
-

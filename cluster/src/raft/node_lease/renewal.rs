@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::handle::NODE_LEASE_LENGTH;
 use super::grantor::LeaseGrantor;
 use super::timing::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
+use crate::handle::NODE_LEASE_LENGTH;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
@@ -54,12 +54,16 @@ impl LeaseRenewer {
         let lease = &self.submitter.lease;
         let sent_at = self.clock.boot();
         let (verdict, length) = match self.request_renewal().await {
-Some(LeaderReply::Local(verdict)) if planted::is(PlantedBug::LeaderLeaseWhole) => (verdict, NODE_LEASE_LENGTH),
-Some(LeaderReply::Local(verdict)) => (verdict, LEADER_LEASE_LENGTH),
-Some(LeaderReply::Remote(FrameBody::Renewed(renewed))) => (RenewalVerdict::from_wire(renewed.verdict()), NODE_LEASE_LENGTH),
-Some(LeaderReply::Remote(_)) | None => return,
-};
-match verdict {
+            Some(LeaderReply::Local(verdict)) if planted::is(PlantedBug::LeaderLeaseWhole) => {
+                (verdict, NODE_LEASE_LENGTH)
+            }
+            Some(LeaderReply::Local(verdict)) => (verdict, LEADER_LEASE_LENGTH),
+            Some(LeaderReply::Remote(FrameBody::Renewed(renewed))) => {
+                (RenewalVerdict::from_wire(renewed.verdict()), NODE_LEASE_LENGTH)
+            }
+            Some(LeaderReply::Remote(_)) | None => return,
+        };
+        match verdict {
             RenewalVerdict::Granted => {
                 let valid_from = match planted::is(PlantedBug::LeaseFromReply) {
                     true => self.clock.boot(),
@@ -105,5 +109,5 @@ match verdict {
                 }),
             )
             .await
-}
+    }
 }

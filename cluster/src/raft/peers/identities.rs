@@ -21,8 +21,8 @@ use tokio::sync::{Mutex, watch};
 use super::log_ends::AcknowledgedLogEnds;
 use crate::kv::KeyValueStore;
 use crate::planted::{self, PlantedBug};
-use crate::raft::messages::pb;
 use crate::raft::incarnations;
+use crate::raft::messages::pb;
 use crate::raft::replica::LocalReplica;
 use crate::sometimes;
 
@@ -110,9 +110,9 @@ impl PeerIdentities {
             Some(directory_id) => Some(*directory_id),
             None => self.load(node).await.map_err(|error| PeerIdentityError::Store(node, error))?,
         };
-        let has_other_directory = logged.or(stored).is_some_and(|expected| expected != directory_id);
-if has_other_directory && !planted::is(PlantedBug::WipedNodeRejoins)
-        {
+        let has_other_directory =
+            logged.or(stored).is_some_and(|expected| expected != directory_id);
+        if has_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
             sometimes!("turned_away_without_its_folder");
             return Err(PeerIdentityError::LostDirectory(node));
         }
@@ -239,7 +239,8 @@ mod tests {
         identities.save_log_ends().await.unwrap();
         disk.crash();
         let identities = known(&disk).await;
-        let refused = identities.check(2, &[7; 16], Some(&log(2, 8))).await.unwrap_err().to_string();
+        let refused =
+            identities.check(2, &[7; 16], Some(&log(2, 8))).await.unwrap_err().to_string();
         assert!(refused.contains("backup") && refused.contains("node replace"), "{refused}");
         identities.check(2, &[7; 16], Some(&log(2, 9))).await.unwrap();
         identities.check(2, &[7; 16], None).await.unwrap();

@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 
 use crate::command::NodeIdentity;
 use crate::planted::{self, PlantedBug};
-use crate::raft::storage::Raft;
 use crate::raft::messages::pb;
+use crate::raft::storage::Raft;
 use crate::raft::type_config::LogId;
 use crate::wal::{LogPosition, Wal};
 
@@ -87,8 +87,10 @@ impl AcknowledgedLogEnds {
     pub fn admit(&self, node: u64, reported: &pb::LogEnd) -> bool {
         let mut known = self.0.lock();
         let known = known.entry(node).or_insert_with(|| end(node, reported.life, 0, None));
-        let has_lost_acknowledged = known.life != reported.life && sort_key(reported) < sort_key(known);
-if has_lost_acknowledged && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
+        let has_lost_acknowledged =
+            known.life != reported.life && sort_key(reported) < sort_key(known);
+        if has_lost_acknowledged
+            && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
         {
             return false;
         }
@@ -116,8 +118,8 @@ if has_lost_acknowledged && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug|
         for (node, last) in acknowledged {
             let Some(last) = last else { continue };
             let process_id = match own_process.node == *node {
-true => Some(own_process.process_id),
-false => self.0.lock().get(node).map(|known| known.life),
+                true => Some(own_process.process_id),
+                false => self.0.lock().get(node).map(|known| known.life),
             };
             // A node that has not named its process runs an older version.
             let Some(process_id) = process_id else { continue };

@@ -45,7 +45,6 @@ impl MemberStartup {
     pub(super) fn is_arbiter(&self) -> bool {
         self.data_directory.arbiters().contains(&self.config.node)
     }
-
 }
 
 /// What several tasks of the node share.

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use holdfast_proto::types::{Guid, NodeId};
 
-use crate::raft::peers::identities::PeerIdentityError;
 use super::data_directory::DirectoryRecordError;
 use crate::outcome::CommandRefusal;
 use crate::raft::network::PeerAddressError;
+use crate::raft::peers::identities::PeerIdentityError;
 use crate::wal::WalError;
 
 /// Why a node does not start.

@@ -17,15 +17,15 @@ use holdfast_proto::types::NodeId;
 use openraft::errors::{InitializeError, RaftError};
 use tokio::time::sleep;
 
-use crate::raft::peers::founders::FoundingMembers;
+use super::context::MemberStartup;
 use super::data_directory::DataDirectoryRecord;
-use super::context::{MemberStartup};
 use super::error::StartError;
 use crate::members::MemberInfo;
-use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
-use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::network::{HandshakeIdentity, PeerLinks, pb};
+use crate::raft::peers::founders::FoundingMembers;
+use crate::raft::peers::identities::PeerIdentities;
+use crate::raft::storage::Raft;
 use crate::raft::type_config::PeerNode;
 
 /// How long a single founder waits for others to contact it: longer than a node pauses between two attempts.
@@ -107,4 +107,3 @@ async fn check_for_conflicting_founders(
         None => Ok(()),
     }
 }
-

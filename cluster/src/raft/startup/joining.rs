@@ -15,14 +15,14 @@ use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitI
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
-use crate::raft::storage::Raft;
+use crate::raft::incarnations;
 use crate::raft::log_health::LogHealth;
-use crate::raft::peers::roster::MemberRoster;
-use crate::raft::peers::identities::PeerIdentityError;
 use crate::raft::network::peer_requests;
 use crate::raft::network::{PeerLinks, decode_reply, encode_request};
-use crate::raft::incarnations;
 use crate::raft::node_lease::timing::TIMED_FENCING_DELAY;
+use crate::raft::peers::identities::PeerIdentityError;
+use crate::raft::peers::roster::MemberRoster;
+use crate::raft::storage::Raft;
 use crate::state::limits;
 use crate::version;
 

@@ -12,37 +12,35 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::data_directory::DataDirectoryRecord;
 use super::context::{MemberPorts, MemberStartup, StartupServices};
+use super::data_directory::DataDirectoryRecord;
 use super::error::StartError;
 use super::founders::founding_members;
 use super::view::StartupView;
 use crate::command::NodeIncarnation;
+use crate::delegation::router::run_maintenance;
 use crate::handle::NodeLease;
-use crate::raft::storage::Raft;
 use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
 use crate::raft::log_health::LogHealth;
 use crate::raft::log_monitor::LogMonitor;
 use crate::raft::member::{ClusterMember, MemberServices};
-use crate::raft::peers::log_ends::OwnLogEnd;
-use crate::raft::peers::identities::PeerIdentities;
-use crate::raft::membership::{
-    MemberChangeExecutor, finish_unfinished_changes, track_membership,
-};
-use crate::raft::peers::roster::MemberRoster;
+use crate::raft::membership::{MemberChangeExecutor, finish_unfinished_changes, track_membership};
 use crate::raft::network::acceptor::{PeerAcceptor, serve};
 use crate::raft::network::{
-    HandshakeIdentity,  PeerLinks, PeerListener, RaftClientFactory,
-    format_error_chain, parse_peer_address,
+    HandshakeIdentity, PeerLinks, PeerListener, RaftClientFactory, format_error_chain,
+    parse_peer_address,
 };
 use crate::raft::node_lease::expiry::GrantedLeases;
 use crate::raft::node_lease::fencing::FencingService;
 use crate::raft::node_lease::grantor::LeaseGrantor;
 use crate::raft::node_lease::leader_loop::{InFlightCommands, LeaderLoop, watch_lost_links};
 use crate::raft::node_lease::renewal::LeaseRenewer;
+use crate::raft::peers::identities::PeerIdentities;
+use crate::raft::peers::log_ends::OwnLogEnd;
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::replica::{EffectReceiver, LocalReplica};
-use crate::delegation::router::run_maintenance;
+use crate::raft::storage::Raft;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::storage::snapshot_store::SnapshotStore;
 use crate::raft::storage::state_machine::StateMachine;
@@ -224,7 +222,13 @@ impl MemberStartup {
     }
 
     /// Starts the tasks of a node whose join is applied.
-    fn start_member(&self, incarnation: NodeIncarnation, session_prefix: u32, services: StartupServices, identities: Arc<PeerIdentities>) -> Arc<ClusterMember> {
+    fn start_member(
+        &self,
+        incarnation: NodeIncarnation,
+        session_prefix: u32,
+        services: StartupServices,
+        identities: Arc<PeerIdentities>,
+    ) -> Arc<ClusterMember> {
         if !self.is_arbiter() {
             self.start_incarnation(incarnation, &services.submitter.replica, &services);
         }
@@ -342,7 +346,14 @@ impl MemberStartup {
     }
 
     /// Starts the proposer, and returns the submitter that feeds it.
-    fn start_submitter(&self, raft: &Raft, log: &Arc<LogHealth>, replica: &Arc<LocalReplica>, links: &Arc<PeerLinks>, granted_leases: &Arc<GrantedLeases>) -> Arc<CommandSubmitter> {
+    fn start_submitter(
+        &self,
+        raft: &Raft,
+        log: &Arc<LogHealth>,
+        replica: &Arc<LocalReplica>,
+        links: &Arc<PeerLinks>,
+        granted_leases: &Arc<GrantedLeases>,
+    ) -> Arc<CommandSubmitter> {
         let clock = &self.ports.clock;
         let (proposer, proposer_task) = EntryProposer::new(
             raft.clone(),
@@ -491,4 +502,3 @@ impl MemberStartup {
         }
     }
 }
-

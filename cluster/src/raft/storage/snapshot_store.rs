@@ -13,9 +13,9 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use prost::Message;
 use tokio::sync::Mutex;
 
-use crate::raft::type_config::TypeConfig;
 use crate::kv::KeyValueStore;
 use crate::raft::messages::{decode_snapshot_meta, encode_snapshot_meta, pb};
+use crate::raft::type_config::TypeConfig;
 
 const RECORD_KEY: &[u8] = b"snapshot/current";
 /// Bytes of one piece: a file in the store of a real node.

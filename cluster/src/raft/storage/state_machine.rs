@@ -15,7 +15,6 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::snapshot_store::SnapshotStore;
-use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
 use crate::blocking::block_in_place;
 use crate::command::Command;
 use crate::effect::EffectId;
@@ -23,6 +22,7 @@ use crate::gap::{self, Gap};
 use crate::observe::{self, NodeEvent};
 use crate::raft::log_health::LogHealth;
 use crate::raft::replica::{AppliedBatch, LocalReplica};
+use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
 use crate::state::ClusterState;
 use crate::wal::LogPosition;
 use crate::{encoding, sometimes};

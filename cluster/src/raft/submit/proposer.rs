@@ -19,11 +19,11 @@ use tokio::time::{sleep, timeout};
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
 use crate::ports::Clock;
-use crate::raft::storage::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::MAX_COMMAND_BYTES;
 use crate::raft::node_lease::expiry::{GrantedLeases, ProposalAdmission};
 use crate::raft::replica::LocalReplica;
+use crate::raft::storage::Raft;
 use crate::raft::type_config::{CommandBytes, TypeConfig};
 use crate::state::CommandEntry;
 use crate::{encoding, sometimes};
@@ -319,7 +319,8 @@ mod tests {
             ClientWriteError::LogEntryDiscarded(forward),
         ];
         let results: WriteResults = stream::iter(errors.map(|error| Ok(Err(error)))).boxed();
-        let (result_senders, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        let (result_senders, receivers): (Vec<_>, Vec<_>) =
+            (0..3).map(|_| oneshot::channel()).unzip();
         send_results(results, result_senders).await;
         let (replica, _effects) = LocalReplica::new(NodeId(1));
         let incarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(5) };
@@ -327,7 +328,11 @@ mod tests {
         for receiver in receivers {
             resumes.push(may_resume_grants(&replica, incarnation, receiver.await.unwrap()).await);
         }
-        assert_eq!(resumes, [true, false, false], "never appended, discarded, and Raft has stopped");
+        assert_eq!(
+            resumes,
+            [true, false, false],
+            "never appended, discarded, and Raft has stopped"
+        );
     }
 
     #[test]

@@ -68,8 +68,9 @@ impl PeerDialer {
         stream: TcpStream,
         credentials: &Arc<PeerCredentials>,
     ) -> Result<PeerConnection, ConnectError> {
-        let name =
-            credentials.name_of(self.peer).map_err(|error| ConnectError::new(tls_error::explain_tls_error(&error)))?;
+        let name = credentials
+            .name_of(self.peer)
+            .map_err(|error| ConnectError::new(tls_error::explain_tls_error(&error)))?;
         let current = credentials.current();
         let stream = TlsConnector::from(current.client.clone())
             .connect(name, stream)
@@ -85,7 +86,7 @@ impl PeerDialer {
         match tls_error::find_and_explain(status) {
             Some(reason) => {
                 self.log_failure(&reason);
-ConnectError::new(reason)
+                ConnectError::new(reason)
             }
             None => ConnectError::new(format_error_chain(status)),
         }

@@ -177,7 +177,9 @@ async fn authenticate(
     let speaks_tls = first[0] == TLS_HANDSHAKE;
     match (security, speaks_tls) {
         (PeerSecurity::Loopback, false) => {
-            peer_uid::check_dialler(&stream).await.map_err(|error| HandshakeAbort::Refused(error.message))?;
+            peer_uid::check_dialler(&stream)
+                .await
+                .map_err(|error| HandshakeAbort::Refused(error.message))?;
             Ok(PeerConnection::plain(stream))
         }
         (PeerSecurity::Loopback, true) => Err(HandshakeAbort::Refused(

@@ -68,7 +68,7 @@ impl RemotePeer {
         let Some(verified) = &self.0 else { return Ok(()) };
         verified.credentials.verify_name(&verified.chain, node).map_err(|error| {
             let reason = tls_error::explain_tls_error(&error);
-ConnectError::new(format!("its certificate is not for node {node}: {reason}"))
+            ConnectError::new(format!("its certificate is not for node {node}: {reason}"))
         })
     }
 

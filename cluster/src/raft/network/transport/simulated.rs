@@ -38,7 +38,7 @@ impl PeerDialer {
 
     /// Explains the failure of a call on a new connection.
     pub fn explain(&self, status: &Status) -> ConnectError {
-ConnectError::new(status)
+        ConnectError::new(status)
     }
 }
 

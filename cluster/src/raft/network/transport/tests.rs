@@ -198,8 +198,12 @@ async fn a_foreign_authority_is_refused_by_both_ends() {
     let ca = TestCa::new(CLUSTER);
     let foreign = TestCa::new(CLUSTER);
     let mut port = TestPort::open(with_certificates(&ca, 1)).await;
-    let reason =
-        port.dialer(1, with_certificates(&foreign, 2)).dial().await.expect_err("a foreign server").message;
+    let reason = port
+        .dialer(1, with_certificates(&foreign, 2))
+        .dial()
+        .await
+        .expect_err("a foreign server")
+        .message;
     assert!(reason.contains("no authority that is trusted here"), "{reason}");
     // A client that trusts the port, but shows a certificate that the port does not trust.
     let received = refused_by(&port, raw_client(&ca, Some(&foreign.issue(2)))).await;
@@ -236,7 +240,8 @@ async fn plain_text_and_tls_do_not_mix() {
     port.assert_accepts(1, with_certificates(&ca, 2)).await;
 
     let mut port = TestPort::open(PeerSecurity::Loopback).await;
-    let reason = port.dialer(1, with_certificates(&ca, 2)).dial().await.expect_err("no TLS there").message;
+    let reason =
+        port.dialer(1, with_certificates(&ca, 2)).dial().await.expect_err("no TLS there").message;
     assert!(!reason.is_empty());
     log.wait_for_warning(
         "it speaks TLS, and the configuration file of this node names no certificates",

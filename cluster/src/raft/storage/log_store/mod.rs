@@ -23,9 +23,9 @@ use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use crate::raft::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
 use crate::disk::Disk;
 use crate::observe::{self, NodeEvent};
+use crate::raft::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
 use crate::sometimes;
 use crate::wal::{LogEntry, LogPosition, StoredVote, Wal, WalConfig, WalError, WalIdentity};
 
