@@ -65,7 +65,7 @@ where
     result.await.map_err(io::Error::other)
 }
 
-/// Nice value of background threads: they get almost no time while other threads need the processors.
+/// Nice value of background threads: they get almost no time while other threads need the CPUs.
 #[cfg(not(madsim))]
 const BACKGROUND_NICENESS: i32 = 19;
 

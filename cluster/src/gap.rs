@@ -47,7 +47,8 @@ pub fn after_reply(_what: &dyn std::fmt::Debug) -> std::future::Ready<()> {
     std::future::ready(())
 }
 
-/// True if the reply is lost on its way: the other node has carried the request out, but the caller does not learn that.
+/// True if the reply is lost on its way: the other node has carried the request out, but the caller does not learn
+/// that.
 #[cfg(not(madsim))]
 #[inline(always)]
 pub fn is_reply_lost(_reply: &dyn std::fmt::Debug) -> bool {

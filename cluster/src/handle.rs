@@ -47,13 +47,13 @@ pub trait Cluster: Send + Sync {
     /// Waits until a waiting command of this node is settled. The caller bounds the wait and
     /// submits [`Command::CancelWait`] to end it. Returns at once if it is settled already.
     async fn wait_settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError>;
-    /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records. Otherwise
-    /// the command has to be submitted.
+    /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records.
+    /// Otherwise the command has to be submitted.
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError>;
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool;
-    /// Returns a directory in which this node decides alone, because another node needs it. What clients of this node
+    /// Returns the delegation of a directory, because another node needs it. What clients of this node
     /// have open there is recorded in the log. If that takes long, fails with [`SubmitError::Unknown`] and goes on.
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError>;
     /// Returns once the replica has applied the leader's read index. A refusal that depends on replicated state must
@@ -108,7 +108,7 @@ pub struct NodeLease {
     fenced: AtomicBool,
     /// The node reaches a leader that has a quorum. Otherwise the node does not listen for clients.
     connected: AtomicBool,
-    /// No volume is taken over by time alone, so storage operations may outlast the right.
+    /// No volume uses timed fencing, so storage operations may outlast the node lease.
     takeover_needs_proof: AtomicBool,
 }
 

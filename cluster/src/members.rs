@@ -17,7 +17,7 @@ pub struct MemberInfo {
     /// The member votes. A new one first receives the log, without a vote.
     pub is_voter: bool,
     /// The member is an arbiter: it votes and keeps the log, but serves no clients. It has no volumes and never joins
-    /// as a life.
+    /// as an incarnation.
     pub is_arbiter: bool,
 }
 

@@ -55,12 +55,12 @@ mod simulated {
         static OBSERVER: RefCell<Option<EventObserver>> = const { RefCell::new(None) };
     }
 
-    /// Installs the simulation's watcher. One simulation runs on one thread.
+    /// Installs the simulation's observer. One simulation runs on one thread.
     pub fn set_observer(observer: EventObserver) {
         OBSERVER.with(|slot| *slot.borrow_mut() = Some(observer));
     }
 
-    /// Reports an event to the simulation's watcher.
+    /// Reports an event to the simulation's observer.
     pub fn report(event: NodeEvent<'_>) {
         let observer = OBSERVER.with(|slot| slot.borrow().clone());
         if let Some(observer) = observer {

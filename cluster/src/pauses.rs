@@ -1,7 +1,7 @@
 //! Detects pauses of a virtual machine that its clocks leave out.
 //!
 //! While a host pauses a virtual machine, the clocks of its kernel mostly stand still. After the pause, the machine
-//! would rely on a node lease that has expired for all other nodes. The processor's counter, however, goes on during a
+//! would rely on a node lease that has expired for all other nodes. The CPU's counter, however, goes on during a
 //! pause. If the counter has advanced by far more than the clock, the difference is added to the clock from then on. A
 //! pause then counts like any other time in which the process did not run.
 //!
@@ -26,7 +26,7 @@ const INTERRUPTED_READING_DIVISOR: u64 = 64;
 pub struct CounterReading {
     /// The kernel's clock since the machine booted.
     pub boot: Duration,
-    /// The processor's counter, just before and just after the clock was read.
+    /// The CPU's counter, just before and just after the clock was read.
     pub counter: (u64, u64),
 }
 

@@ -15,8 +15,8 @@ pub enum PeerRequest {
     /// Release an open that its client reclaims through another node. The owner replies [`PeerReply::ConnectionAlive`].
     /// Or it seals and drains the open, submits the release and replies [`PeerReply::Done`].
     Release { open: OpenRef, session: SessionId },
-    /// Close an open whose application goes on at another client ([`crate::outcome::Outcome::AppInstanceConflict`]). The owner
-    /// seals, drains and closes it, even if its client is connected.
+    /// Close an open whose application goes on at another client ([`crate::outcome::Outcome::AppInstanceConflict`]).
+    /// The owner seals, drains and closes it, even if its client is connected.
     CloseOpen { open: OpenRef, session: SessionId },
     /// End a session whose user has logged on elsewhere and named it as PreviousSessionId. The owner seals and drains
     /// its opens, ends it in the log and closes it.
@@ -24,16 +24,16 @@ pub enum PeerRequest {
     /// Wait for a break notification. The reply comes once the client of this lease was sent the notification of this
     /// epoch, or has no connection to this node any more.
     AwaitBreakSent { client_guid: ClientGuid, key: LeaseName, epoch: u16, index: u64 },
-    /// Serve no client until [`PeerRequest::ResumeServing`] or the next life, as an administrator asks. The reply is
-    /// [`PeerReply::Done`] once every session has ended and the storage is not used any more. The request is repeated
-    /// until then.
+    /// Serve no client until [`PeerRequest::ResumeServing`] or the next incarnation, as an administrator asks. The
+    /// reply is [`PeerReply::Done`] once every session has ended and the storage is not used any more. The request is
+    /// repeated until then.
     Withdraw,
     /// Serve clients again after [`PeerRequest::Withdraw`].
     ResumeServing,
     /// Leave the cluster, as an administrator asks. The node must be drained. It records its removal in the log, and
     /// its process ends. The reply is [`PeerReply::NotNow`] if it serves clients.
     Retire,
-    /// Return a directory in which the peer decides alone ([`crate::state::Delegation`]).
+    /// Return the delegation of a directory that the peer holds ([`crate::state::Delegation`]).
     RecallDelegation { dir: FileKey },
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.

@@ -1,4 +1,5 @@
-//! The ports through which a node gets time, randomness, fencing and the state of its storage. The simulator implements each of them itself.
+//! The ports through which a node gets time, randomness, fencing and the state of its storage. The simulator implements
+//! each of them itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,19 +31,19 @@ pub trait RandomSource: Send + Sync {
     }
 }
 
-/// The storage of a node that has not joined yet. Without its storage a node votes, but begins no life.
+/// The storage of a node that has not joined yet. Without its storage a node votes, but starts no incarnation.
 pub trait StorageCheck: Send + Sync {
     /// The volumes that the node still waits for, by id. Must not block.
     fn volume_troubles(&self) -> Vec<VolumeTrouble>;
-    /// The longest time for which a node that is fenced repeatedly waits. `None` unless the host gets its storage back by
-    /// itself: [`StorageCheck::restore`] is then never called.
+    /// The longest time for which a node that is fenced repeatedly waits. `None` unless the host gets its storage back
+    /// by itself: [`StorageCheck::restore`] is then never called.
     fn max_rejoin_delay(&self) -> Option<Duration> {
         None
     }
-    /// Lets the host begin to get its storage back. Called once, when the log shows no standing life of this node.
-    /// `fenced` is the earlier life, unless there was none or it has left in order.
+    /// Lets the host start to restore its access to the storage. Called once, when the log shows no live or suspected
+    /// incarnation of this node. `fenced` is the previous incarnation, unless there was none or it has left gracefully.
     fn restore(&self, _fenced: Option<NodeIdentity>) {}
-    /// The clients through which the new life reaches its volumes, once there are no troubles.
+    /// The clients through which the new incarnation reaches its volumes, once there are no troubles.
     fn storage_clients(&self) -> Vec<StorageClient> {
         Vec::new()
     }

@@ -1,7 +1,7 @@
 //! Timers of periodic work, which fire together.
 //!
-//! A timer with a moment of its own wakes an idle node for little work. These timers fire at common moments instead, the
-//! ticks. In the simulation each timer keeps its own time, so that seeds meet more orders of events.
+//! A timer with a moment of its own wakes an idle node for little work. These timers fire at common moments instead,
+//! the ticks. In the simulation each timer keeps its own time, so that seeds meet more orders of events.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// Time between two ticks.
 const TICK: Duration = Duration::from_millis(25);
 
-/// Sleeps until the last tick before `duration` has passed. Work that repeats after this sleep keeps its interval, if that
-/// is a multiple of the time between ticks. Sleeps that are shorter than that time are exact.
+/// Sleeps until the last tick before `duration` has passed. Work that repeats after this sleep keeps its interval, if
+/// that is a multiple of the time between ticks. Sleeps that are shorter than that time are exact.
 pub async fn sleep(duration: Duration) {
     let deadline = Instant::now() + duration;
     tokio::time::sleep_until(if duration < TICK { deadline } else { tick_at_or_before(deadline) })

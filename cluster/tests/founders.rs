@@ -48,7 +48,7 @@ async fn first_start(
         &bootstrap_config(members),
     )
     .await;
-    made.expect("a folder");
+    made.expect("a directory");
     let fencer = TestFencer { registry: Arc::default(), detects_exits: false, may_kill: false };
     let ports = MemberPorts {
         disk,

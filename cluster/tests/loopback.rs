@@ -181,12 +181,12 @@ struct DataDirectories(TempDir);
 
 impl DataDirectories {
     fn new() -> DataDirectories {
-        DataDirectories(TempDir::new().expect("a folder"))
+        DataDirectories(TempDir::new().expect("a directory"))
     }
 
     async fn make(&self, node: u64) -> (Arc<dyn Disk>, Arc<dyn KeyValueStore>) {
         let path = |part: &str| self.0.path().join(format!("node{node}")).join(part);
-        std::fs::create_dir_all(path("log")).expect("a folder");
+        std::fs::create_dir_all(path("log")).expect("a directory");
         let disk = LocalDisk::open(path("log")).expect("a disk");
         let kv = SledStore::open(&path("kv")).await.expect("a store");
         (Arc::new(disk), Arc::new(kv))
@@ -379,7 +379,7 @@ async fn a_folder_restored_from_an_older_copy_is_refused() {
     }
 }
 
-/// The cluster that [`bootstrap_config`] founds.
+/// The cluster that [`bootstrap_config`] bootstraps.
 const CLUSTER: Guid = Guid([7; 16]);
 
 fn credentials(ca: &TestCa, node: u64, trusted: &str) -> Arc<PeerCredentials> {
@@ -418,7 +418,7 @@ async fn certificates_and_authorities_change_under_a_cluster_that_works() {
     let mut nodes = world.start_all().await;
     commit(&nodes, "before", 30).await;
 
-    // First every node trusts both authorities. Then each gets a certificate of the new one, and then trusts only that.
+    // First every node trusts both CAs. Then each gets a certificate of the new one, and then trusts only that.
     // Each step takes one node after the other, with commits in between.
     let both = new.pem() + &old.pem();
     for (node, held) in &held {

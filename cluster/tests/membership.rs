@@ -72,7 +72,7 @@ async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
             true => DataDirectoryRecord::create(kv, disk, node, bootstrap).await,
             false => DataDirectoryRecord::create_for_join(kv, disk, node, bootstrap).await,
         };
-        made.expect("a folder");
+        made.expect("a directory");
     }
     let ports = MemberPorts {
         disk,

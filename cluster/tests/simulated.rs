@@ -66,7 +66,7 @@ async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
     if boot == 1 {
         DataDirectoryRecord::create(kv.clone(), disk.clone(), machine.node, &shared.bootstrap)
             .await
-            .expect("a folder");
+            .expect("a directory");
     }
     let ports = MemberPorts {
         disk,

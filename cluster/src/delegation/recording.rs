@@ -1,4 +1,5 @@
-//! Moves the state of files from this node into the log, one by one or with their whole directory.
+//! Moves delegated state into the Raft log: single files, or all open files of a directory whose delegation is
+//! returned.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +19,11 @@ use crate::sometimes;
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long one attempt to record files may take.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the log may have another state of a file that is to be recorded, and the pause between two attempts.
+/// How long recording a file is retried while it conflicts with the replicated state, and the pause between attempts.
+/// After the timeout, the opens of the file are dropped.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFLICT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Files in one entry, and opens at which no further file is added.
+/// Limits of one log entry: its number of files, and the number of opens at which no further file is added.
 const FILES_PER_ENTRY_MAX: usize = 256;
 const OPENS_PER_ENTRY_MAX: usize = 1_024;
 
@@ -37,7 +39,7 @@ pub async fn record_files(
     move_to_log(submitter, &files, None).await
 }
 
-/// Returns a delegated directory, so that other nodes can use what lies in it.
+/// Records the open files of `dir` and returns its delegation, so that other nodes can use the directory.
 ///
 /// # Errors
 /// This incarnation has ended.
@@ -56,6 +58,8 @@ pub async fn return_delegation(
     result
 }
 
+/// Freezes `files`, waits for their storage steps, and records their state. The last entry also returns the delegation
+/// of `returned_dir`.
 async fn move_to_log(
     submitter: &Arc<CommandSubmitter>,
     files: &BTreeSet<FileKey>,
@@ -110,8 +114,10 @@ fn split_into_entries(files: Vec<RecordedFile>) -> Vec<Vec<RecordedFile>> {
     parts
 }
 
-/// Submits until the log has the files: meanwhile, nothing is decided about them. Attempts without an outcome have one
-/// number, because a state that is recorded twice would bring closed files back. Files that the log refuses are divided.
+/// Submits `files` until they are recorded. Meanwhile no command about them is decided.
+///
+/// A retry after an unknown outcome keeps its submit id: recording a state twice would reopen closed files. A refused
+/// batch is halved until the conflicting file is isolated. Only the last batch carries `returned_dir`.
 async fn submit_until_recorded(
     submitter: &Arc<CommandSubmitter>,
     files: Vec<RecordedFile>,

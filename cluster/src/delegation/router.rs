@@ -1,5 +1,5 @@
-//! Finds out where a command is decided: by this node alone, or in the log. Has other nodes return directories that stand
-//! in its way.
+//! Routes each command to the delegated state machine of this node or to the Raft log. If the log refuses a command
+//! because a node holds the delegation of its directory, the delegation is recalled and the command is retried.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,21 +21,22 @@ use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::TransientOpen;
 
-/// First and longest pause before a command is tried again that waits for a record or a storage step.
+/// Initial and maximum backoff while a command waits for a file to be recorded in the log, or for a storage step to
+/// end.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(32);
-/// Timeout of one request to the holder of a directory, and the pause before the next.
+/// Timeout of one recall request to the holder of a delegation, and the pause before the next request.
 const RECALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RECALL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a holder works on a return before it replies that it needs more time.
 const RETURN_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
-/// A holder that has not answered for this long is reported as stuck.
+/// A holder that has not replied for this long is reported to the leader, which may have it fenced.
 const HOLDER_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long one attempt to ask for a directory may take.
+/// Timeout of one attempt to submit [`Command::Delegate`].
 const DELEGATE_SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often late records are made.
+/// Interval of [`run_maintenance`] while delegated files are in use.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
-/// How often it is checked whether directories are unused.
+/// Additional pause of [`run_maintenance`] while no delegated file is in use. A delegated decision ends it early.
 const IDLE_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Routes the commands of one incarnation.
@@ -48,8 +49,9 @@ pub struct CommandRouter<'a> {
 }
 
 impl CommandRouter<'_> {
-    /// Decides a command here, or submits it to the log. Time in which a node is busy with its storage does not count
-    /// towards `limit`.
+    /// Decides a command under a delegation of this node if possible, and otherwise submits it to the log. The timeout
+    /// `limit` restarts after each wait for a storage step, a recording or a recall: a slow disk must not fail the
+    /// command.
     pub async fn decide(
         &self,
         mut command: Command,
@@ -130,8 +132,8 @@ impl CommandRouter<'_> {
         Ok(())
     }
 
-    /// Has the log break the leases of a directory, after a storage step there has not ended as their clients expect.
-    /// Goes on even if the request is dropped.
+    /// Submits a break of the leases on `dir`. Needed when a delegated storage step has made the cached listings of the
+    /// lease holders stale. Runs in its own task, so it continues if the caller is cancelled.
     async fn break_directory_leases(
         &self,
         dir: FileKey,
@@ -150,8 +152,9 @@ impl CommandRouter<'_> {
         breaking.await.map_err(|_| SubmitError::Ended)?
     }
 
-    /// Finds out whether an open can be served without being recorded. Outside the directories of this node, that needs
-    /// the leader's read index: another node may just have marked the file for deletion.
+    /// Whether `command` may be served as a transient open, which is recorded nowhere. Unless this node holds the
+    /// delegation of the directory, the check needs a linearizable read: another node may just have marked the file for
+    /// deletion.
     pub async fn check_transient_open(
         &self,
         command: &Command,
@@ -180,7 +183,7 @@ impl CommandRouter<'_> {
         Ok(is_allowed)
     }
 
-    /// Records files in the log. Goes on even if the request is dropped.
+    /// Records delegated files in the log. Runs in its own task, so it continues if the caller is cancelled.
     async fn record_files(&self, files: BTreeSet<FileKey>) -> Result<(), SubmitError> {
         let submitter = Arc::clone(self.submitter);
         let task = tokio::spawn(async move { recording::record_files(&submitter, files).await });
@@ -195,7 +198,8 @@ impl CommandRouter<'_> {
         self.submitter.replica.state().conflicting_delegation(submit_id, command)
     }
 
-    /// Has the holder of a directory return it. Gives up if the holder has not replied for `limit`.
+    /// Recalls the delegation of `dir`, and waits until its holder has returned it. Fails with [`SubmitError::Unknown`]
+    /// if the holder has not replied for `limit`.
     async fn recall(&self, dir: FileKey, limit: Duration) -> Result<(), SubmitError> {
         let holder = self.submitter.replica.state().delegation(dir).map(|it| it.holder);
         let Some(holder) = holder else { return Ok(()) };
@@ -228,7 +232,8 @@ impl CommandRouter<'_> {
         Ok(())
     }
 
-    /// Asks for the directory in which a client of this node works alone. The command that shows this is decided already.
+    /// Requests the delegation of the directory of `command` in the background, if this node uses that directory
+    /// repeatedly. `command` itself does not wait for the delegation.
     fn request_delegation_if_due(&self, command: &Command) {
         let now = self.submitter.clock.boot();
         let candidate = self
@@ -241,13 +246,15 @@ impl CommandRouter<'_> {
         }
     }
 
-    /// Returns a directory that another node needs. If that takes long, the result is unknown and the return goes on: a
-    /// node that does not reply would be fenced.
+    /// Handles a recall: returns the delegation of `dir`. After [`RETURN_REPLY_TIMEOUT`] this fails with
+    /// [`SubmitError::Unknown`] while the return continues in the background, because a holder that does not reply
+    /// would be fenced.
     pub async fn return_with_timeout(&self, dir: FileKey) -> Result<(), SubmitError> {
         let returning = timeout(RETURN_REPLY_TIMEOUT, self.return_and_wait(dir));
         returning.await.map_err(|_| SubmitError::Unknown)?
     }
 
+    /// Returns the delegation of `dir`, or waits for the return that another task has started.
     async fn return_and_wait(&self, dir: FileKey) -> Result<(), SubmitError> {
         let is_delegated = || {
             let state = self.submitter.replica.state();
@@ -269,11 +276,11 @@ impl CommandRouter<'_> {
     }
 }
 
-/// Makes late records, asks for further ids, and returns unused directories.
+/// Periodically records the files that are due, returns idle delegations, and renews a delegation when its ids run low.
 pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
     loop {
         if !submitter.replica.delegated_satisfies(|machine| !machine.is_unused()) {
-            // Without anything to decide about, there is nothing to do but to return directories.
+            // No delegated file is in use, so only idle delegations are left to return. That is not urgent.
             let _ =
                 timeout(IDLE_MAINTENANCE_INTERVAL, submitter.replica.delegated_decision()).await;
         }
@@ -283,7 +290,7 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
         if let Some(files) = due.filter(|files| !files.is_empty()) {
             sometimes!("durable_open_is_recorded_late");
             let submitter = Arc::clone(&submitter);
-            // If this life has ended, nothing needs to be recorded or returned.
+            // Errors are ignored here and below: they mean that this incarnation has ended.
             tokio::spawn(async move { recording::record_files(&submitter, files).await });
         }
         let idle = submitter.replica.with_delegated(|machine| machine.start_returning_idle(now));
@@ -300,8 +307,8 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
     }
 }
 
-/// Asks the log for a directory, unless such a request is under way. Without the directory, commands go on being decided
-/// in the log. The request is repeated until its outcome is known, because [`FootprintPin`] relies on that.
+/// Submits a request for the delegation of `dir`, unless another request is in flight. If it is refused, commands are
+/// still decided in the log. The submit is retried until its outcome is known, because [`FootprintPin`] relies on that.
 async fn acquire_delegation(submitter: &CommandSubmitter, dir: FileKey, location: FileLocation) {
     let Ok(_guard) = submitter.delegation_request_lock.try_lock() else { return };
     let id = submitter.next_id();
@@ -315,7 +322,8 @@ async fn acquire_delegation(submitter: &CommandSubmitter, dir: FileKey, location
     }
 }
 
-/// Keeps the footprint of a command pinned while it is on its way to the log.
+/// Keeps the footprint of a command pinned while its submit is in flight, so that the delegated state machine decides
+/// nothing about the same resources.
 struct FootprintPin<'a> {
     submitter: &'a Arc<CommandSubmitter>,
     footprint: CommandFootprint,
@@ -330,7 +338,7 @@ impl FootprintPin<'_> {
                 .delegated_satisfies(|machine| machine.is_blocked_by_storage_step(&self.footprint))
     }
 
-    /// The command's outcome is known.
+    /// Unpins the footprint. Call this only when the outcome of the command is known.
     fn release(mut self) {
         let footprint = std::mem::take(&mut self.footprint);
         if !footprint.is_empty() {
@@ -340,8 +348,8 @@ impl FootprintPin<'_> {
 }
 
 impl Drop for FootprintPin<'_> {
-    /// Without an outcome, the command may be applied at any time. This node therefore returns its directories: the log
-    /// refuses submits that are older than the next delegation.
+    /// Without a known outcome, the command may still be applied at any later time. This node therefore returns the
+    /// affected delegations before it unpins: the log refuses submits that are older than the next delegation.
     fn drop(&mut self) {
         let footprint = std::mem::take(&mut self.footprint);
         if footprint.is_empty() {
@@ -349,7 +357,7 @@ impl Drop for FootprintPin<'_> {
         }
         let submitter = Arc::clone(self.submitter);
         tokio::spawn(async move {
-            // A request for the directory that is under way may be older than the command.
+            // Wait for a delegation request that is in flight: it may be older than the command.
             drop(submitter.delegation_request_lock.lock().await);
             let directories =
                 submitter.replica.with_delegated(|machine| machine.start_returning_for(&footprint));

@@ -86,7 +86,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all of `bytes` at `offset`. A gap between the file's end and `offset` reads as zeros.
     ///
     /// # Errors
-    /// `StorageFull` if there is no room; after any error a part may have been written.
+    /// `StorageFull` if there is no space; after any error a part may have been written.
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes everything written to this file so far durable, with the length that reading it needs.

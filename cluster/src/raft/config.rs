@@ -21,8 +21,8 @@ pub struct MemberConfig {
     pub security: PeerSecurity,
     pub timing: RaftTiming,
     pub snapshots: SnapshotConfig,
-    /// If set, the node decides alone in directories that no other node uses. When another node has needed such a
-    /// directory, this one does not ask for it again for that time, and for twice as long after each further time.
+    /// If set, the node requests delegations of directories that no other node uses. When another node has needed such
+    /// a directory, this one does not ask for it again for that time, and for twice as long after each further time.
     pub delegation_backoff: Option<Duration>,
 }
 

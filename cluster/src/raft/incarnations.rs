@@ -13,7 +13,7 @@ pub enum IncarnationStatus {
     Suspected {
         fencer: NodeId,
     },
-    /// The incarnation left or was fenced, or its node has begun another one.
+    /// The incarnation left or was fenced, or its node has started another one.
     Ended,
 }
 

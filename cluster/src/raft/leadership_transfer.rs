@@ -38,8 +38,9 @@ pub async fn start_transfer(raft: &Raft, successor: NodeId) -> Result<(), Fatal<
     raft.trigger().transfer_leader(successor).await
 }
 
-/// Tells the other voters that the leader of `term`, which was an earlier process of the node `own_id`, has ended. One of them
-/// then stands for election at once. Otherwise they would trust the leader for an election timeout, and wait for another.
+/// Notifies the other voters that the leader of `term`, which was an earlier process of the node `own_id`, has ended.
+/// One of them then stands for election at once. Otherwise they would trust the leader for an election timeout, and
+/// wait for another.
 ///
 /// The caller holds the lock of the data directory, so the earlier process grants no more node leases. Nodes that have
 /// seen a later term ignore the message. If it is lost, they time out as usual.
@@ -50,7 +51,7 @@ pub async fn resign_for_predecessor(
     links: Arc<PeerLinks>,
 ) {
     let others = members.iter().filter(|member| member.is_voter && member.node.0 != own_id);
-    // This node is no heir: it has no connections yet, and may be about to fail again.
+    // This node is no candidate for successor: it has no connections yet, and may be about to fail again.
     let Some(successor) = others.clone().find(|member| !member.is_arbiter) else { return };
     sometimes!("restarted_leader_resigns");
     let request =
@@ -76,8 +77,8 @@ async fn step_down_if_overdue(raft: Raft, term: u64, successor: NodeId) {
         heir = successor,
         "no other node has taken over leadership: standing for election again"
     );
-    // openraft has no call to step down, so this node votes for the heir in the next term. The vote is not sent.
-    // If the heir asks for it, its log is compared as usual.
+    // openraft has no call to step down, so this node votes for the successor in the next term. The vote is not sent.
+    // If the successor asks for it, its log is compared as usual.
     let last_index = raft.metrics().borrow_watched().last_log_index;
     let request = VoteRequest {
         vote: Vote::new(term + 1, successor),

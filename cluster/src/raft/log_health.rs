@@ -2,11 +2,11 @@
 //!
 //! A log that has not failed can still be in trouble:
 //! - *Slow*: what was handed to it is not durable for longer than an election takes.
-//! - *Low on space*: indispensable writes succeed, but nothing new should be begun.
-//! - *Full*: a write waits for room.
+//! - *Low on space*: indispensable writes succeed, but nothing new should be started.
+//! - *Full*: a write waits for space.
 //!
 //! The process itself can *stall*, too (`stalls`). A leader in trouble hands leadership over if another node is known
-//! to be fit. A leader without room proposes only commands that end something, or that restore what was promised
+//! to be fit. A leader without space proposes only commands that end something, or that restore what was promised
 //! before. A full node accepts no entries, so that the others go on without it. None of this is stored: it ends with
 //! its cause.
 
@@ -53,7 +53,7 @@ impl LogHealth {
         }
     }
 
-    /// Whether `command` may be proposed. With enough room, every command may. With little room, only one that ends
+    /// Whether `command` may be proposed. With enough space, every command may. With little space, only one that ends
     /// something or restores what was promised before. With almost none, only one that ends something.
     pub fn has_space_for_command(&self, command: &Command) -> bool {
         self.has_ample_space()
@@ -61,13 +61,13 @@ impl LogHealth {
             || command.restores_state() && self.wal.has_space_above_critical()
     }
 
-    /// Whether there is room for more than indispensable writes.
+    /// Whether there is space for more than indispensable writes.
     pub fn has_ample_space(&self) -> bool {
         self.wal.space() == SpaceStatus::Ample
     }
 
-    /// Whether there is room for a snapshot of that many bytes. The store may keep it more than once while saving it,
-    /// and fails for good if it finds no room.
+    /// Whether there is space for a snapshot of that many bytes. The store may keep it more than once while saving it,
+    /// and fails for good if it finds no space.
     pub fn has_space_for_snapshot(&self, bytes: u64) -> bool {
         self.wal.has_space_for(bytes.saturating_mul(4))
     }
@@ -134,7 +134,7 @@ mod tests {
         };
         let end = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
         let ends = health.has_space_for_command(&end);
-        assert_eq!(health.has_space_for_command(&join), ends, "a join ends the life before");
+        assert_eq!(health.has_space_for_command(&join), ends, "a join ends the previous incarnation");
         [
             health.has_space_for_command(&Command::SetEncryption {
                 required: true,

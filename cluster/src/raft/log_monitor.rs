@@ -49,7 +49,7 @@ pub struct LogMonitor {
     pub slow_write_threshold: Duration,
     /// True for an arbiter, which leads only as long as no other node can.
     pub arbiter: bool,
-    /// True while the node votes without a life. It then leads as an arbiter does.
+    /// True while the node votes without an incarnation. It then leads as an arbiter does.
     pub waits_for_storage: Arc<AtomicBool>,
     /// The size that the log should not exceed, in bytes.
     pub log_bytes: u64,

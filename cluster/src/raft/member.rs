@@ -97,7 +97,8 @@ impl ClusterMember {
         }
     }
 
-    /// True if this node is an arbiter: it votes and keeps the log, but serves no clients and has no life in the state.
+    /// True if this node is an arbiter: it votes and keeps the log, but serves no clients and has no incarnation in the
+    /// state.
     pub fn is_arbiter(&self) -> bool {
         self.incarnation.number.0 == 0
     }
@@ -302,7 +303,7 @@ impl Cluster for ClusterMember {
                 _ => peer_requests::send(&self.links, peer.0, message, limit).await,
             }
         };
-        // An arbiter has no life.
+        // An arbiter has no incarnation.
         let peer_incarnation =
             self.replica.state().node(peer).map(|record| record.node_incarnation(peer));
         let ended = async {
@@ -314,7 +315,7 @@ impl Cluster for ClusterMember {
         let reply = tokio::select! {
             biased;
             reply = pending_reply => reply,
-            // A life that has ended sends no reply any more.
+            // An incarnation that has ended sends no reply any more.
             () = ended => return Err(NoPeerReply(peer)),
         };
         reply.map(decode_reply).map_err(|error| {

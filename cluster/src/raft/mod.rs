@@ -1,7 +1,8 @@
 //! Raft around the replicated state machine: the only place that names openraft.
 //!
 //! From the bottom up (`tests/layers.rs` enforces the order):
-//! - `runtime` runs openraft on tokio and in the simulator; `type_config` and `messages` are its types and their encoding.
+//! - `runtime` runs openraft on tokio and in the simulator; `type_config` and `messages` are its types and their
+//!   encoding.
 //! - `replica` is what the rest of the node uses of the state machine.
 //! - `log_health` reports whether the log is slow or low on space.
 //! - `storage` holds the log, snapshots and the state machine for openraft.

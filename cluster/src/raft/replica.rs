@@ -39,17 +39,17 @@ pub struct AppliedBatch {
 pub struct LocalReplica {
     node: NodeId,
     published: RwLock<Arc<ClusterState>>,
-    /// What this node decides alone, if it is allowed to. Locked while `published` changes.
+    /// The delegated state machine, if delegation is enabled. Locked while `published` changes.
     delegated: Mutex<Option<DelegatedMachine>>,
-    /// Notified when this node has decided something alone. One task waits for it.
+    /// Notified after each delegated decision. One task waits for it.
     delegated_decision: Notify,
     waiters: Mutex<ReplicaWaiters>,
     effects: mpsc::UnboundedSender<(EffectId, Effect)>,
     /// Notified after each batch with [`AppliedBatch::incarnations_changed`]. One task waits for it.
     incarnations_changed: Notify,
-    /// Notified at the same time, for all tasks that wait for the end of a life.
+    /// Notified at the same time, for all tasks that wait for the end of an incarnation.
     incarnation_ended: Notify,
-    /// How many snapshots have replaced entries. Outside the book, which `publish` locks, because thousands of submits
+    /// How many snapshots have replaced entries. Outside the mutex that `publish` locks, because thousands of submits
     /// read this.
     snapshots_installed: AtomicU64,
     /// Notified after each of these snapshots.
@@ -116,7 +116,8 @@ impl LocalReplica {
         self.waiters.lock().incarnation
     }
 
-    /// Passes on the effects for `incarnation` from now on. Earlier ones are derived from the state when the server starts.
+    /// Passes on the effects for `incarnation` from now on. Earlier ones are derived from the state when the server
+    /// starts.
     pub fn set_incarnation(&self, incarnation: NodeIncarnation) {
         self.waiters.lock().incarnation = Some(incarnation);
     }
@@ -143,7 +144,7 @@ impl LocalReplica {
         self.incarnations_changed.notified().await;
     }
 
-    /// Resolves once `incarnation` has ended or is doomed.
+    /// Resolves once `incarnation` has ended or is partially fenced.
     pub async fn wait_ended(&self, incarnation: NodeIncarnation) {
         loop {
             let mut changed = pin!(self.incarnation_ended.notified());
@@ -184,7 +185,7 @@ impl LocalReplica {
         }
     }
 
-    /// Allows this life to decide alone in directories that are delegated to it.
+    /// Enables delegation for this incarnation.
     /// `backoff`: see [`DelegatedMachine::new`].
     pub fn enable_delegation(&self, incarnation: NodeIncarnation, backoff: Duration) {
         let applied = self.applied_index();
@@ -192,7 +193,7 @@ impl LocalReplica {
             Some(DelegatedMachine::new(incarnation, backoff, self.state(), applied));
     }
 
-    /// Calls `act` with what this node decides alone; none if it may not.
+    /// Calls `act` with the delegated state machine. `None` if delegation is disabled.
     pub fn with_delegated<T>(&self, act: impl FnOnce(&mut DelegatedMachine) -> T) -> Option<T> {
         self.delegated.lock().as_mut().map(act)
     }
@@ -205,7 +206,7 @@ impl LocalReplica {
         self.with_delegated(predicate).unwrap_or(false)
     }
 
-    /// Decides a command here, or tells where it has to be decided. `now`: time on the boot clock.
+    /// Decides a command under a delegation, or returns its route. `now`: time on the boot clock.
     pub fn decide(&self, command: Command, now: Duration) -> CommandRoute {
         let mut delegated = self.delegated.lock();
         let Some(machine) = delegated.as_mut() else {
@@ -221,7 +222,7 @@ impl LocalReplica {
         decision
     }
 
-    /// Resolves once this node has decided something alone since the last call. One task at a time.
+    /// Resolves once there was a delegated decision since the last call. One task at a time.
     pub async fn delegated_decision(&self) {
         self.delegated_decision.notified().await;
     }
@@ -235,7 +236,7 @@ impl LocalReplica {
         }
     }
 
-    /// Passes on the results of what this node has decided alone.
+    /// Publishes the results of a delegated decision.
     fn notify_delegated_step(&self, step: ApplyResult) {
         let index = self.applied_index();
         let effects = (0..).zip(step.effects);
@@ -309,8 +310,8 @@ impl LocalReplica {
     }
 
     /// Called when a snapshot has replaced entries that were never applied here. A task that waits for one of them
-    /// finds its outcome in the state, or must submit again. The effects that these entries had for this life are
-    /// derived from the state.
+    /// finds its outcome in the state, or must submit again. The effects that these entries had for this incarnation
+    /// are derived from the state.
     pub fn publish_snapshot(&self, state: Arc<ClusterState>, applied: u64) {
         let due = self
             .incarnation()
@@ -335,8 +336,8 @@ impl LocalReplica {
         self.snapshots_installed.load(Ordering::Acquire)
     }
 
-    /// Waits until [`Self::snapshots_installed`] is not `seen` any more, and returns it. What was submitted before must be sent
-    /// again.
+    /// Waits until [`Self::snapshots_installed`] is not `seen` any more, and returns it. What was submitted before must
+    /// be sent again.
     pub async fn wait_for_snapshot_after(&self, seen: u64) -> u64 {
         let mut installed = pin!(self.snapshot_installed.notified());
         // From here on no pass is missed.
@@ -459,7 +460,7 @@ mod tests {
         assert!(submits.iter_mut().all(|submit| submit.now_or_never().is_none()));
         replica.publish_snapshot(Arc::new(ClusterState::default()), 4);
         assert!(submits.iter_mut().all(|submit| submit.now_or_never().is_some()));
-        // One submit was on its way to the leader meanwhile, and one came later. Neither needs the book.
+        // One submit was on its way to the leader meanwhile, and one came later. Neither needs the list of waiters.
         let _apply = replica.waiters.lock();
         let now = replica.wait_for_snapshot_after(seen).now_or_never().expect("it is sent again");
         assert!(

@@ -56,7 +56,7 @@ pub enum WalError {
         /// What the operating system said.
         source: Arc<io::Error>,
     },
-    /// A write found no room on the disk. It may be repeated, because nothing relies on what was written.
+    /// A write found no space on the disk. It may be repeated, because nothing relies on what was written.
     #[error("{operation}: {source}")]
     Full {
         /// What was being done, and to which file.
@@ -103,7 +103,7 @@ impl WalError {
     }
 }
 
-/// Whether there was no room, on the disk or within a quota.
+/// Whether there was no space, on the disk or within a quota.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -6,7 +6,7 @@
 //!
 //! A failure is final: it is stored, returned to all present and later callers, and ends the flusher. A full disk is no
 //! failure. The flusher gives up the reserve for the write. If that does not help, it repeats the write until there is
-//! room, while the callers wait.
+//! space, while the callers wait.
 
 use std::future::Future;
 use std::io;
@@ -28,7 +28,7 @@ use crate::disk::Disk;
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
-/// How often a write that found no room is repeated, and a missing reserve is made again.
+/// How often a write that found no space is repeated, and a missing reserve is made again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Starts the flusher, which opens the log and answers through `opened`.
@@ -263,7 +263,7 @@ impl WalFlusher {
         Ok(())
     }
 
-    /// Makes room for a write that found none: gives up the reserve, or waits.
+    /// Makes space for a write that found none: gives up the reserve, or waits.
     ///
     /// # Errors `Full` if all handles of the log are dropped, because nothing can be purged then.
     async fn make_space(&mut self, shared: &WalShared, full: WalError) -> Result<(), WalError> {

@@ -16,7 +16,7 @@
 //! - A new segment begins with vote, purge mark and commit mark. Older segments are therefore needed only for their
 //!   entries, and may be removed once these are purged.
 //! - A write or sync that failed is final: the log refuses everything from then on. The process must end, because the
-//!   contents of the disk are unknown (see [`Wal::failed`]). The one exception is a write that found no room: it was
+//!   contents of the disk are unknown (see [`Wal::failed`]). The one exception is a write that found no space: it was
 //!   never synced and is repeated (see [`Wal::space`]).
 //! - A directory is bound to one node of one cluster. Every segment names both, `create` is explicit, and a foreign or
 //!   empty directory is refused.
@@ -61,7 +61,7 @@ use shared::WalShared;
 /// Which node of which cluster a log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalIdentity {
-    /// The cluster's id, drawn once when the cluster is begun.
+    /// The cluster's id, drawn once when the cluster is bootstrapped.
     pub cluster: [u8; 16],
     /// The node's number in the cluster.
     pub node: u64,
@@ -76,7 +76,7 @@ impl fmt::Display for WalIdentity {
 /// Sizes of a log. They may change from one open to the next.
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
-    /// Size at which a segment is full and the next is begun. A segment may exceed it by one group.
+    /// Size at which a segment is full and the next is started. A segment may exceed it by one group.
     pub segment_bytes: u64,
     /// How many bytes of entry bodies are kept in memory; older ones are read back from the disk.
     pub cache_bytes: usize,
@@ -84,7 +84,7 @@ pub struct WalConfig {
     pub group_bytes: usize,
     /// How many requests may wait for the flusher before callers wait.
     pub queue: usize,
-    /// Room that is set aside for when the disk is full; 0 for none. Should hold a group at least.
+    /// Space that is set aside for when the disk is full; 0 for none. Should hold a group at least.
     pub reserve_bytes: u64,
     /// The log counts as low on space while its disk has less left than this.
     pub low_bytes: u64,
@@ -224,23 +224,23 @@ impl Wal {
         self.shared.sync_latencies.clone()
     }
 
-    /// Whether the disk has room, as far as writes and [`refresh_free_space`](Self::look_at_space) know.
+    /// Whether the disk has space, as far as writes and [`Self::refresh_free_space`] know.
     pub fn space(&self) -> SpaceStatus {
         self.shared.space.get()
     }
 
-    /// Whether the disk has room for that many bytes of other data.
+    /// Whether the disk has space for that many bytes of other data.
     pub fn has_space_for(&self, bytes: u64) -> bool {
         self.shared.space.is_ample_for(bytes)
     }
 
-    /// Whether the disk has room beyond what is kept for indispensable writes. False while a write waits for room,
+    /// Whether the disk has space beyond what is kept for indispensable writes. False while a write waits for space,
     /// while the reserve is in use, or with less than a quarter of [`WalConfig::low_bytes`] free.
     pub fn has_space_above_critical(&self) -> bool {
         self.shared.space.is_above_critical()
     }
 
-    /// Reads how much room the disk has, for [`space`](Self::space).
+    /// Reads how much space the disk has, for [`space`](Self::space).
     ///
     /// # Errors `Io` if the disk does not report it.
     pub async fn refresh_free_space(&self) -> Result<(), WalError> {

@@ -2,7 +2,7 @@
 //! that allow segments to be removed, and commands that end promises.
 //!
 //! The reserve is a file beside the segments. Its bytes do not compress, because some file systems do not store zeros.
-//! When a write finds no room, the file is removed and the write is repeated. Once there is room, the file is made
+//! When a write finds no space, the file is removed and the write is repeated. Once there is space, the file is made
 //! again. Until then, the log counts as low on space. No promise depends on the reserve: without it, a log only stops
 //! earlier.
 
@@ -33,7 +33,7 @@ pub(super) fn is_reserve_file(name: &str) -> bool {
 pub(super) struct SpaceReserve {
     bytes: u64,
     allocated: bool,
-    /// When the reserve was given up, or last found no room.
+    /// When the reserve was given up, or last found no space.
     missing_since: Instant,
 }
 
@@ -48,12 +48,12 @@ impl SpaceReserve {
         self.allocated || self.bytes == 0
     }
 
-    /// How long ago the reserve was given up, or last found no room.
+    /// How long ago the reserve was given up, or last found no space.
     pub(super) fn missing_for(&self) -> Duration {
         self.missing_since.elapsed()
     }
 
-    /// Makes the reserve if it is not there. Returns why there is no room for it, if there is none.
+    /// Makes the reserve if it is not there. Returns why there is no space for it, if there is none.
     ///
     /// # Errors
     /// `Io` for anything but a full disk.
@@ -109,7 +109,7 @@ impl SpaceReserve {
     }
 
     async fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        // An old file of another size or content only takes up room.
+        // An old file of another size or content only takes up space.
         remove(disk, RESERVE_FILE).await?;
         remove(disk, UNFINISHED_FILE).await?;
         let file = disk.create(UNFINISHED_FILE).await?;
@@ -124,7 +124,7 @@ impl SpaceReserve {
         disk.rename(UNFINISHED_FILE, RESERVE_FILE).await
     }
 
-    /// Gives the room back to the disk. Returns whether there was any to give.
+    /// Frees the reserved space. Returns whether there was a reserve.
     ///
     /// # Errors
     /// `Io`.

@@ -2,19 +2,19 @@
 
 use parking_lot::Mutex;
 
-/// Whether there is room for the log to grow.
+/// Whether there is space for the log to grow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpaceStatus {
-    /// There is enough room.
+    /// There is enough space.
     Ample,
-    /// Indispensable writes succeed, but nothing new should be begun. The text is for administrators.
+    /// Indispensable writes succeed, but nothing new should be started. The text is for administrators.
     Low(String),
-    /// A write finds no room, and is repeated until it does. The text is for administrators.
+    /// A write finds no space, and is repeated until it does. The text is for administrators.
     Full(String),
 }
 
 impl SpaceStatus {
-    /// Why there is too little room, for administrators; `None` while there is enough.
+    /// Why there is too little space, for administrators; `None` while there is enough.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             SpaceStatus::Ample => None,
@@ -26,19 +26,19 @@ impl SpaceStatus {
 /// What is known about free space, by its source.
 #[derive(Default)]
 struct SpaceState {
-    /// Set while a write waits for room.
+    /// Set while a write waits for space.
     write_blocked: Option<String>,
     /// Set while the reserve is missing.
     reserve_missing: Option<String>,
-    /// Set while the disk has little room.
+    /// Set while the disk has little space.
     low: Option<String>,
-    /// True while the disk has almost no room.
+    /// True while the disk has almost no space.
     is_critical: bool,
-    /// Free bytes beyond the limit for little room; none before the disk was asked.
+    /// Free bytes beyond the limit for little space; none before the disk was asked.
     spare_bytes: Option<u64>,
 }
 
-/// The log's view of its disk's room, shared by flusher and handles.
+/// The log's view of its disk's space, shared by flusher and handles.
 #[derive(Default)]
 pub(super) struct SpaceTracker(Mutex<SpaceState>);
 
@@ -66,13 +66,13 @@ impl SpaceTracker {
         );
     }
 
-    /// Whether there is room beyond what is kept for indispensable writes.
+    /// Whether there is space beyond what is kept for indispensable writes.
     pub(super) fn is_above_critical(&self) -> bool {
         let state = self.0.lock();
         state.write_blocked.is_none() && state.reserve_missing.is_none() && !state.is_critical
     }
 
-    /// Whether there is still enough room after that many bytes more.
+    /// Whether there is still enough space after that many bytes more.
     pub(super) fn is_ample_for(&self, bytes: u64) -> bool {
         self.get() == SpaceStatus::Ample
             && self.0.lock().spare_bytes.is_none_or(|spare| spare >= bytes)

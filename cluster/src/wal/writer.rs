@@ -1,7 +1,7 @@
 //! Writing: groups to the last segment, new segments, and the removal of old ones.
 //!
 //! Used only by the flusher. After any error but `Full`, the writer must not be used again, because the contents of the
-//! disk are unknown. A write that found no room was never synced. The same bytes may therefore be written to the same
+//! disk are unknown. A write that found no space was never synced. The same bytes may therefore be written to the same
 //! place again. A sync is never repeated, whatever its result.
 
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 
-/// A cluster's authority. All authorities of a cluster have the same name.
+/// A cluster's CA. All CAs of a cluster have the same name.
 pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     cluster_id: Guid,
@@ -25,7 +25,7 @@ impl TestCa {
         TestCa { issuer, cluster_id }
     }
 
-    /// The authority's certificate, which its nodes trust.
+    /// The CA's certificate, which its nodes trust.
     pub fn pem(&self) -> String {
         self.issuer.pem()
     }

@@ -218,7 +218,7 @@ fn a_node_that_renews_but_does_not_follow_the_log_is_cut_off_and_comes_back() {
     run(a_full_follower);
 }
 
-/// A killed node and its clients come back although every disk has little room.
+/// A killed node and its clients come back although every disk has little space.
 async fn little_room_everywhere(seed: u64) {
     let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     world.put(1, "before").await.expect("it works");
@@ -230,7 +230,7 @@ async fn little_room_everywhere(seed: u64) {
     };
     let put = Command::PutUser { settings: user, replace: false };
     assert_eq!(world.machine(1).up().submit(put).await, Ok(Outcome::Done));
-    // Less room than the limit for low space, and more than its last quarter.
+    // Less space than the limit for low space, and more than its last quarter.
     let low = WalConfig::default().low_bytes;
     for (machine, _) in world.machines.values() {
         let log = machine.disks().log.clone();

@@ -75,7 +75,7 @@ async fn boot(machine: Arc<TestHost>) {
     if DataDirectoryRecord::open(kv.clone()).await.is_err() {
         DataDirectoryRecord::create(kv.clone(), disk.clone(), machine.node, &machine.bootstrap)
             .await
-            .expect("a folder");
+            .expect("a directory");
     }
     let ports = MemberPorts {
         disk,

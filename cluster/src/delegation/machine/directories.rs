@@ -1,7 +1,7 @@
-//! Which directories a node asks for, and when it returns them.
+//! When a node requests the delegation of a directory, and when it returns it.
 //!
-//! A lost node blocks its delegated directories until it is fenced. A node therefore holds only those in which its clients
-//! are working right now.
+//! A failed node blocks its delegated directories until it is fenced. A node therefore holds only those that its
+//! clients are using right now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,28 +14,31 @@ use crate::command::{Command, FileLocation};
 use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, limits};
 
-/// A directory in which no client of the node has worked for this long is returned.
+/// A delegation that no client of this node has used for this long is returned.
 const IDLE_MAX: Duration = Duration::from_secs(2);
-/// Pause between two requests for a directory.
+/// Minimum interval between two delegation requests of this node.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// How many times as long as at first a directory is not asked for, at most.
+/// The maximum backoff after a recall, as a multiple of the first.
 const BACKOFF_FACTOR_MAX: u32 = 256;
 
 /// How a node has lately used directories. All times are on the boot clock.
 #[derive(Default)]
 pub(super) struct DirectoryUsage {
-    /// How long a directory is not asked for again after it was recalled. The pause doubles each time.
+    /// How long a delegation is not requested again after its first recall. Doubles with each further recall.
     first_backoff: Duration,
-    /// The last use of each directory, until it is [`IDLE_MAX`] ago.
+    /// When each directory was last used. Entries older than [`IDLE_MAX`] are removed.
     last_used_at: BTreeMap<FileKey, Duration>,
-    /// Directories that are being returned: the log decides everything new in them.
+    /// Directories whose delegation is being returned. New commands in them go to the log.
     returning: BTreeSet<FileKey>,
     backoffs: BTreeMap<FileKey, RecallBackoff>,
     last_request_at: Duration,
 }
 
+/// Keeps two nodes that share a directory from passing its delegation back and forth.
 struct RecallBackoff {
+    /// No request is made before this time.
     until: Duration,
+    /// The length of this backoff. The next one is twice as long.
     pause: Duration,
 }
 
@@ -44,7 +47,7 @@ impl DirectoryUsage {
         DirectoryUsage { first_backoff, ..DirectoryUsage::default() }
     }
 
-    /// Notes a use. Returns true if there was another one shortly before.
+    /// Records a use of `dir`. Returns whether it was also used recently before.
     pub fn record_use(&mut self, dir: FileKey, now: Duration) -> bool {
         self.last_used_at.insert(dir, now).is_some()
     }
@@ -62,7 +65,7 @@ impl DelegatedMachine {
         (!self.directory_usage.returning.contains(&dir)).then_some(delegation)
     }
 
-    /// True if this node may decide alone about a name.
+    /// Whether `location` is covered by an active delegation of this node.
     pub(super) fn is_delegated_here(&self, location: &FileLocation) -> bool {
         !location.is_stream()
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
@@ -71,8 +74,9 @@ impl DelegatedMachine {
                 .is_some_and(|it| it.has_same_ancestors(location))
     }
 
-    /// Notes a CREATE that needed the log or its leader. Returns the directory to ask for, with its place. A single CREATE
-    /// is not worth the two entries of a delegation.
+    /// Records a CREATE that needed the log or a read index, and returns the directory whose delegation should be
+    /// requested, with its location. The first CREATE in a directory requests nothing: a delegation costs two log
+    /// entries.
     pub fn delegation_to_request(
         &mut self,
         command: &Command,
@@ -101,7 +105,7 @@ impl DelegatedMachine {
         self.replicated.can_delegate(self.incarnation, dir, &location).then_some((dir, location))
     }
 
-    /// A directory to ask for once more, because half of the ids that came with it are given out.
+    /// A delegation to request again for a new range of ids, once half of the current range is allocated.
     pub fn delegation_to_renew(&self) -> Option<(FileKey, FileLocation)> {
         if self.remaining_ids() > limits::DELEGATED_IDS / 2 {
             return None;
@@ -111,7 +115,7 @@ impl DelegatedMachine {
         active.next().map(|(dir, delegation)| (dir, delegation.location.clone()))
     }
 
-    /// Begins to return the directories that are not in use any more.
+    /// Marks the idle delegations as being returned, and lists them.
     pub fn start_returning_idle(&mut self, now: Duration) -> Vec<FileKey> {
         self.directory_usage.last_used_at.retain(|_, at| now < *at + IDLE_MAX);
         let own = self.own_delegations().map(|(dir, _)| dir);
@@ -121,7 +125,8 @@ impl DelegatedMachine {
         idle
     }
 
-    /// Begins to return the directories in which the log may still apply a command whose outcome is unknown.
+    /// Marks as being returned, and lists, the delegations that a command with this footprint and an unknown outcome
+    /// may still affect.
     pub fn start_returning_for(&mut self, footprint: &CommandFootprint) -> Vec<FileKey> {
         let mut dirs = footprint.directories.clone();
         dirs.extend(footprint.guarded_directory);
@@ -129,13 +134,13 @@ impl DelegatedMachine {
         dirs
     }
 
-    /// Begins to return a directory. False if that was begun before.
+    /// Marks the delegation of `dir` as being returned. False if it was marked already.
     pub fn start_returning(&mut self, dir: FileKey) -> bool {
         self.directory_usage.returning.insert(dir)
     }
 
-    /// The files whose state has to be recorded before a directory is returned. None while a storage step is under way
-    /// in it.
+    /// The files that must be recorded before the delegation of `dir` is returned. `None` while a storage step is in
+    /// progress in `dir`.
     pub fn files_to_record_for_return(&self, dir: FileKey) -> Option<BTreeSet<FileKey>> {
         let has_storage_steps = self.delegated.has_storage_steps_in(dir);
         if has_storage_steps && !planted::is(PlantedBug::ReturnedDuringStep) {
@@ -144,7 +149,8 @@ impl DelegatedMachine {
         Some(self.delegated.open_files_in(dir))
     }
 
-    /// Ends the return of a directory. If it is still in use, it is not asked for again for a while.
+    /// Completes the return of a delegation. If the directory is still in use here, it was recalled, so the next
+    /// request backs off.
     pub fn finish_return(&mut self, dir: FileKey, now: Duration) {
         let DirectoryUsage { first_backoff, last_used_at, returning, backoffs, .. } =
             &mut self.directory_usage;

@@ -1,6 +1,7 @@
 //! The footprint of a command: every file, name, lease and CreateGuid that it refers to.
 //!
-//! A command is decided where its whole footprint is. A local step that writes a file outside its footprint is dropped.
+//! A command is decided where its whole footprint is. A delegated step that writes a file outside its footprint is
+//! discarded.
 
 use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId};
 
@@ -24,8 +25,8 @@ pub struct CommandFootprint {
     pub(super) resources: Vec<FootprintResource>,
     /// The directories of the names that the command itself contains. The log refuses it while another node holds one.
     pub(super) directories: Vec<FileKey>,
-    /// A directory that the command may lease or mark for deletion. Storage steps that the node has begun there by itself
-    /// would not notice that, and must end first.
+    /// A directory that the command may lease or mark for deletion. Delegated storage steps in that directory would not
+    /// notice this, so they must end before the command is submitted.
     pub(super) guarded_directory: Option<FileKey>,
 }
 
@@ -64,7 +65,7 @@ struct FootprintBuilder<'s> {
 }
 
 impl FootprintBuilder<'_> {
-    /// A new kind of command has to be added here: the compiler asks for it.
+    /// Has no wildcard arm, so that each new kind of command must state its footprint.
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn add_command(&mut self, command: &Command) {
         match command {
@@ -182,14 +183,14 @@ impl FootprintBuilder<'_> {
         }
     }
 
-    /// A name that the command contains, and the file that has it.
+    /// Adds a name that the command contains, and the file that has this name.
     fn add_location(&mut self, location: &FileLocation, file: Option<FileKey>) {
         self.footprint.directories.push(location.listing_directory());
         self.add_name(location);
         self.footprint.resources.extend(file.map(FootprintResource::File));
     }
 
-    /// A name. That of a stream depends on its file, and on the file's name.
+    /// Adds a name. For a stream, also adds its base file and that file's name.
     fn add_name(&mut self, location: &FileLocation) {
         self.add_resource(FootprintResource::Name(NameKey::of(location)));
         if location.is_stream() {

@@ -1,8 +1,9 @@
-//! The state machine that a node runs by itself in its delegated directories.
+//! The state machine that a node runs locally for the directories that are delegated to it.
 //!
-//! Each command is decided in one place. It is tried here first, if its whole footprint is this node's. If the step needs
-//! anything from the log, it is dropped: the files of the footprint are recorded in the log, this machine forgets them, and
-//! the command is submitted. A file stays in the log until nobody uses it.
+//! Each command is decided in exactly one place. If its whole footprint lies in this node's delegations, it is first
+//! applied here on a copy of the delegated state. If that step turns out to need the log, the copy is discarded: the
+//! files of the footprint are recorded in the log and removed here, and the command is submitted. A recorded file stays
+//! in the log until it is no longer in use.
 //!
 //! Invariants:
 //! - Nothing is decided here about a resource that the log has, or that a command of this node has pinned.
@@ -31,33 +32,37 @@ use pins::PinCounts;
 use recording_schedule::RecordingSchedule;
 pub use routing::CommandRoute;
 
-/// Opens above which new ones are decided in the log. Bounds the time that a return takes.
+/// Maximum number of delegated opens. Further ones are decided in the log. Bounds the time that returning a delegation
+/// takes.
 const OPENS_MAX: usize = 16_384;
 
-/// The state machine of one life.
+/// The delegated state of one incarnation, and the replicated state on which it builds.
 pub struct DelegatedMachine {
     incarnation: NodeIncarnation,
+    /// The latest state of the Raft state machine.
     replicated: Arc<ClusterState>,
     /// The last entry that `replicated` has applied.
     applied_index: u64,
-    /// What this node has decided alone.
+    /// The files, opens and leases that exist only on this node. They are lost if the node fails.
     delegated: Arc<ClusterState>,
+    /// The sequence number of the last command that was routed.
     sequence: u64,
-    /// The first id after those that this node may give out.
+    /// The exclusive end of the range of ids that came with the newest delegation.
     ids_end: u64,
-    /// Files whose state is being recorded.
+    /// Files whose state is being recorded in the log. Commands about them wait.
     recording: BTreeSet<FileKey>,
-    /// The pins of commands that are on their way to the log.
+    /// The footprints of the commands of this node whose submits are in flight.
     submitted_pins: PinCounts,
-    /// The pins of this node's requests that wait in the log. They are decided again without this node.
+    /// The footprints of this node's requests that wait in the replicated state. The log retries these requests without
+    /// consulting this machine.
     waiting_pins: PinCounts,
     directory_usage: DirectoryUsage,
     recording_schedule: RecordingSchedule,
 }
 
 impl DelegatedMachine {
-    /// The machine of a life that has just begun. `backoff`: how long a directory is not asked for again after another
-    /// node needed it. The pause doubles each time.
+    /// Creates the machine of an incarnation that has just joined. `backoff` is how long a delegation is not requested
+    /// again after a recall. It doubles with each further recall.
     pub fn new(
         incarnation: NodeIncarnation,
         backoff: Duration,
@@ -81,7 +86,7 @@ impl DelegatedMachine {
         machine
     }
 
-    /// Takes over a new replicated state, and forgets what is decided in the log from now on.
+    /// Adopts a new replicated state, and removes the files that have been recorded in it from the delegated state.
     pub fn update_replicated(&mut self, replicated: Arc<ClusterState>, applied_index: u64) {
         let previous = std::mem::replace(&mut self.replicated, replicated);
         self.applied_index = applied_index;
@@ -93,7 +98,8 @@ impl DelegatedMachine {
             delegated.allocate_ids_from(first);
             self.ids_end = first + limits::DELEGATED_IDS;
         }
-        // A row of the same file with other opens is another node's, and this node's record was refused.
+        // A file counts as recorded only if the log has one of its opens. If the log has the file with other opens,
+        // they are another node's, and this node's recording was refused.
         self.recording.retain(|file| {
             let mut opens = delegated.file(*file).into_iter().flat_map(|file| file.opens());
             let is_recorded = opens.any(|open| log.file_of_open(open.id).is_some());
@@ -111,7 +117,8 @@ impl DelegatedMachine {
         }
     }
 
-    /// The log may end a session by itself. It closes the session's opens when they are recorded.
+    /// Schedules the recording of files whose sessions the log has ended. The log closes their opens as it records
+    /// them.
     fn record_opens_of_ended_sessions(&mut self) {
         let sessions = self.delegated.sessions_with_opens();
         for session in sessions.filter(|session| self.replicated.session(*session).is_none()) {
@@ -136,7 +143,7 @@ impl DelegatedMachine {
         }
     }
 
-    /// The state that the node publishes to itself.
+    /// The replicated state overlaid with the delegated state: what readers on this node see.
     pub fn merged_state(&self) -> Arc<ClusterState> {
         match self.has_delegated_state() {
             true => Arc::new(self.replicated.with_delegated_state(Arc::clone(&self.delegated))),
@@ -144,8 +151,8 @@ impl DelegatedMachine {
         }
     }
 
-    /// Updates what [`Self::merged_state`] has returned, after a decision here. The replicated part has not changed since, and
-    /// is only copied while somebody reads it.
+    /// Updates a result of [`Self::merged_state`] after a delegated decision. The replicated part is unchanged, so it
+    /// is copied only if a reader still holds `published`.
     pub fn publish_decision(&self, published: &mut Arc<ClusterState>) {
         match Arc::get_mut(published) {
             Some(state) if self.has_delegated_state() => {
@@ -159,18 +166,18 @@ impl DelegatedMachine {
         !self.is_unused() || self.own_delegations().next().is_some()
     }
 
-    /// True if nothing is open or under way that this node decides about.
+    /// Whether the delegated state has no open and no storage step.
     pub fn is_unused(&self) -> bool {
         self.delegated.is_unused()
     }
 
-    /// Ids that this node may still give out.
+    /// The number of ids that this node may still allocate.
     fn remaining_ids(&self) -> u64 {
         self.ids_end.saturating_sub(self.delegated.last_allocated_id() + 1)
     }
 
-    /// Begins to record the state of files: nothing is decided about them until that is done. False while one of them is
-    /// being recorded already: its state must get into the log only once.
+    /// Marks `files` as being recorded: commands about them wait until that is done. Returns false, and marks nothing,
+    /// if one of them is being recorded already: a state must enter the log only once.
     pub fn try_start_recording(&mut self, files: &BTreeSet<FileKey>) -> bool {
         let is_disjoint = self.recording.is_disjoint(files);
         if is_disjoint {
@@ -179,7 +186,7 @@ impl DelegatedMachine {
         is_disjoint
     }
 
-    /// The state of files that are to be recorded. None while a storage step concerns one of them.
+    /// Exports the state of `files` for recording. `None` while a storage step is in progress on one of them.
     pub fn states_to_record(&self, files: &BTreeSet<FileKey>) -> Option<Vec<RecordedFile>> {
         let has_storage_step = files.iter().any(|file| self.has_storage_step_on(*file));
         if has_storage_step && !planted::is(PlantedBug::RecordedDuringStep) {
@@ -193,7 +200,8 @@ impl DelegatedMachine {
         self.delegated.file(file).is_some_and(|it| it.duty().is_some() || it.is_being_overwritten())
     }
 
-    /// Ends the recording of files. One whose opens the log has closed at once is forgotten only now.
+    /// Ends the recording of `files`. [`Self::update_replicated`] has removed most of them already, but not those whose
+    /// opens the log closed as it recorded them.
     pub fn finish_recording(&mut self, files: &BTreeSet<FileKey>) {
         for file in files {
             if self.recording.remove(file) {

@@ -1,5 +1,5 @@
-//! Pins: what commands of this node concern while they are on their way to the log, or wait there. The node decides
-//! nothing alone about a pinned resource.
+//! Pins: the resources of commands that this node has submitted to the log, or that wait there. The delegated state
+//! machine decides nothing about a pinned resource.
 
 use std::collections::BTreeMap;
 

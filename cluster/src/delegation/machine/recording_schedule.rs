@@ -1,8 +1,8 @@
-//! Late records: files that this node has decided about alone get into the log once they have had a durable open, or a
-//! deletion ahead, for a while.
+//! Deferred recording: a delegated file is recorded in the log once it has had a durable open or a pending deletion for
+//! [`RECORDING_DELAY`].
 //!
-//! Most such opens end sooner and never reach the log. If the node dies before, it is like the end of any other server:
-//! the client has to open the file again, and a file that was to be deleted at its close stays.
+//! Most such opens are closed sooner and never reach the log. If the node fails within the delay, the effect is that of
+//! any other server failure: the client has to open the file again, and a delete-on-close is not carried out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::DelegatedMachine;
 use crate::command::OpenDurability;
 use crate::state::FileState;
 
-/// Age at which such a state is recorded.
+/// How long a durable open or a pending deletion may exist only on this node.
 const RECORDING_DELAY: Duration = Duration::from_millis(50);
 
 /// When each file is to be recorded, on the boot clock.
@@ -23,10 +23,11 @@ pub(super) struct RecordingSchedule {
 }
 
 impl RecordingSchedule {
-    /// Notes the state that a step has left of a file.
+    /// Schedules or cancels the recording of `file`, given its state after a delegated step.
     pub fn update(&mut self, file: FileKey, state: Option<&FileState>, now: Duration) {
         match state {
-            // Only the end of a storage step leaves such a state, because it cannot be decided in the log instead.
+            // Only the end of a delegated storage step leaves such a state. Any other command would have gone to the
+            // log.
             Some(state) if state.must_be_in_log() => self.schedule_now(file),
             Some(state) if must_survive_node_failure(state) => {
                 self.due_at.entry(file).or_insert(now + RECORDING_DELAY);
@@ -40,7 +41,7 @@ impl RecordingSchedule {
     }
 }
 
-/// True if the end of the node would not simply close the file, once the log has it.
+/// Whether the file has state that outlives a node failure once it is recorded: a durable open or a pending deletion.
 fn must_survive_node_failure(file: &FileState) -> bool {
     file.delete_pending()
         || file

@@ -14,26 +14,28 @@ use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{ApplyResult, CommandEntry, DelegatedStep, TransientOpen};
 
-/// Distinguishes the submits that are decided here from those in the log.
+/// Set in the sequence numbers of delegated commands, so that they differ from those of submits to the log.
 const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
 
-/// What becomes of a command.
+/// Where a command was decided, or what must happen before it can be.
 #[derive(Debug)]
 pub enum CommandRoute {
-    /// The command was decided here. The log must break the leases of `stale_listings` before its client hears of that.
+    /// The command was decided under a delegation. The leases on the directories in `stale_listings` must be broken
+    /// through the log before the client gets its response.
     Decided { outcome: Outcome, stale_listings: BTreeSet<FileKey> },
     /// The command has to be decided in the log. Its footprint is pinned until [`DelegatedMachine::unpin`].
     SubmitToLog(Command, CommandFootprint),
     /// The state of these files has to be recorded in the log first.
     RecordFirst(Command, BTreeSet<FileKey>),
-    /// A file of the command is on its way into the log. Decide again later.
+    /// A file of the command is being recorded. Retry later.
     AwaitRecording(Command),
-    /// A storage step that was decided here has to end first. Decide again later.
+    /// A delegated storage step must end first. Retry later.
     AwaitStorageStep(Command),
 }
 
 impl DelegatedMachine {
-    /// Decides a command, or tells where it has to be decided. `now`: time on the boot clock.
+    /// Decides `command` under a delegation, or returns what the caller must do instead. The [`ApplyResult`] is present
+    /// if it was decided here. `now` is on the boot clock.
     pub fn decide(
         &mut self,
         command: Command,
@@ -74,12 +76,12 @@ impl DelegatedMachine {
         (route, None)
     }
 
-    /// Ends the pins of a command that the log has decided, or will refuse.
+    /// Unpins the footprint of a command that the log has decided, or is certain to refuse.
     pub fn unpin(&mut self, footprint: &CommandFootprint) {
         self.submitted_pins.remove(footprint);
     }
 
-    /// True while a storage step that was decided here keeps a pinned command from being submitted.
+    /// Whether a pinned command must wait for a delegated storage step before it is submitted.
     pub fn is_blocked_by_storage_step(&self, footprint: &CommandFootprint) -> bool {
         footprint.guarded_directory.is_some_and(|dir| self.delegated.has_storage_steps_in(dir))
     }
@@ -94,7 +96,8 @@ impl DelegatedMachine {
         CommandEntry { elapsed_nanos: 0, submit, command }
     }
 
-    /// True for the end of an intent or a duty that only this node knows.
+    /// Whether `command` ends an intent or a duty that exists only in the delegated state. The log cannot decide such a
+    /// command.
     fn ends_delegated_storage_step(&self, command: &Command) -> bool {
         match command {
             Command::GrantCreate { intent, .. }
@@ -105,7 +108,7 @@ impl DelegatedMachine {
         }
     }
 
-    /// The step that decides a command here. None if the log has to decide it.
+    /// Applies `entry` to a copy of the delegated state. `None` if the log must decide the command.
     fn try_step(
         &self,
         entry: &CommandEntry,
@@ -130,6 +133,7 @@ impl DelegatedMachine {
         (!must_drop).then_some(step)
     }
 
+    /// Makes the result of `step` the delegated state.
     fn commit_step(
         &mut self,
         step: DelegatedStep,
@@ -144,7 +148,8 @@ impl DelegatedMachine {
         (CommandRoute::Decided { outcome: result.outcome.clone(), stale_listings }, Some(result))
     }
 
-    /// True if a command promises nothing that only the log can keep, as far as the state after it would not show that.
+    /// Whether this kind of command may be decided under a delegation at all. Covers the guarantees that need the log
+    /// but that the resulting state does not show; [`DelegatedStep::needs_log`] covers the others.
     fn is_eligible(&self, command: &Command, footprint: &CommandFootprint) -> bool {
         let is_on_available_share = |open| {
             self.delegated.open(open).is_none_or(|open| self.is_continuously_available(open.share))
@@ -169,13 +174,15 @@ impl DelegatedMachine {
         }
     }
 
+    /// Whether the terms, the limit of opens and the state of the session allow one more delegated open.
     fn allows_create(&self, terms: &OpenTerms) -> bool {
         self.allows_terms(terms)
             && self.delegated.open_count() < OPENS_MAX
             && !self.is_pinned(&FootprintResource::Session(terms.session))
     }
 
-    /// True for a CREATE that does not depend on what other nodes know, and that its share lets one node decide.
+    /// Whether a CREATE with these terms depends on no other node's state, and the settings of its share allow it to
+    /// bypass the log.
     pub(super) fn allows_terms(&self, terms: &OpenTerms) -> bool {
         let has_hard_links = terms.has_hard_links && !planted::is(PlantedBug::SecondNameUnnoticed);
         let share = self.replicated.share(terms.share);
@@ -190,8 +197,8 @@ impl DelegatedMachine {
             && !must_log_deletion
     }
 
-    /// True if changes of names survive any failure on this share. A node may fail after a name has appeared and before
-    /// it is stable. Another node then has to make it stable, and finds that task only in the log.
+    /// Whether namespace changes on this share must survive any failure. If a node fails after a name has appeared and
+    /// before it is synced, another node must sync it, and can find that duty only in the log.
     fn is_continuously_available(&self, share: ShareId) -> bool {
         self.replicated.share(share).is_some_and(|share| share.settings.continuously_available)
     }
@@ -200,12 +207,12 @@ impl DelegatedMachine {
         self.submitted_pins.contains(resource) || self.waiting_pins.contains(resource)
     }
 
-    /// True if the log has a resource, or may get it.
+    /// Whether the replicated state has `resource`, or a pinned command may add it.
     fn is_or_may_be_in_log(&self, resource: &FootprintResource) -> bool {
         let replicated = &self.replicated;
         self.is_pinned(resource)
             || match resource {
-                // Streams are beneath their file.
+                // The subtree of a file contains its streams.
                 FootprintResource::File(file) => {
                     replicated.file(*file).is_some()
                         || replicated.subtree_items(*file).next().is_some()
@@ -219,7 +226,7 @@ impl DelegatedMachine {
             }
     }
 
-    /// True while an intent or a duty that was decided here has a resource.
+    /// Whether a delegated intent or duty refers to `resource`.
     fn is_in_storage_step(&self, resource: &FootprintResource) -> bool {
         let mut terms = self.delegated.intents().map(|(_, intent)| &intent.terms);
         match resource {
@@ -236,8 +243,8 @@ impl DelegatedMachine {
         }
     }
 
-    /// True if no other node can have changed what a transient open depends on: its file has one name, in a directory that
-    /// this node holds.
+    /// Whether no other node can have changed what a transient open depends on: the file has a single name, in a
+    /// directory that is delegated to this node. If so, counts as a use of that delegation.
     pub fn covers_transient_open(&mut self, open: TransientOpen<'_>, now: Duration) -> bool {
         let is_delegated = !open.terms.has_hard_links && self.is_delegated_here(open.location);
         if is_delegated {
@@ -246,8 +253,9 @@ impl DelegatedMachine {
         is_delegated
     }
 
-    /// True if no client can tell whether the log has recorded the end of a deletion that the storage has carried out. No
-    /// client may have the directory open then, and no other node may be about to let one open it.
+    /// Whether CLOSE may be answered before the `EndDuty` of its deletion commits. No client may be able to observe the
+    /// difference: this node holds the parent's delegation, no client has that directory open, and no open of it is in
+    /// flight.
     pub fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         let record = self.replicated.duty(duty);
         let Some(DutyKind::Delete { file, location, directory: false }) =

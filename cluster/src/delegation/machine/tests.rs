@@ -1,4 +1,5 @@
-//! What this node decides alone, what it leaves to the log, and when it records files and returns directories.
+//! Which commands are decided under a delegation and which in the log, and when files are recorded and delegations
+//! returned.
 
 use holdfast_proto::types::*;
 

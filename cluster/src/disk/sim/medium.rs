@@ -210,7 +210,7 @@ impl SimMedium {
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the file is gone"))
     }
 
-    /// Writes as much as there is room for.
+    /// Writes as much as there is space for.
     pub(super) fn write(
         &mut self,
         number: InodeNumber,

@@ -38,7 +38,7 @@ pub struct SimLatency {
     pub ordinary: (Duration, Duration),
     /// Shortest and longest sync of a slow boot.
     pub slow: (Duration, Duration),
-    /// How many of 100 boots are slow.
+    /// The percentage of boots that are slow.
     pub slow_percent: u32,
 }
 

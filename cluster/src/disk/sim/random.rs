@@ -24,7 +24,7 @@ impl SimRandom {
         if bound == 0 { 0 } else { self.next_u64() % bound }
     }
 
-    /// True in `percent` of 100 draws.
+    /// True with a probability of `percent` percent.
     pub fn percent(&mut self, percent: u32) -> bool {
         self.below(100) < u64::from(percent)
     }

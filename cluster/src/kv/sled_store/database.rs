@@ -134,7 +134,7 @@ impl SledDatabase {
         path.join(&self.name).join("db")
     }
 
-    /// True if the next database must be begun.
+    /// True if the next database must be created.
     pub(super) fn is_full(&self) -> io::Result<bool> {
         Ok(self.data.metadata()?.len() > self.segment)
     }

@@ -9,7 +9,8 @@
 //! - Each start, and each database that has grown, begins a new database with the records of the last one
 //!   ([`database`]). A database is synced by this store, only appended to, and never opened again: recovery works on a
 //!   copy.
-//! - A value above [`INLINE_VALUE_MAX`] bytes is a file of its own ([`values`]), which is durable before its record exists.
+//! - A value above [`INLINE_VALUE_MAX`] bytes is a file of its own ([`values`]), which is durable before its record
+//!   exists.
 //!
 //! The directory of the store holds `database-N` and `values`. A record is the CRC-32C of key and value (u32), then a
 //! type byte (`0` or `2`). After `0` comes the value. After `2` come the number of the value's file (u64) and its

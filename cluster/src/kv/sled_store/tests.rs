@@ -127,7 +127,7 @@ async fn values_of_the_first_version_are_imported() {
         ("between", value(4, 2000)),
     ];
     store_as_released(scratch.path(), &values);
-    // A start that found no room, or a power cut, left this behind.
+    // A start that found no space, or a power cut, left this behind.
     fs::write(scratch.path().join("snap.FFFFFFFFFFFFFFFF.generating"), "").unwrap();
     for _ in 0..2 {
         let kv = SledStore::open(scratch.path()).await.unwrap();

@@ -236,7 +236,7 @@ impl MemberChangeExecutor {
         self.change_membership(change, RemovedVoters::LeaveCluster).await
     }
 
-    /// Makes sure that the node's life has ended. If not, the node must be drained, and is asked to end it.
+    /// Makes sure that the node's incarnation has ended. If not, the node must be drained, and is asked to end it.
     async fn ensure_incarnation_ended(&self, node: NodeId) -> StepResult<()> {
         let state = self.submitter.replica.state();
         let Some(record) = state.node(node) else { return Ok(()) };

@@ -106,8 +106,8 @@ pub fn newcomer(change: &MemberChange) -> Option<NodeId> {
     }
 }
 
-/// The lives that can lead in place of `own_id`: those of other live voters, in the order of the nodes. Raft would wait
-/// without end for a learner, and accept nothing meanwhile.
+/// The incarnations that can lead in place of `own_id`: those of other live voters, in the order of the nodes. Raft
+/// would wait without end for a learner, and accept nothing meanwhile.
 pub fn leadership_successors(
     members: &[MemberInfo],
     state: &ClusterState,
@@ -275,8 +275,9 @@ impl MembershipView {
         Err(MemberChangeError::UnknownNode { node: node.0, members: member_ids.join(", ") })
     }
 
-    /// Removes `old`. Its removal from Raft's membership needs a quorum of the voters from before, after `old` has ended.
-    /// If they are too few without it, as in a cluster of two, the votes change first, while `old` still takes part.
+    /// Removes `old`. Its removal from Raft's membership needs a quorum of the voters from before, after `old` has
+    /// ended. If they are too few without it, as in a cluster of two, the votes change first, while `old` still takes
+    /// part.
     fn retire(&self, old: NodeId, new: Option<NodeId>) -> MembershipAction {
         match (self.has_quorum_without(old), new) {
             (false, Some(node)) => MembershipAction::Promote { node },
@@ -320,7 +321,7 @@ impl MembershipView {
 
     fn is_live(&self, node: NodeId) -> bool {
         let live = |status: &NodeStatus| *status == NodeStatus::Live;
-        // The state has no life of an arbiter, so its replies to the leader count.
+        // The state has no incarnation of an arbiter, so its replies to the leader count.
         let is_responsive_arbiter =
             || self.member(node).is_some_and(|m| m.is_arbiter) && self.responsive.contains(&node);
         node == self.own_id

@@ -217,7 +217,7 @@ impl IncomingStream {
         let roster = &self.identity.roster;
         let is_unknown =
             !roster.contains(hello.from) && !roster.may_be_member_by_newer_log(hello.member_since);
-        // A removed node is told so later, after it has proved its identity.
+        // A removed node is rejected later, after it has proved its identity.
         if is_unknown && self.identities.removal_reason(hello.from).is_none() {
             let unknown = || {
                 format!(
@@ -231,8 +231,8 @@ impl IncomingStream {
         self.remote.verify_node_id(hello.from).map_err(|error| FrameBody::Failed(error.to_string()))
     }
 
-    /// Refuses a founder that lists other founders than this node. Of the two, the one that has not begun the cluster
-    /// must not begin it.
+    /// Refuses a founder that lists other founders than this node. Of the two, the one that has not bootstrapped the
+    /// cluster must not begin it.
     fn refuse_conflicting_founder(&self, hello: &pb::Hello, reason: &str) -> FrameBody {
         if let Err(error) = self.remote.verify_node_id(hello.from) {
             return FrameBody::Failed(error.message);

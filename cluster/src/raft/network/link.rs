@@ -241,7 +241,8 @@ impl PeerLink {
                     self.set_unreachable(&reason);
                 }
             }
-            // Clients wait for a node that restarts at once, so the pause adds little to the time for which it was away.
+            // Clients wait for a node that restarts at once, so the pause adds little to the time for which it was
+            // away.
             sleep((down_since.elapsed() / 8).clamp(RECONNECT_BACKOFF_MIN, RECONNECT_BACKOFF_MAX))
                 .await;
             self.state.lock().phase = LinkPhase::Down;

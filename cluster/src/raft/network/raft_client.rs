@@ -1,8 +1,8 @@
 //! Raft's calls to one peer, over its link.
 //!
 //! Appends are pipelined. A session is a series of requests, which are answered in order, and of which at most
-//! [`APPENDS_IN_FLIGHT_MAX`] are unanswered. Each heartbeat stands alone, so that none waits behind a session. Raft's input is polled
-//! only while its output is, because Raft stops reading one to stop the other.
+//! [`APPENDS_IN_FLIGHT_MAX`] are unanswered. Each heartbeat stands alone, so that none waits behind a session. Raft's
+//! input is polled only while its output is, because Raft stops reading one to stop the other.
 //!
 //! Raft does not count replies. It treats a reply as one to all open appends up to the entry that it names, and dates
 //! it by the last of these. An append without entries names the last entry again. The reply to an earlier append,

@@ -1,19 +1,20 @@
-//! When the leases expire that this leader granted. Also, which incarnations get no lease any more because their end is
-//! being proposed.
+//! The leader's record of when the leases that it granted expire, and of the incarnations that get no further lease
+//! because a fence of them was proposed.
 //!
-//! A killed process answers nothing. A process that was only cut off from the storage answers from memory as long as
-//! its node lease holds. Therefore the success of a fence command counts only after the lease has expired. The leader
-//! proposes such an end only then. From that moment on it grants the incarnation nothing, whether the entry is applied
-//! here yet or not.
+//! A killed process serves no client. A process that has only lost access to the storage still serves from memory while
+//! its node lease is valid. The success of a fence command therefore counts only after that lease has expired, and the
+//! leader proposes the fence only then. From that moment it grants the incarnation no lease, even before the entry is
+//! applied.
 //!
-//! Invariant: a lease that an incarnation has is in this book, or was granted before this term began and expires a
-//! lease's length after that. If another leader commits entries of this one, it has them before it grants anything.
+//! Invariant: every valid lease is recorded here, or was granted before this term started and expires at most one lease
+//! length after that. If a later leader commits entries of this one, it applies them before it grants any lease.
 //!
 //! The lease of the previous term's leader is known more precisely. No other node granted it one in that term, and a
-//! leader's own lease is short ([`LEADER_LEASE_LENGTH`]). The clients of a leader that stands still therefore wait little longer
-//! than others, although an election comes first.
+//! leader's own lease is short ([`LEADER_LEASE_LENGTH`]). The clients of a stalled leader therefore wait little longer
+//! than those of a stalled follower, although an election comes first.
 //!
-//! Nothing waits for the lease of a process that is known to have ended: its successor holds the data directory.
+//! No fence waits for the lease of a process that is known to have exited because its successor holds the data
+//! directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +31,7 @@ use crate::sometimes;
 /// How much two clocks may differ after the length of a lease.
 const CLOCK_DRIFT_MAX: Duration = Duration::from_millis(30);
 
-/// The leader's book of leases.
+/// The leases that this node has granted in its current term as leader.
 #[derive(Default)]
 pub struct GrantedLeases {
     grants: Mutex<TermGrants>,
@@ -53,6 +54,7 @@ struct PreviousLeader {
     first_seen_at: Duration,
 }
 
+/// The records of one term. Only `previous_leader` carries over to the next.
 #[derive(Default)]
 struct TermGrants {
     term: u64,
@@ -60,7 +62,7 @@ struct TermGrants {
     term_started_at: Duration,
     /// When each incarnation was granted its last lease.
     last_granted_at: BTreeMap<NodeIncarnation, Duration>,
-    /// Incarnations whose end was proposed, and how many of these proposals were not refused.
+    /// Incarnations of which a fence was proposed, with the number of proposals that were not refused.
     fences_proposed: BTreeMap<NodeIncarnation, usize>,
     /// Incarnations whose successor has reported that their process has ended.
     process_exited: BTreeSet<NodeIncarnation>,
@@ -88,11 +90,12 @@ impl GrantedLeases {
         self.grants.lock().advance_to_term(term, now);
     }
 
-    /// Grants `incarnation` a lease from before `now` on; false if its end was proposed.
+    /// Records a lease that starts no later than `now`. Returns false if a fence of `incarnation` was proposed, or
+    /// `term` is over.
     pub fn try_grant(&self, term: u64, incarnation: NodeIncarnation, now: Duration) -> bool {
         let mut grants = self.grants.lock();
         grants.advance_to_term(term, now);
-        // A renewal that was checked in an older term than the book's must not be granted in the newer one.
+        // A renewal that was checked in an older term must not be granted in the current one.
         if grants.term != term || grants.fences_proposed.contains_key(&incarnation) {
             sometimes!("no_lease_for_whose_end_is_on_its_way");
             return false;
@@ -101,13 +104,13 @@ impl GrantedLeases {
         true
     }
 
-    /// The incarnation that `command` ends, if it gets no lease any more once `command` may be proposed.
+    /// The incarnation that gets no further lease once `command` is admitted, if any.
     pub fn fence_target(command: &Command) -> Option<NodeIncarnation> {
         lease_dependent_fence(command).map(|(incarnation, _)| incarnation)
     }
 
-    /// How long the leader of `term` must wait before it may propose `command`. None: it may propose it now, and from
-    /// now on the incarnation gets no lease.
+    /// Whether the leader of `term` may propose `command` now. Once a fence is admitted, its target gets no further
+    /// lease.
     pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> ProposalAdmission {
         if let Command::FenceNode { incarnation, proof: FenceProof::Rejoined, .. } = command {
             let mut grants = self.grants.lock();
@@ -137,8 +140,8 @@ impl GrantedLeases {
         ProposalAdmission::RetryAfter(remaining)
     }
 
-    /// Called when an end that was proposed in `term` was refused, or did not get into the log. The incarnation may get
-    /// leases again, unless another end is proposed. Ends of a later term are not affected.
+    /// Called when a fence that was admitted in `term` was refused, or did not enter the log. The incarnation may get
+    /// leases again, unless another fence is proposed. Fences of a later term are not affected.
     pub fn record_fence_not_applied(&self, term: u64, incarnation: NodeIncarnation) {
         let mut grants = self.grants.lock();
         if grants.term != term {
@@ -152,8 +155,8 @@ impl GrantedLeases {
         }
     }
 
-    /// Forgets incarnations that `keep` does not name and whose leases have expired. An incarnation with a lease may
-    /// have joined after the caller read the state.
+    /// Removes the incarnations for which `keep` is false. A valid lease is kept in any case: its incarnation may have
+    /// joined after the caller read the state.
     pub fn retain(&self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
         let mut grants = self.grants.lock();
         grants.last_granted_at.retain(|incarnation, granted_at| {
@@ -176,7 +179,7 @@ impl TermGrants {
         }
     }
 
-    /// When the last lease of a life is over, as this node's clock counts.
+    /// The latest time, on this node's boot clock, until which `incarnation` may hold a lease.
     fn lease_end(&self, incarnation: NodeIncarnation) -> Duration {
         let earlier_terms_end = match self.previous_leader {
             // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
@@ -192,12 +195,12 @@ impl TermGrants {
     }
 }
 
-/// The incarnation that a command ends or cuts off while its process may run on, and for how long its lease must have
-/// expired before. None: the lease does not matter.
+/// If `command` fences an incarnation whose process may still run: that incarnation, and for how long its lease must
+/// have been expired. `None` if the command does not depend on a lease.
 fn lease_dependent_fence(command: &Command) -> Option<(NodeIncarnation, Duration)> {
     match command {
-        // If it was cut off while its lease holds, it would return errors to clients, and close files that it cannot
-        // sync.
+        // A node that loses its storage while its lease is valid would return errors to clients, and close files that
+        // it cannot sync.
         Command::RecordFencing { incarnation, in_progress: true, .. } => {
             Some((*incarnation, Duration::ZERO))
         }

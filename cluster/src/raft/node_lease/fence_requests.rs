@@ -1,7 +1,7 @@
 //! Decides which nodes are fenced although they renew their leases.
 //!
-//! Other nodes report a node that holds them up, and administrators order a fence. Fencing on a report must not cost the
-//! quorum: the proof could not be recorded, and nodes that report each other would end the whole cluster.
+//! Other nodes report a node that blocks them, and administrators order a fence. Fencing on a report must not cost the
+//! quorum: the proof could not be committed, and nodes that report each other would stop the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use holdfast_proto::types::NodeId;
 use crate::command::NodeIncarnation;
 use crate::raft::network::FenceRequester;
 
-/// How long a report or an order counts. By then there is a proof, or it is repeated.
+/// How long a report or an order is valid. By then the node is fenced, or the request is repeated.
 const REQUEST_VALIDITY: Duration = Duration::from_secs(15);
 
 /// The voters of the cluster, as the leader sees them.
@@ -26,7 +26,9 @@ pub struct VoterSummary {
 pub struct FenceRequests {
     /// Reported incarnations and until when that counts, in the order of their first reports.
     reports: Vec<(NodeIncarnation, Duration)>,
+    /// Incarnations that an administrator wants fenced, and when each order expires.
     orders: BTreeMap<NodeIncarnation, Duration>,
+    /// The result of the last [`Self::decide`].
     accepted: BTreeSet<NodeIncarnation>,
 }
 
@@ -46,7 +48,7 @@ impl FenceRequests {
         }
     }
 
-    /// Forgets requests that are too old, or about incarnations that `keep` does not name.
+    /// Removes expired requests, and those about incarnations for which `keep` is false.
     pub fn expire(&mut self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
         self.reports.retain(|(incarnation, expires_at)| now < *expires_at && keep(*incarnation));
         self.orders.retain(|incarnation, expires_at| now < *expires_at && keep(*incarnation));

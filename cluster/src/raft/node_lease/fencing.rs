@@ -1,7 +1,8 @@
-//! Every node's part in fencing other nodes. A node prepares when an incarnation joins, and notices when one ends by
-//! itself. It submits the proof when the state names it as the fencer.
+//! Fencing of other incarnations, on every node. When an incarnation joins, this node prepares to fence it and watches
+//! for the exit of its process. It fences the incarnation and submits the proof when that process exits, or when a
+//! suspicion names this node as the fencer.
 //!
-//! Due work is derived only from the state. A node that missed an effect therefore still finds it.
+//! All work is derived from the replicated state, not from effects, so a missed notification loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,9 +30,9 @@ use crate::state::ClusterState;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a fencer failed for the first time.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// The longest pause after repeated failures: shorter than the time that a named fencer has.
+/// The maximum backoff after repeated failures. Shorter than [`super::timing::FENCER_TIMEOUT`].
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1600);
-/// How long a node whose host has booted since may take to prove that, before others cut its earlier life off.
+/// How long a node whose host has rebooted gets to fence its own previous incarnation, before this node does.
 const SELF_FENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,17 +42,18 @@ pub struct FencingService {
     pub fencer: Arc<dyn Fencer>,
     pub clock: Arc<dyn Clock>,
     tasks: Mutex<BTreeMap<NodeIncarnation, IncarnationTasks>>,
-    /// The number of attempts to cut a life off that are under way, as recorded in the log. Locked while that record is
-    /// written.
+    /// For each incarnation, the attempts of this node that were recorded as in progress and have not failed. Locked
+    /// while a [`FencingStatus`] is submitted, so that the log sees the changes in order.
     attempts_in_progress: tokio::sync::Mutex<BTreeMap<NodeIncarnation, usize>>,
     /// The last boot id that each node reported for its host.
     boot_ids: Mutex<BTreeMap<NodeId, String>>,
 }
 
+/// The tasks that this node runs for one other incarnation.
 struct IncarnationTasks {
-    /// Waits until the incarnation ends by itself.
+    /// Waits for the exit of the process, and then fences the incarnation.
     exit_watcher: JoinHandle<()>,
-    /// Fences the incarnation, and submits the proof.
+    /// Fences the incarnation while this node is its named fencer.
     fence_task: Option<JoinHandle<()>>,
 }
 
@@ -74,7 +76,7 @@ enum FencingStatus {
 }
 
 impl FencingService {
-    /// Watches no incarnation yet.
+    /// Creates the service. [`Self::run`] starts its tasks.
     pub fn new(
         submitter: Arc<CommandSubmitter>,
         fencer: Arc<dyn Fencer>,
@@ -104,13 +106,14 @@ impl FencingService {
         }
     }
 
-    /// Ends all of its tasks.
+    /// Aborts all tasks.
     pub fn close(&self) {
         for (_, incarnation_tasks) in std::mem::take(&mut *self.tasks.lock()) {
             incarnation_tasks.abort();
         }
     }
 
+    /// Starts the tasks that `state` requires, and aborts those of incarnations that have ended.
     fn reconcile_tasks(self: &Arc<Self>, state: &ClusterState) {
         let own_id = self.submitter.node;
         let mut tasks = self.tasks.lock();
@@ -157,8 +160,8 @@ impl FencingService {
         self.fence_all_groups(incarnation, identity, FenceTrigger::ProcessExited).await;
     }
 
-    /// Fences a life until there is a proof in the log, or none is needed any more. Groups of volumes that have proofs
-    /// of their own are fenced at the same time. A fencer that hangs therefore delays only its own volumes.
+    /// Fences an incarnation until the log has a proof, or none is needed any more. Groups of volumes with separate
+    /// proofs are fenced concurrently, so a fencer that hangs delays only its own volumes.
     async fn fence_all_groups(
         self: Arc<Self>,
         incarnation: NodeIncarnation,
@@ -182,17 +185,19 @@ impl FencingService {
         group_fences.collect::<()>().await;
     }
 
-    /// Returns when the log has a proof that the life can do nothing on these volumes any more.
+    /// Returns when the replicated state shows the incarnation as fenced on all of `volumes`.
     async fn wait_until_fenced(&self, incarnation: NodeIncarnation, volumes: &[VolumeId]) {
         let has_unfenced_volume = |state: &ClusterState| {
             volumes.iter().any(|volume| !state.is_fenced_on(incarnation, *volume))
         };
-        // Without volumes, everything is fenced at once, and the whole task ends with the life.
+        // An empty group stands for the whole incarnation. Its task is aborted when the incarnation ends.
         while volumes.is_empty() || has_unfenced_volume(&self.submitter.replica.state()) {
             sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Fences the incarnation on one group of volumes, with retries, until a proof is accepted or `trigger` no longer
+    /// applies.
     async fn fence_group(
         &self,
         incarnation: NodeIncarnation,
@@ -214,13 +219,14 @@ impl FencingService {
                 Some(IncarnationStatus::Ended) | None => return,
                 Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. }) => {}
             }
-            // If this node is cut off itself, its state may be old, and the other life may have responded since. A node
-            // without a lease therefore fences no other.
+            // A node without a valid lease fences no other: it may be partitioned, and its state may show a suspicion
+            // that has been cleared since.
             if !self.submitter.lease.is_valid_at(self.clock.boot()) {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
-            // A life that is cut off and does not notice it must not get leases again.
+            // If the process may survive the fence, the log must record the attempt first, so that the incarnation gets
+            // no further lease.
             let must_record_attempt = self.fencer.may_leave_running(identity, volumes);
             if must_record_attempt
                 && started_at.elapsed() < SELF_FENCE_TIMEOUT
@@ -257,15 +263,15 @@ impl FencingService {
         }
     }
 
-    /// True if the node has connected from another boot of its host since. It will prove by itself that its earlier
-    /// life is over, and a command that turns hosts off would hit the new life.
+    /// Whether the node has connected with another boot id than that of `identity`. It will then fence its previous
+    /// incarnation itself, and a fence command that powers the host off would hit the new incarnation.
     fn has_rebooted(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) -> bool {
         let boot_ids = self.boot_ids.lock();
         let reported = boot_ids.get(&incarnation.node).filter(|reported| !reported.is_empty());
         reported.is_some_and(|reported| *reported != identity.boot_id)
     }
 
-    /// Records in the log that a life is about to be cut off from some of its volumes. True if that has succeeded.
+    /// Records in the log that the incarnation is about to lose access to volumes. Returns whether that was committed.
     async fn record_attempt_started(&self, incarnation: NodeIncarnation) -> bool {
         let mut attempts_in_progress = self.attempts_in_progress.lock().await;
         let is_recorded = self.submit_fencing_status(incarnation, FencingStatus::InProgress).await;
@@ -275,8 +281,9 @@ impl FencingService {
         is_recorded
     }
 
-    /// Called when an attempt to cut a life off has failed. Records this in the log only if no other attempt is under
-    /// way or has succeeded. A life with a lease must be able to use all of its volumes.
+    /// Counts a failed attempt. The failure is recorded in the log only if no other attempt is in progress or has
+    /// succeeded: it lets the incarnation get leases again, and a node with a lease must be able to use all of its
+    /// volumes.
     async fn record_attempt_failed(&self, incarnation: NodeIncarnation) {
         let mut attempts_in_progress = self.attempts_in_progress.lock().await;
         let remaining = attempts_in_progress.entry(incarnation).or_default();
@@ -292,7 +299,7 @@ impl FencingService {
         }
     }
 
-    /// Records in the log that a life is being cut off, or that this has failed. True if that has succeeded.
+    /// Submits `status` once. Returns whether it was committed and accepted.
     async fn submit_fencing_status(
         &self,
         incarnation: NodeIncarnation,
@@ -304,7 +311,8 @@ impl FencingService {
         self.submitter.submit(command, SUBMIT_TIMEOUT).await == Ok(Outcome::Done)
     }
 
-    /// Submits a proof, even if another fencer was named meanwhile. False: it was refused.
+    /// Submits a proof until its outcome is known, even if another fencer was named meanwhile. Returns false if the
+    /// proof was refused and fencing must be retried.
     async fn submit_proof(
         &self,
         incarnation: NodeIncarnation,

@@ -1,8 +1,8 @@
 //! The leader's side: grants leases, and records when each incarnation last renewed.
 //!
-//! A lease is granted only while the leader's own quorum lease holds, and after its replica has applied what was
-//! committed before its election. The records are the leader's alone. A new leader begins as if every incarnation had
-//! just renewed.
+//! A lease is granted only while a quorum follows this leader, and after its replica has applied all that was committed
+//! before its election. The renewal times are not replicated: a new leader starts as if every incarnation had just
+//! renewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 use crate::state::ClusterState;
 
-/// How long a command of the leader's own may take.
+/// Timeout of the commands that the grantor submits.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most time that other nodes get to reconnect after this node was without a quorum.
@@ -56,7 +56,7 @@ struct GrantorState {
     fence_requests: FenceRequests,
     /// Incarnations whose log is fit to lead, as their last renewal said.
     fit_to_lead: BTreeSet<NodeIncarnation>,
-    /// Suspicions being cleared.
+    /// Incarnations for which a [`Command::ClearSuspicion`] is in flight.
     clearing_suspicion: BTreeSet<NodeIncarnation>,
     /// How far every node must have applied the log.
     apply_requirement: ApplyRequirement,
@@ -65,7 +65,7 @@ struct GrantorState {
 }
 
 impl LeaseGrantor {
-    /// No lease is granted yet.
+    /// Creates a grantor that has granted no lease.
     pub fn new(
         submitter: Arc<CommandSubmitter>,
         clock: Arc<dyn Clock>,
@@ -80,7 +80,7 @@ impl LeaseGrantor {
         })
     }
 
-    /// Answers a renewal.
+    /// Decides whether `incarnation` gets a new lease.
     pub async fn renew(
         self: &Arc<Self>,
         incarnation: NodeIncarnation,
@@ -107,7 +107,7 @@ impl LeaseGrantor {
             return RenewalVerdict::NotLeading;
         }
         let state = self.submitter.replica.state();
-        // Other nodes may own some of its volumes by now, so the node must begin a new life.
+        // Other nodes may have taken over some of its volumes, so the node must restart as a new incarnation.
         if state.is_partially_fenced(incarnation) {
             return RenewalVerdict::Ended;
         }
@@ -125,7 +125,8 @@ impl LeaseGrantor {
                     false => RenewalVerdict::Suspected,
                 }
             }
-            // Its fencer has begun. Once cut off, the life could only return errors to its clients.
+            // Fencing is in progress. With a lease but without its storage, the node could only return errors to
+            // clients.
             Some(IncarnationStatus::Suspected { .. })
                 if state.is_being_fenced(incarnation)
                     && !planted::is(PlantedBug::HeardWhileCutOff) =>
@@ -177,7 +178,7 @@ impl LeaseGrantor {
         behind
     }
 
-    /// Records that this leader has applied the log up to `applied_index`.
+    /// Records that this leader has applied the log up to `applied`.
     pub fn record_applied(&self, now: Duration, applied: u64) {
         self.term_state.lock().apply_requirement.record(now, applied);
     }
@@ -205,13 +206,13 @@ impl LeaseGrantor {
         }
     }
 
-    /// Forgets everything, because this node does not lead any more.
+    /// Resets the state of the term, because this node no longer leads.
     pub fn end_term(&self) {
         *self.term_state.lock() = GrantorState::default();
     }
 
-    /// Whether `incarnation` has missed its renewals at `now`. One that was never seen before gets a
-    /// whole lease.
+    /// Whether `incarnation` is to be suspected at `now`: it has missed its renewals, or a request to fence it was
+    /// accepted. An incarnation that is seen for the first time gets one lease length to renew.
     pub fn is_overdue(&self, incarnation: NodeIncarnation, now: Duration) -> bool {
         let mut term_state = self.term_state.lock();
         let suspect_at =
@@ -271,7 +272,7 @@ impl LeaseGrantor {
         }
     }
 
-    /// Decides which of these requests are followed.
+    /// Decides which of the requests from [`Self::request_fence`] are accepted.
     pub fn decide_fence_requests(&self, voters: impl FnOnce() -> VoterSummary) {
         let accepted = self.term_state.lock().fence_requests.decide(voters);
         for incarnation in accepted {
@@ -284,7 +285,7 @@ impl LeaseGrantor {
         }
     }
 
-    /// Forgets incarnations that `keep` does not name, and reports that are too old at `now`.
+    /// Removes the incarnations for which `keep` is false, and the fence requests that have expired at `now`.
     pub fn retain(&self, now: Duration, keep: impl Fn(NodeIncarnation) -> bool) {
         self.granted_leases.retain(now, &keep);
         let mut term_state = self.term_state.lock();
@@ -319,8 +320,9 @@ impl LeaseGrantor {
 }
 
 impl GrantorState {
-    /// Whether no node is left that could report the result of cutting `incarnation` off: all of its fencers have ended, or
-    /// have been silent for long. `incarnation` may itself be the only node that could fence them.
+    /// Whether no node is left that could report the result of fencing `incarnation`: all of its fencers have ended, or
+    /// have been silent for [`FENCER_GONE_AFTER`]. Waiting would not help, because `incarnation` may be the only node
+    /// that could fence them.
     fn all_fencers_gone(
         &self,
         state: &ClusterState,
@@ -349,7 +351,7 @@ mod tests {
     use crate::outcome::Outcome;
     use crate::state::CommandEntry;
 
-    /// The life of a node that joined at the index that is its number.
+    /// The incarnation of a node that joined at the index that is its number.
     fn incarnation(node: u64) -> NodeIncarnation {
         NodeIncarnation { node: NodeId(node), number: Incarnation(node) }
     }

@@ -1,8 +1,8 @@
 //! The leader's periodic work: it advances replicated time, and watches the other nodes.
 //!
-//! The leader founds the cluster once, proposes ticks while the state has deadlines, and suspects nodes that do not
-//! renew their leases. A suspicion names a fencer: a live node on the same host, the leader itself if possible. If the
-//! fencer brings no proof, the next one is named.
+//! The leader bootstraps the cluster once, proposes ticks while the state has deadlines, and suspects nodes that do not
+//! renew their leases. A suspicion names a fencer: preferably a live node on the same host, and among equals the leader
+//! itself. If the fencer submits no proof in time, the next one is named.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::{ClusterState, NodeStatus};
 
-/// Interval of the leader's rounds.
+/// Interval between iterations of the loop.
 const LOOP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long Raft may take to say whether a quorum follows the leader.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
@@ -47,7 +47,7 @@ const _: () = assert!(
     FAR_TICK_INTERVAL.as_millis() + LOOP_INTERVAL.as_millis() + QUORUM_CHECK_TIMEOUT.as_millis()
         <= FAR_DEADLINE_MILLIS as u128
 );
-/// If a round is this late, this node itself stood still.
+/// If an iteration is this late, this node itself was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(200);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,7 +56,7 @@ pub struct LeaderLoop {
     pub submitter: Arc<CommandSubmitter>,
     pub grantor: Arc<LeaseGrantor>,
     pub clock: Arc<dyn Clock>,
-    /// The command that founds the cluster.
+    /// The command that bootstraps the cluster.
     pub bootstrap_command: Command,
     /// The newest version of the state machine that this node supports.
     pub supported_version: u32,
@@ -64,13 +64,13 @@ pub struct LeaderLoop {
     pub in_flight: Arc<InFlightCommands>,
 }
 
-/// Commands of the leader's own that have no outcome yet.
+/// The commands of the leader loop that have no outcome yet. Each kind is submitted once at a time.
 #[derive(Default)]
 pub struct InFlightCommands {
     bootstrap: AtomicBool,
     tick: AtomicBool,
     version_upgrade: AtomicBool,
-    /// Suspicions: how many fencers were named, and when the last one.
+    /// The fencers that were named for each suspected incarnation.
     suspicions: Mutex<BTreeMap<NodeIncarnation, FencerRotation>>,
     timed_fencing: Arc<TimedFencing>,
 }
@@ -161,7 +161,7 @@ impl LeaderLoop {
         self.grantor.postpone_suspicions_until(now + SUSPECT_AFTER);
     }
 
-    /// The first leader founds the cluster.
+    /// Submits the bootstrap command, unless the state has applied one.
     fn bootstrap_if_needed(&self, state: &ClusterState) {
         if incarnations::is_bootstrapped(state)
             || self.in_flight.bootstrap.swap(true, Ordering::AcqRel)
@@ -178,8 +178,8 @@ impl LeaderLoop {
         });
     }
 
-    /// Begins the newest version of the state machine that all members support. All must be connected, because a member
-    /// that is away may come back with its old program.
+    /// Activates the newest version of the state machine that all members support. All must be connected, because a
+    /// disconnected member may come back with an older program.
     fn upgrade_version_if_possible(&self, state: &ClusterState) {
         if state.version() >= self.supported_version {
             return;
@@ -239,7 +239,7 @@ impl LeaderLoop {
             node == self.submitter.node || link.is_some_and(|link| link.machine_version().is_some())
         };
         let is_working = |member: &&MemberInfo| match state.node(member.node) {
-            // A node that waits for its storage votes without a life.
+            // A node that waits for its storage votes without an incarnation.
             Some(record) if record.has_ended() => {
                 !record.volume_troubles.is_empty() && is_connected(member.node)
             }
@@ -256,8 +256,8 @@ impl LeaderLoop {
         self.grantor.decide_fence_requests(|| self.voters(state));
         for (incarnation, status) in incarnations::all(state) {
             match status {
-                // This node renews its lease at itself, so only a report counts against it. An earlier life of this
-                // node is watched like any other.
+                // This node renews its lease at itself, so only a report counts against it. A previous incarnation of
+                // this node is watched like any other.
                 IncarnationStatus::Live
                     if Some(incarnation) == self.submitter.replica.incarnation() =>
                 {
@@ -287,7 +287,8 @@ impl LeaderLoop {
             .retain(|incarnation, _| is_live_or_suspected(*incarnation));
     }
 
-    /// Suspects a life and names a fencer: each time another one, if the last has brought no proof.
+    /// Suspects an incarnation and names a fencer. Names the next one if the last has had [`FENCER_TIMEOUT`] to submit
+    /// a proof.
     fn suspect(&self, state: &ClusterState, incarnation: NodeIncarnation, now: Duration) {
         let attempt = {
             let mut suspicions = self.in_flight.suspicions.lock();
@@ -324,8 +325,8 @@ fn tick_interval(deadline: LogTime, now: LogTime) -> Duration {
     }
 }
 
-/// The nodes that may bring the proof, best first: those on the same host, then the other live ones. Among equals, this
-/// node is first.
+/// The candidate fencers of `target`, best first: live nodes on the same host, then the other live nodes. Among equals,
+/// this node is first.
 fn fencers(
     state: &ClusterState,
     target: NodeIncarnation,
@@ -343,7 +344,7 @@ fn fencers(
         })
         .map(|(incarnation, _)| incarnation.node)
         .collect();
-    // An arbiter has no life, nor has a node that has not joined yet. They fence no other node.
+    // An arbiter has no incarnation, nor has a node that has not joined yet. Neither fences other nodes.
     if target.node != own_id && own_incarnation.is_some() {
         fencers.insert(0, own_id);
     }

@@ -1,16 +1,18 @@
-//! Node leases: which nodes may use the storage, which are suspected, and how the end of an incarnation is proved.
+//! Node leases: which nodes may use the storage, which are suspected, and how a suspected incarnation is fenced.
 //!
-//! - `renewal` is the holder's side, on every node.
-//! - `lessor` answers renewals, on the leader.
-//! - `leader_loop` watches the other nodes, on the leader.
-//! - `expiry` is the leader's record of the leases that it granted. An end that only a command proves waits there until
-//!   the lease has expired.
-//! - `reports` decides which nodes are fenced although they renew.
-//! - `timed` ends lives by an expired lease alone, where shares allow that.
-//! - `progress` determines how far a node that renews must have applied the log.
-//! - `fencing` prepares for the end of other incarnations, and proves it, on every node.
+//! On every node:
+//! - [`renewal`] renews this node's lease at the leader.
+//! - [`fencing`] fences other incarnations, and submits the proof.
 //!
-//! Suspicions and fences are in the log. Renewals are not.
+//! On the leader:
+//! - [`grantor`] replies to renewals, and tracks when each incarnation is overdue.
+//! - [`leader_loop`] suspects overdue incarnations, and names their fencers.
+//! - [`expiry`] delays a fence that leaves the process running until the target's lease has expired.
+//! - [`fence_requests`] decides which nodes are fenced although they renew.
+//! - [`timed_fencing`] fences by lease expiry without a proof, on volumes whose shares allow that.
+//! - [`progress`] determines how far a node must have applied the log to get a lease.
+//!
+//! Suspicions and fences are in the log. Renewals are not. [`timing`] has the durations on which all of this relies.
 
 pub mod expiry;
 pub mod fence_requests;

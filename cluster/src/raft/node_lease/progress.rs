@@ -14,8 +14,9 @@ pub const LAG_MAX: Duration = Duration::from_secs(3);
 /// The leader's own progress over the last [`LAG_MAX`].
 #[derive(Default)]
 pub struct ApplyRequirement {
-    /// When this node had applied how much, oldest first. Recorded in each of the leader's rounds.
+    /// Pairs of time and applied index, oldest first. One is added in each iteration of the leader loop.
     history: VecDeque<(Duration, u64)>,
+    /// What the leader had applied [`LAG_MAX`] ago.
     required_index: u64,
 }
 
@@ -36,7 +37,7 @@ impl ApplyRequirement {
         applied < self.required_index
     }
 
-    /// Leaves that time out, because this node itself was not running.
+    /// Excludes `delay` from the allowed lag, because this node itself was stalled for that long.
     pub fn postpone_by(&mut self, delay: Duration) {
         self.history.iter_mut().for_each(|(at, _)| *at += delay);
     }

@@ -17,7 +17,7 @@ use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::sometimes;
 
-/// How long one renewal may be under way.
+/// Timeout of one renewal.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Renews one incarnation's lease.
@@ -39,8 +39,7 @@ impl LeaseRenewer {
             lease.set_takeover_needs_proof(
                 renewer.submitter.replica.state().timed_volumes().is_empty(),
             );
-            // A renewal that is slow must not hold up the next one: each counts from its own
-            // sending.
+            // A slow renewal must not delay the next one. Each lease counts from when its own renewal was sent.
             tokio::spawn(renewer.clone().renew());
             shared_ticks::sleep(RENEWAL_INTERVAL).await;
             if renewer.clock.boot() > lease.deadline().max(started_at) + DISCONNECTED_AFTER {
@@ -80,8 +79,8 @@ impl LeaseRenewer {
                 lease.set_fenced();
                 lease.set_connected(false);
             }
-            // The leader has missed this node for longer than this node's own clock shows. A host that paused the
-            // machine has stopped its clock as well. What others were granted meanwhile is unknown here.
+            // The leader has seen a longer silence than this node's clock shows: the host has paused the virtual
+            // machine and its clock. The lease may have expired for all other nodes, so it must expire here, too.
             RenewalVerdict::Suspected
                 if sent_at < lease.last_renewal_sent_at() + 2 * RENEWAL_INTERVAL =>
             {

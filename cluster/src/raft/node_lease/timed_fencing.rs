@@ -1,8 +1,8 @@
-//! Fencing by time, for volumes whose shares ask for no proof. A suspected life counts as ended once its lease has
-//! expired, and its last operations must have ended, too.
+//! Timed fencing, for volumes whose shares require no proof. A suspected incarnation counts as fenced on them once its
+//! lease has expired and its last storage operations must have drained.
 //!
-//! The end is proposed at once, and waits like every other end until the lease has expired ([`super::expiry`]). A proof
-//! that comes earlier counts as well.
+//! The fence is submitted at once, and the leader holds it back until that time ([`super::expiry`]). A proof that
+//! arrives earlier takes effect as usual.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::ClusterState;
 
-/// How long one proposal waits for its moment. The next one follows at once.
+/// Timeout of one submit, including the wait for the lease. The leader loop submits again afterwards.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Ends that are proposed and not decided.
+/// The timed fences whose submits are in flight.
 #[derive(Default)]
 pub struct TimedFencing {
     in_flight: Mutex<BTreeSet<NodeIncarnation>>,
 }
 
 impl TimedFencing {
-    /// Proposes the end of a suspected life, if there is a timed volume on which it is not fenced yet.
+    /// Submits a timed fence of a suspected incarnation, if there is a timed volume on which it is not fenced yet.
     pub fn propose(
         self: &Arc<Self>,
         submitter: &Arc<CommandSubmitter>,

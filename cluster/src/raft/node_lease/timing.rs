@@ -7,17 +7,17 @@ use std::time::Duration;
 pub const LEADER_LEASE_LENGTH: Duration = Duration::from_millis(750);
 /// How often a node renews.
 pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long storage operations may continue after the lease under which they began, in a cluster with timed volumes. If
-/// some have not ended by then, the node ends its process.
+/// How long storage operations may outlast the node lease under which they started, in a cluster with timed volumes. If
+/// any is still running then, the node terminates its process.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_millis(1000);
-/// How long the lease of a life must have expired before timed volumes are taken over without a proof. By then, its
-/// operations have drained, or its process has noticed that they have not, and has ended.
+/// How long after the expiry of an incarnation's lease its timed volumes are taken over without a proof. By then its
+/// operations have drained, or its process has terminated itself ([`DRAIN_TIMEOUT`]).
 pub const TIMED_FENCING_DELAY: Duration = Duration::from_millis(1200);
 const _: () = assert!(TIMED_FENCING_DELAY.as_millis() >= DRAIN_TIMEOUT.as_millis() + 100);
 /// Renewals that must be missed before a node is suspected.
 pub const MISSED_RENEWALS_MAX: u32 = 3;
 const _: () =
-    assert!(MISSED_RENEWALS_MAX > 2, "who was granted a lease two renewals ago was heard");
+    assert!(MISSED_RENEWALS_MAX > 2, "a node that renewed two intervals ago must not be suspected");
 /// How long after its last renewal a node is suspected. If it has not renewed yet, the time runs from the beginning of
 /// the leader's term.
 pub const SUSPECT_AFTER: Duration = Duration::from_millis(
@@ -26,5 +26,5 @@ pub const SUSPECT_AFTER: Duration = Duration::from_millis(
 );
 /// How long its lease must have expired before a node counts as cut off from the quorum.
 pub const DISCONNECTED_AFTER: Duration = Duration::from_millis(1500);
-/// How long a fencer has before another one is named.
+/// How long a fencer has to submit a proof before the leader names another one.
 pub const FENCER_TIMEOUT: Duration = Duration::from_secs(2);

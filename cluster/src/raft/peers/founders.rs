@@ -24,7 +24,7 @@ impl FoundingMembers {
         self.bootstrapped.store(true, Ordering::Release);
     }
 
-    /// Whether this node has begun the log, or has received it.
+    /// Whether this node has initialized the log, or has received it.
     pub fn is_bootstrapped(&self) -> bool {
         self.bootstrapped.load(Ordering::Acquire)
     }

@@ -178,7 +178,7 @@ impl PeerIdentities {
         self.turned_away.send_replace(Some(reason));
     }
 
-    /// Resolves when this node was turned away, with the reason.
+    /// Resolves when another node has rejected this one, with the reason.
     pub async fn turned_away(&self) -> String {
         let mut turned_away = self.turned_away.subscribe();
         loop {
@@ -211,7 +211,7 @@ mod tests {
     async fn a_node_is_bound_to_its_first_data_directory() {
         let disk = SimDisk::new(1, SimLatency::NONE);
         let identities = known(&disk).await;
-        assert!(identities.check(2, &[], None).await.is_err(), "every node says its folder");
+        assert!(identities.check(2, &[], None).await.is_err(), "every node reports its data directory");
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(3, &[8; 16], None).await.unwrap();

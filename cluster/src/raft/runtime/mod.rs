@@ -93,7 +93,8 @@ impl AsyncRuntime for ClusterRuntime {
         tokio::time::sleep(instant::until(deadline))
     }
 
-    /// Raft's own ticks would be the most frequent timer of a node. Everything else until which Raft sleeps is almost there.
+    /// Raft's own ticks would be the most frequent timer of a node. Everything else until which Raft sleeps is almost
+    /// there.
     #[track_caller]
     #[cfg(not(madsim))]
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {

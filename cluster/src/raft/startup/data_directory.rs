@@ -23,7 +23,7 @@ use crate::wal::{WalError, WalIdentity};
 const RECORD_KEY: &[u8] = b"folder";
 const RECORD_VERSION: u32 = 1;
 
-/// How a cluster begins: the same on every founding member.
+/// How a cluster is bootstrapped: the same on every founding member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BootstrapConfig {
     pub cluster_id: Guid,
@@ -226,17 +226,17 @@ impl DataDirectoryRecord {
         &self.arbiters
     }
 
-    /// The command that founds the cluster.
+    /// The command that bootstraps the cluster.
     pub fn bootstrap_command(&self) -> &Command {
         &self.bootstrap_command
     }
 
-    /// True once the log was begun with the members.
+    /// True once the log was initialized with the members.
     pub fn is_initialized(&self) -> bool {
         self.record.initialized
     }
 
-    /// Records that the log was begun. From now on, the data directory is refused if the log is missing.
+    /// Records that the log was initialized. From now on, the data directory is refused if the log is missing.
     ///
     /// # Errors
     /// Errors of the store.

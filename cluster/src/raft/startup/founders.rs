@@ -2,8 +2,8 @@
 //! the same storage.
 //!
 //! Each founder begins the log by itself, and each list could have a quorum of its own. Therefore founders send in
-//! every handshake which members they list, and whether they have begun. If two lists differ, the founder that has not
-//! begun ends and reports why. Once both have begun, only the log counts.
+//! every handshake which members they list, and whether they have bootstrapped. If two lists differ, the founder that
+//! has not bootstrapped exits and reports why. Once both have bootstrapped, only the log counts.
 //!
 //! Before a node begins, it contacts the members that it lists. It cannot contact nodes that list it but that it does
 //! not list. These keep trying to reach it, so a node that needs no other to begin waits for that long. Two cases are

@@ -1,4 +1,4 @@
-//! How a running node begins its life in the cluster: a new one is made a member first, and every node joins.
+//! How a running node starts its incarnation: a new node is made a member first, and every node joins.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -28,12 +28,12 @@ use crate::version;
 
 /// How long one attempt to join may take; attempts go on until there is a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the others have to fence this node's earlier life, if the end of its process is no proof. They need a
-/// second or two. After all nodes were stopped, no other node can do it.
+/// How long the others have to fence this node's previous incarnation, if the end of its process is no proof. They need
+/// a second or two. After all nodes were stopped, no other node can do it.
 const FENCE_BY_PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node may join if it reaches the end of the log within this time, so that it renews before it is missed.
 const CAUGHT_UP_READ_TIME_MAX: Duration = Duration::from_millis(250);
-/// How often the state is checked for the end of the earlier life.
+/// How often the state is checked for the end of the previous incarnation.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a fencer of this node's own brought no proof.
 const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -134,8 +134,8 @@ impl MemberStartup {
         }
     }
 
-    /// Waits until the node has all of its volumes, because any life may be given storage steps of other nodes. Meanwhile
-    /// the node votes, and the log records what it waits for.
+    /// Waits until the node has all of its volumes, because any incarnation may be given storage steps of other nodes.
+    /// Meanwhile the node votes, and the log records what it waits for.
     async fn wait_for_storage(&self, services: &StartupServices) {
         let mut next_report = Instant::now() + VOLUME_REPORT_INTERVAL;
         loop {
@@ -165,9 +165,9 @@ impl MemberStartup {
         }
     }
 
-    /// Follows the log until it lags only a little. For the others, a life begins when its join is committed. For the
-    /// node itself, it begins when the node has applied the join. A node that lags far behind would be suspected before
-    /// it could renew.
+    /// Follows the log until it lags only a little. For the others, an incarnation begins when its join is committed.
+    /// For the node itself, it begins when the node has applied the join. A node that lags far behind would be
+    /// suspected before it could renew.
     async fn catch_up(&self, services: &StartupServices) -> Result<(), StartError> {
         loop {
             let started_at = Instant::now();
@@ -221,8 +221,8 @@ impl MemberStartup {
         SubmitId { node: self.config.node, incarnation: Incarnation(0), sequence }
     }
 
-    /// Waits until another node has fenced this node's earlier life. This one does so only if that cannot hit itself, or
-    /// no other node runs that could. Returns the proof for the join.
+    /// Waits until another node has fenced this node's previous incarnation. This one does so only if that cannot hit
+    /// itself, or no other node runs that could. Returns the proof for the join.
     pub(super) async fn wait_for_previous_incarnation_end(
         &self,
         services: &StartupServices,
@@ -258,7 +258,7 @@ impl MemberStartup {
             {
                 return FenceProof::LeaseExpired;
             }
-            // A command that cuts the host off, or turns it off, would hit this life, too.
+            // A command that cuts the host off, or turns it off, would hit this incarnation, too.
             let fencer = &self.ports.fencer;
             let spares_this_node = fencer.has_rebooted_since(&record.identity)
                 || fencer.spares_successor(&record.identity);
@@ -277,7 +277,8 @@ impl MemberStartup {
         }
     }
 
-    /// True if the life of another node answers. After all nodes were stopped, the log still shows their lives as live.
+    /// True if the incarnation of another node answers. After all nodes were stopped, the log still shows their
+    /// incarnations as live.
     async fn is_another_node_serving(&self, services: &StartupServices) -> bool {
         // Every version passes an empty barrier at once, but only while it serves.
         let request = PeerRequest::Barrier { file: FileKey::default(), index: 0 };

@@ -1,7 +1,7 @@
 //! The start of a node whose host gets its storage back by itself after a fence.
 //!
-//! The earlier life must have ended in the log before the storage is given back, and not only with the join. A node that
-//! is fenced again and again waits longer each time, because every failover makes its clients wait.
+//! The previous incarnation must have ended in the log before storage access is restored, and not only with the join. A
+//! node that is fenced again and again waits longer each time, because every failover makes its clients wait.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl MemberStartup {
-    /// Ends the earlier life, waits if the node flaps, and lets the host restore its storage.
+    /// Ends the previous incarnation, waits if the node flaps, and lets the host restore its storage.
     pub(super) async fn readmit(
         &self,
         services: &StartupServices,
@@ -54,7 +54,8 @@ impl MemberStartup {
         Ok(())
     }
 
-    /// Returns the record of the earlier life when the log has its end. `None` if there was no such life.
+    /// Returns the record of the previous incarnation when the log has its end. `None` if there was no such
+    /// incarnation.
     async fn end_previous_incarnation(
         &self,
         services: &StartupServices,
@@ -114,9 +115,9 @@ impl MemberStartup {
 struct FenceHistory {
     /// Fences since the node last ran for [`STABLE_TIME`].
     fences: u64,
-    /// The last life that was counted.
+    /// The last incarnation that was counted.
     incarnation: u64,
-    /// When the node may join after that life, in milliseconds since 1970.
+    /// When the node may join after that incarnation, in milliseconds since 1970.
     rejoin_at_millis: u64,
 }
 

@@ -211,7 +211,8 @@ impl SurvivingNode {
             dry_run.submit(SubmitId { node, incarnation: Incarnation(0), sequence }, command)
         };
         if own.has_ended() {
-            // The state removes a node only if another one can inherit from it. This life ends when the node starts.
+            // The state removes a node only if another one can inherit from it. This incarnation ends when the node
+            // starts.
             submit(Command::JoinNode {
                 node,
                 identity: identity.clone(),

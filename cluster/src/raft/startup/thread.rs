@@ -3,7 +3,7 @@
 //! Between a command and its entry in the log lies a chain of short tasks: proposer, Raft, links to other nodes, state
 //! machine. On one thread they wake each other without system calls, and none waits behind the requests of clients.
 //!
-//! The thread has a higher priority than the others. With an equal share of a busy processor it would fall behind what the
+//! The thread has a higher priority than the others. With an equal share of a busy CPU it would fall behind what the
 //! many threads of clients submit, miss its heartbeats, and lose the node lease with all connections.
 
 use std::io;
@@ -48,7 +48,8 @@ impl ClusterThread {
         self.runtime.as_ref().map(|runtime| runtime.handle().clone())
     }
 
-    /// Starts a node on the thread: see [`ClusterMember::start_with_view`]. Requests of other nodes are answered on the caller's runtime.
+    /// Starts a node on the thread: see [`ClusterMember::start_with_view`]. Requests of other nodes are answered on the
+    /// caller's runtime.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -103,7 +104,7 @@ impl PeerHandler for OffloadedPeerHandler {
     }
 }
 
-/// A task that ends when nobody waits for it any more.
+/// A task that is aborted when this handle is dropped.
 struct AbortOnDrop<T>(JoinHandle<T>);
 
 impl<T> Drop for AbortOnDrop<T> {

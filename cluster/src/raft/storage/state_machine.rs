@@ -43,7 +43,7 @@ pub struct StateMachine {
     membership: StoredMembership,
     replica: Arc<LocalReplica>,
     snapshots: Arc<SnapshotStore>,
-    /// The last entry in the last snapshot that was begun.
+    /// The last entry in the last snapshot that was started.
     last_snapshot: u64,
     log_health: Arc<LogHealth>,
 }
@@ -107,7 +107,7 @@ impl StateMachine {
         self.applied.map(|id| id.index())
     }
 
-    /// The position of the last entry that is applied, as [`applied_index`](Self::covered).
+    /// The position of the last entry that is applied, as [`Self::applied_index`].
     pub fn applied_position(&self) -> Option<LogPosition> {
         self.applied.map(|id| LogPosition { term: id.leader_id.term, index: id.index })
     }
@@ -231,7 +231,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let entries = self.applied_index().unwrap_or(0).saturating_sub(self.last_snapshot);
-        // The log that it would replace can stay until there is room.
+        // The log that it would replace can stay until there is space.
         let opens = self.state.open_count();
         let is_due = is_snapshot_worthwhile(entries, opens)
             && self.log_health.has_space_for_snapshot(opens as u64 * BYTES_PER_OPEN);

@@ -1,4 +1,4 @@
-//! Brings commands to the leader and into the log, and sends requests to other nodes.
+//! Submits commands to the leader and proposes them to Raft, with limits on how many are in flight.
 
 pub mod proposer;
 pub mod read_batches;

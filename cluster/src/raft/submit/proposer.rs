@@ -141,7 +141,7 @@ impl ProposerTask {
                 });
             match self.raft.as_leader() {
                 Ok(leader) => {
-                    // The submitter repeats its request until there is room, or another leader.
+                    // The submitter repeats its request until there is space, or another leader.
                     reject(without_space, None);
                     let term = leader.term();
                     let now = self.clock.boot();
@@ -201,7 +201,8 @@ impl ProposerTask {
         }
     }
 
-    /// Wraps the sender of a result. If the result shows that `incarnation` has not ended, the life may get leases again.
+    /// Wraps the sender of a result. If the result shows that `incarnation` has not ended, the incarnation may get
+    /// leases again.
     fn track_fence_result(
         &self,
         term: u64,
@@ -223,8 +224,8 @@ impl ProposerTask {
     }
 }
 
-/// Whether a life may get leases again after its end was proposed: the entry was refused, or did not get into the log.
-/// If the life is being cut off, the state itself prevents further leases.
+/// Whether an incarnation may get leases again after its end was proposed: the entry was refused, or did not get into
+/// the log. If the incarnation is being cut off, the state itself prevents further leases.
 async fn may_resume_grants(
     replica: &LocalReplica,
     incarnation: NodeIncarnation,

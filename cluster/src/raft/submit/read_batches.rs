@@ -1,7 +1,7 @@
 //! Lets many readers share one request for the leader's read index.
 //!
-//! One request is under way at a time. A reader cannot use that one, because its index may be older than the reader. All
-//! readers that arrive meanwhile share the next.
+//! One request is under way at a time. A reader cannot use that one, because its index may be older than the reader.
+//! All readers that arrive meanwhile share the next.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Number of reclaims that keeps the processors busy, although each waits for several nodes. Those that are under way
+/// Number of reclaims that keeps the CPUs busy, although each waits for several nodes. Those that are under way
 /// together share messages and syncs.
 const RECONNECTS_MIN: usize = 48;
 /// Processing time of one reclaim on all nodes together. For each such time that a reclaim waits, another one may
@@ -34,7 +34,7 @@ pub struct ReconnectPermit<'a> {
 }
 
 impl ReconnectLimiter {
-    /// `idle_latency` returns how long a reclaim has lately waited while no processor worked for it.
+    /// `idle_latency` returns how long a reclaim has lately waited while no CPU worked for it.
     pub fn new(idle_latency: impl Fn() -> Duration + Send + Sync + 'static) -> ReconnectLimiter {
         let idle_latency = Box::new(idle_latency);
         ReconnectLimiter {

@@ -2,7 +2,7 @@
 //!
 //! For each node, the state remembers a limited number of outcomes, and of submits that never came. With far fewer
 //! submits under way, none is mistaken for one that was carried out before. Commands that end or restore something have
-//! permits of their own. They never wait behind commands that are refused for lack of room and submitted again.
+//! permits of their own. They never wait behind commands that are refused for lack of space and submitted again.
 //! Reclaims are limited by the log's [`reconnect_limiter`](super::reconnect_limiter) as well.
 
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub struct SubmitPermit<'a> {
 }
 
 impl SubmitLimiter {
-    /// `idle_latency` returns how long a submit has lately waited while no processor worked for it.
+    /// `idle_latency` returns how long a submit has lately waited while no CPU worked for it.
     pub fn new(idle_latency: impl Fn() -> Duration + Send + Sync + 'static) -> SubmitLimiter {
         let new_state = Semaphore::new(SUBMITS_PER_CLASS_MAX);
         let ending_or_restoring = Semaphore::new(SUBMITS_PER_CLASS_MAX);

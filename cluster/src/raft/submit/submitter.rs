@@ -94,13 +94,13 @@ impl CommandSubmitter {
         limit: Duration,
     ) -> Result<Outcome, SubmitError> {
         let deadline = Instant::now() + limit;
-        // If this replica knows that a version has begun, every later proposal comes after that in the log.
+        // If this replica knows that a version is active, every later proposal comes after that in the log.
         if !command.is_supported_in(self.replica.state().version()) {
             return Ok(Outcome::Refused(CommandRefusal::OldVersion));
         }
         let entry = CommandEntry { elapsed_nanos: 0, submit: id, command };
         let bytes = encoding::encode_entry(&entry);
-        // Room for the stamp that the leader adds.
+        // Space for the stamp that the leader adds.
         if bytes.len() + 16 > MAX_COMMAND_BYTES {
             return Ok(Outcome::Refused(CommandRefusal::InsufficientResources));
         }

@@ -1,4 +1,4 @@
-//! A full disk does not stop the log: it waits, keeps all that it acknowledged, and continues once there is room.
+//! A full disk does not stop the log: it waits, keeps all that it acknowledged, and continues once there is space.
 
 use std::time::Duration;
 

@@ -111,7 +111,7 @@ fn a_new_node_learns_then_votes_then_joins() {
 
 #[test]
 fn only_voters_that_serve_can_take_over_leadership() {
-    // Node 3 has joined and does not vote yet. Node 4 is an arbiter, which has no life.
+    // Node 3 has joined and does not vote yet. Node 4 is an arbiter, which has no incarnation.
     let arbiter = MemberInfo { is_arbiter: true, ..member(4, true) };
     let members = [member(1, true), member(2, true), member(3, false), arbiter];
     let mut state = joined(&[1, 2, 3]);

@@ -4,8 +4,8 @@
 //! parcel can neither read nor change it, and it needs no protection on its way. A parcel is on one node, which deletes
 //! it before handing it out. It is therefore handed out at most once.
 //!
-//! The new node sends [`PARCEL_REQUEST_MAGIC`] and the parcel's id. The reply is a length (four bytes, big endian) and the parcel.
-//! The length is 0 if there is no such parcel, or none any more.
+//! The new node sends [`PARCEL_REQUEST_MAGIC`] and the parcel's id. The reply is a length (four bytes, big endian) and
+//! the parcel. The length is 0 if there is no such parcel, or none any more.
 
 use std::io;
 use std::net::SocketAddr;

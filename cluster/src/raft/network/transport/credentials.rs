@@ -1,7 +1,7 @@
-//! This node's certificate and key, and the authorities that it trusts.
+//! This node's certificate and key, and the CAs that it trusts.
 //!
 //! All of them can be replaced while the node runs. Connections that begin later use the new ones. Older connections go
-//! on as long as the new authorities vouch for the other end.
+//! on as long as the new CAs vouch for the other end.
 
 use std::fmt;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub enum CredentialsError {
     Unusable(Tls),
 }
 
-/// A node's certificate and key, and the authorities that it trusts.
+/// A node's certificate and key, and the CAs that it trusts.
 pub struct PeerCredentials {
     cluster_id: Guid,
     node: u64,
@@ -49,7 +49,7 @@ pub struct PeerCredentials {
     parcels: Option<Arc<dyn ParcelStore>>,
 }
 
-/// The certificates and authorities in use.
+/// The certificates and CAs in use.
 pub struct TlsConfigs {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
@@ -67,7 +67,7 @@ impl fmt::Debug for PeerCredentials {
 
 impl PeerCredentials {
     /// From PEM: `identity` holds the node's private key and certificate, with those between it and
-    /// an authority if there are any; `ca_certificates` every certificate that is trusted.
+    /// a CA if there are any; `ca_certificates` every certificate that is trusted.
     ///
     /// # Errors
     /// The certificates are not for this node, or cannot be used.
@@ -92,7 +92,7 @@ impl PeerCredentials {
         self.parcels.as_deref()
     }
 
-    /// Replaces certificate, key and authorities from now on.
+    /// Replaces certificate, key and CAs from now on.
     ///
     /// # Errors
     /// The new ones are not for this node, or cannot be used. Those in use stay.
@@ -102,7 +102,7 @@ impl PeerCredentials {
         Ok(())
     }
 
-    /// The node's certificate and those of the authorities that it trusts, as they are in use, in DER.
+    /// The node's certificate and those of the CAs that it trusts, as they are in use, in DER.
     pub fn certificates_in_use(&self) -> (Vec<u8>, Vec<Vec<u8>>) {
         let current = self.current();
         let ca_certificates =
@@ -110,7 +110,7 @@ impl PeerCredentials {
         (current.own_certificate.to_vec(), ca_certificates.collect())
     }
 
-    /// The certificates and authorities in use now.
+    /// The certificates and CAs in use now.
     pub(super) fn current(&self) -> Arc<TlsConfigs> {
         self.current.borrow().clone()
     }
@@ -135,7 +135,7 @@ impl PeerCredentials {
         verify_name(chain, &self.name_of(node)?)
     }
 
-    /// Whether the authorities in use now vouch for the chain.
+    /// Whether the CAs in use now vouch for the chain.
     pub(super) fn verify_chain(&self, chain: &[CertificateDer<'_>]) -> Result<(), Tls> {
         let (first, rest) = chain.split_first().ok_or(Tls::NoCertificatesPresented)?;
         let verifier = &self.current().verifier;
@@ -172,7 +172,7 @@ fn load(
     let roots = roots(&ca_certificates)?;
     let provider = Arc::new(ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        // Unknown clients are not told which authorities are trusted.
+        // The list of trusted CAs is not sent to unknown clients.
         .clear_root_hint_subjects()
         .build()
         .map_err(|error| CredentialsError::NotTrusted(error.to_string()))?;

@@ -1,7 +1,7 @@
 //! The transport of a stream between two nodes: TCP, plain or with TLS.
 //!
 //! Plain TCP is used only on this host's loopback, between processes of one user. Otherwise both ends show a
-//! certificate of the cluster's authority ([`PeerCredentials`]). The dialling node demands the name of the node that it
+//! certificate of the cluster's CA ([`PeerCredentials`]). The dialling node demands the name of the node that it
 //! means. The accepting node demands the name of the node that the handshake's first frame claims. Certificates are
 //! checked again when a node's own are replaced: a peer that is not trusted any more loses its streams.
 //!
@@ -53,7 +53,7 @@ pub enum PeerSecurity {
     /// No protection: the network is the simulator's.
     #[cfg(madsim)]
     Simulated,
-    /// Certificates of the cluster's authority on both sides, and TLS 1.3.
+    /// Certificates of the cluster's CA on both sides, and TLS 1.3.
     #[cfg(not(madsim))]
     Certificates(std::sync::Arc<PeerCredentials>),
 }

@@ -72,12 +72,12 @@ impl RemotePeer {
         })
     }
 
-    /// Resolves with the reason once this node's authorities are replaced and do not vouch for the other end any more.
+    /// Resolves with the reason once this node's CAs are replaced and do not vouch for the other end any more.
     /// Never resolves for an end without a certificate.
     pub async fn wait_untrusted(&self) -> String {
         let Some(verified) = &self.0 else { return pending().await };
         let mut changes = verified.credentials.changes();
-        // A stream may begin on a connection that was made under other authorities.
+        // A stream may begin on a connection that was made under other CAs.
         let mut grace = Duration::ZERO;
         loop {
             changes.mark_unchanged();

@@ -33,7 +33,7 @@ pub fn explain_tls_error(error: &Tls) -> String {
 
 fn explain_certificate_error(cause: &CertificateError) -> String {
     match cause {
-        // All authorities of a cluster have one name, so that a foreign key shows only in the signature.
+        // All CAs of a cluster have one name, so that a foreign key shows only in the signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate is of no authority that is trusted here; issue it with this cluster's \
              authority, or, if the authority is new, trust it here first"

@@ -41,7 +41,7 @@ pub struct LogStore {
 }
 
 impl LogStore {
-    /// Begins a node's log in an empty directory: once in a node's life.
+    /// Creates a node's log in an empty directory. Called once for each data directory.
     ///
     /// # Errors
     /// `NotEmpty` if anything is there, `Io`.
