@@ -146,7 +146,7 @@ async fn submit_until_recorded(
             Ok(_) => {}
             Err(SubmitError::Ended) => return Err(SubmitError::Ended),
             Err(SubmitError::Unknown) => {
-                tracing::warn!("cannot record what this node has decided alone: trying again");
+                tracing::warn!("cannot record delegated files in the log: trying again");
                 parts.push((id, files));
             }
         }

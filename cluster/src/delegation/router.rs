@@ -316,7 +316,7 @@ async fn acquire_delegation(submitter: &CommandSubmitter, dir: FileKey, location
     loop {
         let result = submitter.submit_as(id, command.clone(), DELEGATE_SUBMIT_TIMEOUT).await;
         if result != Err(SubmitError::Unknown) {
-            tracing::debug!(%dir, decided = ?result, "asked to decide alone in a directory");
+            tracing::debug!(%dir, ?result, "requested the delegation of a directory");
             return;
         }
     }

@@ -60,7 +60,7 @@ pub async fn resign_for_predecessor(
         let Some(link) = links.get(member.node.0) else { return };
         let body = FrameBody::TransferLeader(encode_transfer_request(&request));
         if let Err(error) = link.call(body, RESIGNATION_TIMEOUT).await {
-            tracing::debug!(node = %member.node, %error, "cannot tell a node that its leader has ended");
+            tracing::debug!(node = %member.node, %error, "cannot notify a node that its leader has ended");
         }
     };
     join_all(others.map(notify)).await;
@@ -74,7 +74,7 @@ async fn step_down_if_overdue(raft: Raft, term: u64, successor: NodeId) {
     }
     sometimes!("transfer_of_leadership_is_overdue");
     tracing::warn!(
-        heir = successor,
+        successor,
         "no other node has taken over leadership: standing for election again"
     );
     // openraft has no call to step down, so this node votes for the successor in the next term. The vote is not sent.

@@ -178,7 +178,7 @@ impl LogMonitor {
         }
         let Some(successor) = self.successor() else { return false };
         sometimes!("unfit_leader_gives_up");
-        tracing::warn!(why = %reason, heir = successor.node.0, "handing leadership over to another node");
+        tracing::warn!(why = %reason, successor =  successor.node.0, "handing leadership over to another node");
         let result = timeout(
             RAFT_REQUEST_TIMEOUT,
             leadership_transfer::start_transfer(self.raft(), successor.node.0),

@@ -163,7 +163,7 @@ impl ClusterMember {
                 )
                 .await;
             if reported.is_none() {
-                tracing::debug!(life = ?incarnation, "cannot report a stuck node to the leader");
+                tracing::debug!(?incarnation, "cannot report a stuck node to the leader");
             }
         });
     }

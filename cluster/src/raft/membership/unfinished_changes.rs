@@ -45,7 +45,7 @@ pub async fn finish_unfinished_changes(executor: Arc<MemberChangeExecutor>) {
         match finished {
             Ok(()) => tracing::info!(?removed, "finished an interrupted membership change"),
             Err(status) => {
-                tracing::warn!(how = ?status, "cannot finish an interrupted membership change yet")
+                tracing::warn!(?status, "cannot finish an interrupted membership change yet")
             }
         }
     }

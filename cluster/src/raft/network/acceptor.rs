@@ -195,7 +195,7 @@ impl IncomingStream {
                 }
                 Ok(Some(Err(error))) => {
                     tracing::warn!(
-                        peer, bad = %error,
+                        peer, %error,
                         "closed the connection of a node: it sent a malformed message"
                     );
                     return;

@@ -69,7 +69,7 @@ impl FenceRequests {
                     accepted.insert(*incarnation);
                 } else {
                     tracing::warn!(
-                        life = ?incarnation,
+                        ?incarnation,
                         "not fencing a node that holds up others: no majority would be left"
                     );
                 }

@@ -156,7 +156,7 @@ impl FencingService {
         identity: NodeIdentity,
     ) {
         self.fencer.wait_for_exit(incarnation, &identity).await;
-        tracing::warn!(life = ?incarnation, "the process of a node has ended");
+        tracing::warn!(?incarnation, "the process of a node has ended");
         self.fence_all_groups(incarnation, identity, FenceTrigger::ProcessExited).await;
     }
 
@@ -326,7 +326,7 @@ impl FencingService {
             let command = Command::FenceNode { incarnation, proof, volumes };
             match self.submitter.submit(command, SUBMIT_TIMEOUT).await {
                 Ok(outcome) => {
-                    tracing::warn!(life = ?incarnation, ?outcome, "submitted the proof that a node is fenced");
+                    tracing::warn!(?incarnation, ?outcome, "submitted the proof that a node is fenced");
                     return outcome == Outcome::Done;
                 }
                 Err(SubmitError::Unknown) => {}

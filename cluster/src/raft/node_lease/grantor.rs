@@ -137,7 +137,7 @@ impl LeaseGrantor {
                 match all_fencers_gone {
                     true => {
                         tracing::warn!(
-                            life = ?incarnation,
+                            ?incarnation,
                             "the nodes that were fencing a node are gone: the fenced node has to \
                              restart"
                         );
@@ -165,13 +165,13 @@ impl LeaseGrantor {
             true if term_state.lagging.insert(incarnation) => {
                 sometimes!("renews_but_does_not_follow_the_log");
                 tracing::warn!(
-                    life = ?incarnation,
+                    ?incarnation,
                     applied,
                     "a node renews its lease but does not apply the log"
                 );
             }
             false if term_state.lagging.remove(&incarnation) => {
-                tracing::info!(life = ?incarnation, "a node applies the log again");
+                tracing::info!(?incarnation, "a node applies the log again");
             }
             _ => {}
         }
@@ -278,7 +278,7 @@ impl LeaseGrantor {
         for incarnation in accepted {
             sometimes!("renews_and_is_to_be_fenced_all_the_same");
             tracing::warn!(
-                life = ?incarnation,
+                ?incarnation,
                 "fencing a node although it renews its lease: it holds up other nodes, or an \
                  administrator asked for it"
             );
@@ -313,7 +313,7 @@ impl LeaseGrantor {
         tokio::spawn(async move {
             let command = Command::ClearSuspicion { incarnation };
             let outcome = grantor.submitter.submit(command, SUBMIT_TIMEOUT).await;
-            tracing::info!(life = ?incarnation, ?outcome, "a suspected node renews its lease again");
+            tracing::info!(?incarnation, ?outcome, "a suspected node renews its lease again");
             grantor.term_state.lock().clearing_suspicion.remove(&incarnation);
         });
     }

@@ -157,7 +157,7 @@ impl LeaderLoop {
             return self.grantor.postpone_suspicions_by(without_quorum);
         }
         sometimes!("leader_is_followed_again");
-        tracing::info!(alone = ?without_quorum, "a quorum follows this leader again");
+        tracing::info!(?without_quorum, "a quorum follows this leader again");
         self.grantor.postpone_suspicions_until(now + SUSPECT_AFTER);
     }
 
@@ -173,7 +173,7 @@ impl LeaderLoop {
         let command = self.bootstrap_command.clone();
         tokio::spawn(async move {
             let outcome = submitter.submit(command, SUBMIT_TIMEOUT).await;
-            tracing::info!(?outcome, "founded the cluster");
+            tracing::info!(?outcome, "bootstrapped the cluster");
             in_flight.bootstrap.store(false, Ordering::Release);
         });
     }
@@ -311,7 +311,7 @@ impl LeaderLoop {
         tokio::spawn(async move {
             let command = Command::SuspectNode { incarnation, fencer };
             let outcome = submitter.submit(command, FENCER_TIMEOUT).await;
-            tracing::warn!(life = ?incarnation, %fencer, ?outcome, "suspecting a node: it has to be fenced");
+            tracing::warn!(?incarnation, %fencer, ?outcome, "suspecting a node: it has to be fenced");
         });
     }
 }

@@ -73,7 +73,7 @@ impl LeaseRenewer {
             }
             RenewalVerdict::Ended => {
                 tracing::error!(
-                    life = ?self.incarnation,
+                    incarnation = ?self.incarnation,
                     "this incarnation was fenced, or its fencer is gone: the node has to restart"
                 );
                 lease.set_fenced();

@@ -347,7 +347,7 @@ impl MemberStartup {
         let command = Command::FenceNode { incarnation, proof, volumes };
         let outcome = services.submitter.submit_as(self.join_id(), command, JOIN_TIMEOUT).await;
         tracing::info!(
-            life = ?incarnation,
+            ?incarnation,
             ?outcome,
             "submitted a proof that this node's earlier incarnation has ended"
         );

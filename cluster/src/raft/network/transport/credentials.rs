@@ -29,13 +29,13 @@ pub enum CredentialsError {
     NoCertificate,
     #[error("the node's file holds no private key (BEGIN PRIVATE KEY)")]
     NoKey,
-    #[error("the authorities' file holds no certificate (BEGIN CERTIFICATE)")]
+    #[error("the CA file holds no certificate (BEGIN CERTIFICATE)")]
     NoCa,
     #[error("the {what} cannot be read: {error}")]
     Pem { what: &'static str, error: pem::Error },
     #[error("the certificate is not for this node: it must contain the name {expected}; {reason}")]
     OtherNode { expected: String, reason: String },
-    #[error("the node's own authorities do not accept its certificate: {0}")]
+    #[error("the node's own CAs do not accept its certificate: {0}")]
     NotTrusted(String),
     #[error("certificate and key do not belong together, or their type is not supported: {0}")]
     Unusable(Tls),
@@ -168,7 +168,7 @@ fn load(
         error => CredentialsError::Pem { what: "node's key", error },
     })?;
     let own_certificate = chain[0].clone();
-    let ca_certificates = certificates(ca_certificates, "authorities' file")?;
+    let ca_certificates = certificates(ca_certificates, "CA file")?;
     let roots = roots(&ca_certificates)?;
     let provider = Arc::new(ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
