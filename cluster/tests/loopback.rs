@@ -347,7 +347,7 @@ async fn a_surviving_node_becomes_a_cluster_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_restored_from_an_older_copy_is_refused() {
+async fn a_data_directory_restored_from_an_older_copy_is_refused() {
     const COPY: u64 = 9;
     let mut world = TestCluster::new(3).await;
     let mut nodes = world.start_all().await;

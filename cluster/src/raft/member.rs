@@ -105,7 +105,7 @@ impl ClusterMember {
 
     /// Resolves once the others turn this node away, with the reason: it was removed.
     pub async fn wait_rejected(&self) -> String {
-        self.identities.turned_away().await
+        self.identities.wait_rejected().await
     }
 
     /// Resolves if this node cannot go on, with the reason: its log or machine failed.
@@ -170,7 +170,7 @@ impl ClusterMember {
 
     /// Ends this incarnation if the others turn it away: it was removed while it was out of reach.
     pub(super) async fn watch_rejection(self: Arc<Self>) {
-        let reason = self.identities.turned_away().await;
+        let reason = self.identities.wait_rejected().await;
         tracing::error!(why = reason, "the cluster refuses this node: it stops serving clients");
         self.submitter.lease.set_fenced();
         self.submitter.lease.set_connected(false);

@@ -219,7 +219,7 @@ fn a_node_that_renews_but_does_not_follow_the_log_is_cut_off_and_comes_back() {
 }
 
 /// A killed node and its clients come back although every disk has little space.
-async fn little_room_everywhere(seed: u64) {
+async fn little_space_everywhere(seed: u64) {
     let world = TestCluster::new(seed, SnapshotConfig::default()).await;
     world.put(1, "before").await.expect("it works");
     let user = UserSettings {
@@ -270,8 +270,8 @@ async fn little_room_everywhere(seed: u64) {
 }
 
 #[test]
-fn with_little_room_everywhere_a_killed_node_and_its_clients_come_back() {
-    run(little_room_everywhere);
+fn with_little_space_everywhere_a_killed_node_and_its_clients_come_back() {
+    run(little_space_everywhere);
 }
 
 async fn a_wiped_node(seed: u64) {
@@ -314,7 +314,7 @@ async fn a_wiped_node(seed: u64) {
 }
 
 #[test]
-fn a_node_that_lost_its_folder_is_turned_away_and_has_no_vote() {
+fn a_node_that_lost_its_data_directory_is_rejected_and_has_no_vote() {
     run(a_wiped_node);
 }
 

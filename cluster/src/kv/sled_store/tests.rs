@@ -26,7 +26,7 @@ fn size_of(directory: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn the_folder_is_bounded_however_often_values_change() {
+async fn the_directory_is_bounded_however_often_values_change() {
     let scratch = TempDir::new().unwrap();
     let kv = SledStore::open(scratch.path()).await.unwrap();
     let stays = value(1, 500);

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use super::plan::{
-    MemberChangeError, MembershipAction, MembershipView, leadership_successors, newcomer,
+    MemberChangeError, MembershipAction, MembershipView, leadership_successors, added_node,
 };
 use crate::command::Command;
 use crate::members::{MemberChange, MemberChangeStatus};
@@ -92,7 +92,7 @@ impl MemberChangeExecutor {
         if self.submitter.read_index(CHANGE_TIMEOUT).await.is_err() {
             return Ok(in_progress("no quorum follows the leader at the moment"));
         }
-        let plan = self.view(newcomer(&change)).plan(&change);
+        let plan = self.view(added_node(&change)).plan(&change);
         if !matches!(plan, MembershipAction::Report(_)) {
             tracing::info!(?change, ?plan, "changing the members of the cluster");
         }

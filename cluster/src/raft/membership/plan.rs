@@ -98,7 +98,7 @@ impl From<MemberChangeError> for MemberChangeStatus {
 }
 
 /// The node that a change adds.
-pub fn newcomer(change: &MemberChange) -> Option<NodeId> {
+pub fn added_node(change: &MemberChange) -> Option<NodeId> {
     match change {
         MemberChange::Add { node, .. } => Some(*node),
         MemberChange::Replace { new, .. } => Some(*new),

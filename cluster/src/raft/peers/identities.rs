@@ -65,13 +65,13 @@ pub struct PeerIdentities {
     pub log_ends: AcknowledgedLogEnds,
     /// The part of `log_ends` that is in the store.
     saved_log_ends: Mutex<Vec<pb::LogEnd>>,
-    turned_away: watch::Sender<Option<String>>,
+    rejection: watch::Sender<Option<String>>,
 }
 
 impl PeerIdentities {
     /// For the node with this store and replica.
     pub fn new(kv: Arc<dyn KeyValueStore>, replica: Arc<LocalReplica>) -> Arc<PeerIdentities> {
-        let (turned_away, _) = watch::channel(None);
+        let (rejection, _) = watch::channel(None);
         let directory_ids = Mutex::default();
         let log_ends = AcknowledgedLogEnds::default();
         let saved_log_ends = Mutex::default();
@@ -81,7 +81,7 @@ impl PeerIdentities {
             directory_ids,
             log_ends,
             saved_log_ends,
-            turned_away,
+            rejection,
         })
     }
 
@@ -175,18 +175,18 @@ impl PeerIdentities {
 
     /// Records that another node has refused this one.
     pub fn record_rejection(&self, reason: String) {
-        self.turned_away.send_replace(Some(reason));
+        self.rejection.send_replace(Some(reason));
     }
 
     /// Resolves when another node has rejected this one, with the reason.
-    pub async fn turned_away(&self) -> String {
-        let mut turned_away = self.turned_away.subscribe();
+    pub async fn wait_rejected(&self) -> String {
+        let mut rejection = self.rejection.subscribe();
         loop {
-            if let Some(reason) = turned_away.borrow_and_update().clone() {
+            if let Some(reason) = rejection.borrow_and_update().clone() {
                 return reason;
             }
             // The sender lives as long as `self`.
-            let _ = turned_away.changed().await;
+            let _ = rejection.changed().await;
         }
     }
 }

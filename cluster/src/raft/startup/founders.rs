@@ -102,7 +102,7 @@ async fn check_for_conflicting_founders(
     if members.len() == 1 {
         sleep(SINGLE_FOUNDER_WAIT).await;
     }
-    match identities.turned_away().now_or_never() {
+    match identities.wait_rejected().now_or_never() {
         Some(reason) => Err(StartError::Rejected(reason)),
         None => Ok(()),
     }

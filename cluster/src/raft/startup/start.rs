@@ -213,7 +213,7 @@ impl MemberStartup {
             fatal = crate::raft::member::halted(raft.clone(), log_health.clone()) => {
                 return Err(StartError::Raft(fatal));
             }
-            reason = identities.turned_away() => return Err(StartError::Rejected(reason)),
+            reason = identities.wait_rejected() => return Err(StartError::Rejected(reason)),
             joined = joined => joined?,
         };
         handshake.incarnation.store(incarnation.number.0, Ordering::Release);

@@ -31,7 +31,7 @@ async fn wait_for(what: &str, mut seen: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn a_write_that_finds_no_room_waits_for_it() {
+async fn a_write_that_finds_no_space_waits_for_it() {
     let disk = created(1).await;
     let wal = open(&disk).await.unwrap();
     append_durably(&wal, entries(1, 0..10)).await.unwrap();
@@ -115,7 +115,7 @@ async fn the_reserve_is_restored_although_the_log_is_never_idle() {
 }
 
 #[tokio::test]
-async fn a_new_segment_may_find_no_room_at_any_step() {
+async fn a_new_segment_may_find_no_space_at_any_step() {
     for room in (0..200).step_by(25) {
         let disk = created(room).await;
         let wal = open(&disk).await.unwrap();

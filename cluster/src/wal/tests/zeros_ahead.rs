@@ -42,7 +42,7 @@ async fn the_segments_are_the_same_as_without_zeros() {
 }
 
 #[tokio::test]
-async fn a_group_is_written_if_there_is_no_room_for_zeros() {
+async fn a_group_is_written_if_there_is_no_space_for_zeros() {
     let disk = created(1).await;
     let wal = Wal::open(disk.boot(), IDENTITY, PADDED).await.unwrap();
     disk.set_capacity(lengths(&disk).iter().sum::<u64>() + 300);
