@@ -7,13 +7,13 @@ use crate::disk::sim::{SimDisk, SimLatency, SimOperation, SimRandom};
 use crate::disk::{Disk, LocalDisk};
 use tempfile::TempDir;
 
-fn value(seed: u64, length: usize) -> Bytes {
+pub(super) fn value(seed: u64, length: usize) -> Bytes {
     let mut bytes = vec![0; length];
     SimRandom::new(seed).fill(&mut bytes);
     bytes.into()
 }
 
-fn put(key: &str, value: &Bytes) -> KvBatch {
+pub(super) fn put(key: &str, value: &Bytes) -> KvBatch {
     vec![(key.as_bytes().to_vec(), Some(value.clone()))]
 }
 

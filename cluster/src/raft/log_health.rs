@@ -134,7 +134,11 @@ mod tests {
         };
         let end = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
         let ends = health.has_space_for_command(&end);
-        assert_eq!(health.has_space_for_command(&join), ends, "a join ends the previous incarnation");
+        assert_eq!(
+            health.has_space_for_command(&join),
+            ends,
+            "a join ends the previous incarnation"
+        );
         [
             health.has_space_for_command(&Command::SetEncryption {
                 required: true,

@@ -4,17 +4,8 @@ use std::fs;
 
 use super::*;
 use crate::disk::sim::SimRandom;
+use crate::kv::tests::{put, value};
 use tempfile::TempDir;
-
-fn value(seed: u64, length: usize) -> Bytes {
-    let mut bytes = vec![0; length];
-    SimRandom::new(seed).fill(&mut bytes);
-    bytes.into()
-}
-
-fn put(key: &str, value: &Bytes) -> KvBatch {
-    vec![(key.as_bytes().to_vec(), Some(value.clone()))]
-}
 
 fn size_of(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use super::plan::{
-    MemberChangeError, MembershipAction, MembershipView, leadership_successors, added_node,
+    MemberChangeError, MembershipAction, MembershipView, added_node, leadership_successors,
 };
 use crate::command::Command;
 use crate::members::{MemberChange, MemberChangeStatus};

@@ -326,7 +326,11 @@ impl FencingService {
             let command = Command::FenceNode { incarnation, proof, volumes };
             match self.submitter.submit(command, SUBMIT_TIMEOUT).await {
                 Ok(outcome) => {
-                    tracing::warn!(?incarnation, ?outcome, "submitted the proof that a node is fenced");
+                    tracing::warn!(
+                        ?incarnation,
+                        ?outcome,
+                        "submitted the proof that a node is fenced"
+                    );
                     return outcome == Outcome::Done;
                 }
                 Err(SubmitError::Unknown) => {}

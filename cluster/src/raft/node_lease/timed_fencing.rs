@@ -43,7 +43,11 @@ impl TimedFencing {
             let volumes = Vec::new();
             let command = Command::FenceNode { incarnation, proof, volumes };
             if let Ok(outcome) = submitter.submit(command, SUBMIT_TIMEOUT).await {
-                tracing::warn!(?incarnation, ?outcome, "fenced a node by time alone: its lease is over");
+                tracing::warn!(
+                    ?incarnation,
+                    ?outcome,
+                    "fenced a node by time alone: its lease is over"
+                );
             }
             this.in_flight.lock().remove(&incarnation);
         });

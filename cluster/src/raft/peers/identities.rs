@@ -75,14 +75,7 @@ impl PeerIdentities {
         let directory_ids = Mutex::default();
         let log_ends = AcknowledgedLogEnds::default();
         let saved_log_ends = Mutex::default();
-        Arc::new(PeerIdentities {
-            kv,
-            replica,
-            directory_ids,
-            log_ends,
-            saved_log_ends,
-            rejection,
-        })
+        Arc::new(PeerIdentities { kv, replica, directory_ids, log_ends, saved_log_ends, rejection })
     }
 
     /// Checks what a node sent in a handshake, and stores it if nothing is known yet.
@@ -211,7 +204,10 @@ mod tests {
     async fn a_node_is_bound_to_its_first_data_directory() {
         let disk = SimDisk::new(1, SimLatency::NONE);
         let identities = known(&disk).await;
-        assert!(identities.check(2, &[], None).await.is_err(), "every node reports its data directory");
+        assert!(
+            identities.check(2, &[], None).await.is_err(),
+            "every node reports its data directory"
+        );
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(2, &[7; 16], None).await.unwrap();
         identities.check(3, &[8; 16], None).await.unwrap();
