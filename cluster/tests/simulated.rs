@@ -108,8 +108,8 @@ impl TestCluster {
             clock: Arc::new(TestClock(Instant::now())),
             acked: Mutex::default(),
             submitted: AtomicU64::new(0),
-            detects_exits: seed % 2 == 0,
-            may_kill: seed % 3 != 0,
+            detects_exits: seed.is_multiple_of(2),
+            may_kill: !seed.is_multiple_of(3),
             load_stopped: AtomicU64::new(0),
         });
         let mut machines = BTreeMap::new();

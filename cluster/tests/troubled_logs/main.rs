@@ -96,7 +96,7 @@ async fn a_failed_sync(seed: u64) {
     let ended = machine.ended.lock().clone().expect("the node has ended");
     assert!(ended.contains("the log failed: syncing") && ended.contains("EIO"), "{ended}");
     // Some supervisors restart the process on the running machine, others after a power cut.
-    world.stop(leader, seed % 2 == 0);
+    world.stop(leader, seed.is_multiple_of(2));
     world.start(leader);
     world.agree(&["before", "during"].map(str::to_owned)).await;
 }
@@ -241,7 +241,7 @@ async fn little_space_everywhere(seed: u64) {
     assert_eq!(world.put(2, "refused").await, Err(SubmitError::Unknown), "new state is refused");
     let killed = 1 + seed % 3;
     let before = world.machine(killed).up().incarnation();
-    world.stop(killed, seed % 2 == 0);
+    world.stop(killed, seed.is_multiple_of(2));
     world.start(killed);
     world
         .wait("it is back", Duration::from_secs(20), async || {
