@@ -102,6 +102,15 @@ pub trait InterfaceSource: std::fmt::Debug + Send + Sync {
     fn all(&self) -> io::Result<Vec<InterfaceAddress>>;
 }
 
+/// Why a node cannot check a floating address for conflicts.
+#[derive(Debug, thiserror::Error)]
+pub enum ConflictCheckError {
+    #[error("this node takes no floating addresses")]
+    NoInterface,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 /// Addresses of this node, as connections need them.
 #[derive(Debug, Default)]
 pub struct NodeAddresses {
@@ -132,13 +141,15 @@ impl NodeAddresses {
     /// Reason why this node should not hold a floating address, as text for people. `None` if there is none.
     ///
     /// # Errors
-    /// This node cannot find out. The error is text for people.
-    pub async fn find_conflict(&self, address: IpAddr) -> Result<Option<String>, String> {
-        let port = self.port.get().ok_or("this node takes no floating addresses")?;
-        let own = self.host.get().map_or(Ok(Vec::new()), |(host, _)| host.all());
-        let own = own.map_err(|error| error.to_string())?;
+    /// The node has no interface for floating addresses, or cannot query it.
+    pub async fn find_conflict(
+        &self,
+        address: IpAddr,
+    ) -> Result<Option<String>, ConflictCheckError> {
+        let port = self.port.get().ok_or(ConflictCheckError::NoInterface)?;
+        let own = self.host.get().map_or(Ok(Vec::new()), |(host, _)| host.all())?;
         let own: Vec<IpAddr> = own.into_iter().map(|interface| interface.address).collect();
-        conflict::find_conflict(&**port, &own, address).await.map_err(|error| error.to_string())
+        Ok(conflict::find_conflict(&**port, &own, address).await?)
     }
 
     /// Addresses at which a client that reached the node at `local` may open further connections.

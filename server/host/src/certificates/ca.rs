@@ -40,6 +40,21 @@ const HEADING: &str = "Authority of the Holdfast cluster ";
 const KEY_PEM_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
 const CERTIFICATE_PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 
+/// What is wrong with the content of `authority.pem`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CaFileDefect {
+    #[error("its first line names no cluster")]
+    NoClusterId,
+    #[error("it holds no private key")]
+    NoKey,
+    #[error("it holds no certificate")]
+    NoCertificate,
+    #[error("the key comes before the certificate")]
+    WrongOrder,
+    #[error("its key is of an unknown type")]
+    UnknownKeyType,
+}
+
 /// A cluster's authority, with its key.
 pub struct CertificateAuthority {
     directory: PathBuf,
@@ -70,8 +85,7 @@ impl CertificateAuthority {
     pub fn open(directory: &Path) -> Result<CertificateAuthority, CertificateError> {
         let path = key_path(directory);
         let text = super::directory::read_private(&path)?;
-        parse(directory, &text)
-            .map_err(|why| CertificateError::InvalidCaFile { path, why: why.to_owned() })
+        parse(directory, &text).map_err(|defect| CertificateError::InvalidCaFile { path, defect })
     }
 
     /// Opens the directory of the cluster's authority. Creates an authority if the directory has none.
@@ -90,7 +104,7 @@ impl CertificateAuthority {
             Some(expected) if expected != ca.cluster_id => Err(CertificateError::OtherCluster {
                 path: key_path(directory),
                 found: ca.cluster_id.to_string(),
-                wanted: expected.to_string(),
+                expected: expected.to_string(),
             }),
             _ => Ok(ca),
         }
@@ -214,16 +228,16 @@ fn key_path(directory: &Path) -> PathBuf {
     directory.join("authority.pem")
 }
 
-fn parse(directory: &Path, text: &str) -> Result<CertificateAuthority, &'static str> {
+fn parse(directory: &Path, text: &str) -> Result<CertificateAuthority, CaFileDefect> {
     let id = text.lines().next().and_then(|line| line.strip_prefix(HEADING));
-    let cluster_id = id.and_then(|id| id.parse().ok()).ok_or("its first line names no cluster")?;
-    let key_at = text.find(KEY_PEM_HEADER).ok_or("it holds no private key")?;
-    let certificate_at = text.find(CERTIFICATE_PEM_HEADER).ok_or("it holds no certificate")?;
-    let key = text.get(key_at..certificate_at).ok_or("the key comes before the certificate")?;
+    let cluster_id = id.and_then(|id| id.parse().ok()).ok_or(CaFileDefect::NoClusterId)?;
+    let key_at = text.find(KEY_PEM_HEADER).ok_or(CaFileDefect::NoKey)?;
+    let certificate_at = text.find(CERTIFICATE_PEM_HEADER).ok_or(CaFileDefect::NoCertificate)?;
+    let key = text.get(key_at..certificate_at).ok_or(CaFileDefect::WrongOrder)?;
     Ok(CertificateAuthority {
         directory: directory.to_owned(),
         cluster_id,
-        key: KeyPair::from_pem(key).map_err(|_| "its key is of an unknown type")?,
+        key: KeyPair::from_pem(key).map_err(|_| CaFileDefect::UnknownKeyType)?,
         certificate: text[certificate_at..].to_owned(),
     })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::pem::{self, PemObject};
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
 const SEQUENCE: u8 = 0x30;
@@ -22,6 +22,15 @@ const DNS_NAME: u8 = 0x82;
 /// subjectAltName, 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
+/// Why a PEM file of certificates cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidCertificate {
+    #[error(transparent)]
+    Pem(#[from] pem::Error),
+    #[error("a certificate that cannot be read")]
+    Der,
+}
+
 /// Fields of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateInfo {
@@ -38,13 +47,9 @@ pub struct CertificateInfo {
 ///
 /// # Errors
 /// The file is not PEM, or a certificate in it is damaged.
-pub fn parse_pem_certificates(pem: &[u8]) -> Result<Vec<CertificateInfo>, String> {
+pub fn parse_pem_certificates(pem: &[u8]) -> Result<Vec<CertificateInfo>, InvalidCertificate> {
     CertificateDer::pem_slice_iter(pem)
-        .map(|certificate| {
-            let certificate = certificate.map_err(|error| error.to_string())?;
-            parse_der_certificate(&certificate)
-                .ok_or_else(|| "a certificate that cannot be read".to_owned())
-        })
+        .map(|der| parse_der_certificate(&der?).ok_or(InvalidCertificate::Der))
         .collect()
 }
 
@@ -199,6 +204,6 @@ mod tests {
             // Whatever the result is, reading must end.
             let _ = parse_der_certificate(&other);
         }
-        assert_eq!(parse_pem_certificates(b""), Ok(Vec::new()));
+        assert_eq!(parse_pem_certificates(b"").unwrap(), []);
     }
 }

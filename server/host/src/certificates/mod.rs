@@ -28,11 +28,11 @@ use holdfast_cluster::raft::CredentialsError;
 
 use crate::data_directory::create_private_directory;
 
-pub use ca::{CA_VALIDITY_DAYS, CertificateAuthority, NODE_VALIDITY_DAYS};
+pub use ca::{CA_VALIDITY_DAYS, CaFileDefect, CertificateAuthority, NODE_VALIDITY_DAYS};
 pub use directory::CertificateDirectory;
-pub use info::{CertificateInfo, format_date, parse_pem_certificates};
+pub use info::{CertificateInfo, InvalidCertificate, format_date, parse_pem_certificates};
 pub use parcels::ParcelDirectory;
-pub use token::{CertificateParcel, JoinToken};
+pub use token::{CertificateParcel, JoinToken, JoinTokenError};
 pub use validity::CertificateExpiry;
 pub use watch::{EXPIRY_WARNING_PERIOD, reload_on_change};
 
@@ -51,12 +51,12 @@ pub enum CertificateError {
     KeyReadableByOthers { path: PathBuf, mode: u32 },
     #[error("{}: {error}", directory.display())]
     Unusable { directory: PathBuf, error: CredentialsError },
-    #[error("{}: this is not the file of an authority: {why}", path.display())]
-    InvalidCaFile { path: PathBuf, why: String },
+    #[error("{}: this is not the file of an authority: {defect}", path.display())]
+    InvalidCaFile { path: PathBuf, defect: CaFileDefect },
     #[error("{}: there is an authority already: issue certificates with it", .0.display())]
     CaExists(PathBuf),
-    #[error("{}: this is the authority of cluster {found}, not of {wanted}", path.display())]
-    OtherCluster { path: PathBuf, found: String, wanted: String },
+    #[error("{}: this is the authority of cluster {found}, not of {expected}", path.display())]
+    OtherCluster { path: PathBuf, found: String, expected: String },
     #[error("cannot create a certificate: {0}")]
     Generation(#[from] rcgen::Error),
 }

@@ -18,6 +18,18 @@ use zeroize::Zeroizing;
 const PREFIX: &str = "holdfast1";
 const SECRET_SIZE: usize = 32;
 
+/// Why a join token cannot be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum JoinTokenError {
+    #[error(
+        "this is not a token. `holdfast cluster certificates token` prints tokens, such as \
+         holdfast1,192.0.2.1:14451,0123…"
+    )]
+    Malformed,
+    #[error("the data that the node sent does not belong to this token")]
+    ForeignParcel,
+}
+
 /// The token of a new node.
 pub struct JoinToken {
     /// Address of the node that stores the parcel.
@@ -66,16 +78,17 @@ impl JoinToken {
     ///
     /// # Errors
     /// The parcel was not sealed with this token.
-    pub fn open(&self, mut sealed: Vec<u8>) -> Result<CertificateParcel, &'static str> {
-        const INVALID: &str = "the data that the node sent does not belong to this token";
+    pub fn open(&self, mut sealed: Vec<u8>) -> Result<CertificateParcel, JoinTokenError> {
         let content = self
             .key()
             .open_in_place(nonce(), Aad::from(self.parcel_id()), &mut sealed)
-            .map_err(|_| INVALID)?;
-        let (length, rest) = content.split_first_chunk().ok_or(INVALID)?;
-        let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| INVALID)?;
-        let (identity, trust_bundle) = rest.split_at_checked(length).ok_or(INVALID)?;
-        let identity = std::str::from_utf8(identity).map_err(|_| INVALID)?;
+            .map_err(|_| JoinTokenError::ForeignParcel)?;
+        let (length, rest) = content.split_first_chunk().ok_or(JoinTokenError::ForeignParcel)?;
+        let length = usize::try_from(u64::from_be_bytes(*length))
+            .map_err(|_| JoinTokenError::ForeignParcel)?;
+        let (identity, trust_bundle) =
+            rest.split_at_checked(length).ok_or(JoinTokenError::ForeignParcel)?;
+        let identity = std::str::from_utf8(identity).map_err(|_| JoinTokenError::ForeignParcel)?;
         Ok(CertificateParcel {
             identity: Zeroizing::new(identity.to_owned()),
             trust_bundle: trust_bundle.to_vec(),
@@ -112,26 +125,27 @@ impl fmt::Display for JoinToken {
 }
 
 impl FromStr for JoinToken {
-    type Err = &'static str;
+    type Err = JoinTokenError;
 
-    fn from_str(text: &str) -> Result<JoinToken, &'static str> {
-        const INVALID: &str = "this is not a token. `holdfast cluster certificates token` prints \
-                             tokens, such as holdfast1,192.0.2.1:14451,0123…";
+    fn from_str(text: &str) -> Result<JoinToken, JoinTokenError> {
         let mut parts = text.trim().split(',');
         if parts.next() != Some(PREFIX) {
-            return Err(INVALID);
+            return Err(JoinTokenError::Malformed);
         }
-        let address = parts.next().and_then(|part| part.parse().ok()).ok_or(INVALID)?;
-        let digits =
-            parts.next().filter(|digits| digits.len() == 2 * SECRET_SIZE).ok_or(INVALID)?;
+        let address =
+            parts.next().and_then(|part| part.parse().ok()).ok_or(JoinTokenError::Malformed)?;
+        let digits = parts
+            .next()
+            .filter(|digits| digits.len() == 2 * SECRET_SIZE)
+            .ok_or(JoinTokenError::Malformed)?;
         let mut secret = Zeroizing::new([0; SECRET_SIZE]);
         for (byte, digits) in secret.iter_mut().zip(digits.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| INVALID)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| INVALID)?;
+            let digits = std::str::from_utf8(digits).map_err(|_| JoinTokenError::Malformed)?;
+            *byte = u8::from_str_radix(digits, 16).map_err(|_| JoinTokenError::Malformed)?;
         }
         match parts.next() {
             None => Ok(JoinToken { address, secret }),
-            Some(_) => Err(INVALID),
+            Some(_) => Err(JoinTokenError::Malformed),
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use super::problem::{InvalidSetting, invalid_setting};
 use super::quoted;
-use super::reader::ConfigSection;
+use super::reader::{ConfigSection, OptionalSection};
 
 /// A shorter token could be guessed.
 const TOKEN_MIN: usize = 16;
@@ -18,16 +19,16 @@ pub struct MetricsSettings {
 }
 
 impl MetricsSettings {
-    /// Reads the section. The outer value is None if something is wrong, the inner one if there is no such section.
-    pub(super) fn read(section: &ConfigSection<'_>) -> Option<Option<MetricsSettings>> {
+    /// Reads the section. `None` if it is invalid, which is recorded in the document.
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<OptionalSection<MetricsSettings>> {
         if section.is_absent("listen") && section.is_absent("token") {
             section.reject_unknown_keys();
-            return Some(None);
+            return Some(OptionalSection::Absent);
         }
         let listen = section.required("listen", |value| value.address());
         let token = section.required("token", |value| token(value.text()?));
         section.reject_unknown_keys();
-        Some(Some(MetricsSettings { listen: listen?, token: token? }))
+        Some(OptionalSection::Valid(MetricsSettings { listen: listen?, token: token? }))
     }
 
     pub(super) fn to_toml(&self) -> String {
@@ -43,11 +44,11 @@ impl fmt::Debug for MetricsSettings {
 }
 
 /// Checks a token, which is sent in the header of a request.
-fn token(text: String) -> Result<String, String> {
+fn token(text: String) -> Result<String, InvalidSetting> {
     let is_valid = text.len() >= TOKEN_MIN && text.bytes().all(|byte| byte.is_ascii_graphic());
     match is_valid {
         true => Ok(text),
-        false => Err(format!(
+        false => Err(invalid_setting!(
             "a token has at least {TOKEN_MIN} characters and no spaces: `openssl rand -hex 16` makes one"
         )),
     }

@@ -33,7 +33,8 @@ use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::SnapshotPattern;
 pub use metrics::MetricsSettings;
-pub use problem::{ConfigError, ConfigProblem};
+use problem::invalid_setting;
+pub use problem::{ConfigError, ConfigProblem, InvalidSetting};
 use reader::{ConfigDocument, ConfigSection};
 pub use suggestion::closest_match;
 pub use timers::{NodeTimers, StorageTimers};
@@ -244,8 +245,8 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         timers: timers?,
         fence: fence?,
         address_interface,
-        metrics: metrics?,
-        witness: witness?,
+        metrics: metrics?.into_option(),
+        witness: witness?.into_option(),
         allow_faults,
     };
     check_membership(&config, &cluster);
@@ -285,11 +286,13 @@ fn check_paths_disjoint(config: &NodeConfig, root: &ConfigSection<'_>) {
 }
 
 /// Checks a name by the kernel's rules for interfaces.
-fn interface_name(name: String) -> Result<String, String> {
+fn interface_name(name: String) -> Result<String, InvalidSetting> {
     let is_valid = name.len() < 16 && !name.chars().any(|c| c.is_whitespace() || "/:".contains(c));
     match is_valid {
         true => Ok(name),
-        false => Err(format!("\"{name}\" names no interface; `ip link` lists them: \"eth0\"")),
+        false => {
+            Err(invalid_setting!("\"{name}\" names no interface; `ip link` lists them: \"eth0\""))
+        }
     }
 }
 
@@ -384,7 +387,7 @@ fn read_volumes(
         }
         let pattern = |text: String| {
             SnapshotPattern::parse(&text)
-                .map_err(|reason| format!("{reason}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
+                .map_err(|reason| invalid_setting!("{reason}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
         };
         let pattern = entry.optional("snapshots", |v| pattern(v.text()?));
         snapshots.extend(id.zip(pattern));

@@ -4,6 +4,17 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+/// Why the value of a setting cannot be used, with a remedy. The message does not name the setting.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidSetting(pub(super) String);
+
+/// Creates an [`InvalidSetting`] from the arguments of `format!`.
+macro_rules! invalid_setting {
+    ($($arguments:tt)*) => { $crate::config::InvalidSetting(format!($($arguments)*)) };
+}
+pub(super) use invalid_setting;
+
 /// One problem that must be fixed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigProblem {

@@ -12,7 +12,7 @@ use holdfast_input::LineIndex;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::problem::ConfigProblem;
+use super::problem::{ConfigProblem, InvalidSetting, invalid_setting};
 use super::suggestion::{closest_match, misplaced_setting_hint};
 
 /// A parsed file, and its problems so far.
@@ -87,7 +87,7 @@ impl<'d> ConfigSection<'d> {
     pub fn required<T>(
         &self,
         key: &'static str,
-        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, String>,
+        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, InvalidSetting>,
     ) -> Option<T> {
         if self.is_absent(key) {
             self.known_keys.borrow_mut().push(key);
@@ -105,13 +105,13 @@ impl<'d> ConfigSection<'d> {
     pub fn optional<T>(
         &self,
         key: &'static str,
-        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, String>,
+        read: impl FnOnce(&ConfigValue<'d>) -> Result<T, InvalidSetting>,
     ) -> Option<T> {
         self.known_keys.borrow_mut().push(key);
         let (line, value) = self.entry(key)?;
         match read(&ConfigValue(value)) {
             Ok(value) => Some(value),
-            Err(message) => {
+            Err(InvalidSetting(message)) => {
                 self.record_problem(line, key, message);
                 None
             }
@@ -240,46 +240,61 @@ impl<'d> ConfigSection<'d> {
     }
 }
 
+/// Result of reading a section that the file need not have.
+pub enum OptionalSection<T> {
+    Absent,
+    Valid(T),
+}
+
+impl<T> OptionalSection<T> {
+    pub fn into_option(self) -> Option<T> {
+        match self {
+            OptionalSection::Absent => None,
+            OptionalSection::Valid(settings) => Some(settings),
+        }
+    }
+}
+
 /// Value of a setting. The error of each method describes valid values.
 pub struct ConfigValue<'d>(&'d DeValue<'d>);
 
 impl ConfigValue<'_> {
     /// A whole number within `range`.
-    pub fn number(&self, range: RangeInclusive<u64>) -> Result<u64, String> {
+    pub fn number(&self, range: RangeInclusive<u64>) -> Result<u64, InvalidSetting> {
         let expected = format!("a whole number from {} to {}", range.start(), range.end());
         let written = self
             .0
             .as_integer()
-            .ok_or_else(|| format!("{} is not {expected}", self.type_description()))?;
+            .ok_or_else(|| invalid_setting!("{} is not {expected}", self.type_description()))?;
         let digits: String = written.as_str().chars().filter(|c| !matches!(c, '_' | '+')).collect();
         u64::from_str_radix(&digits, written.radix())
             .ok()
             .filter(|number| range.contains(number))
-            .ok_or_else(|| format!("{} is not {expected}", written.as_str()))
+            .ok_or_else(|| invalid_setting!("{} is not {expected}", written.as_str()))
     }
 
     /// True or false.
-    pub fn flag(&self) -> Result<bool, String> {
-        self.0
-            .as_bool()
-            .ok_or_else(|| format!("{} is neither true nor false", self.type_description()))
+    pub fn flag(&self) -> Result<bool, InvalidSetting> {
+        self.0.as_bool().ok_or_else(|| {
+            invalid_setting!("{} is neither true nor false", self.type_description())
+        })
     }
 
     /// Text that is not empty.
-    pub fn text(&self) -> Result<String, String> {
+    pub fn text(&self) -> Result<String, InvalidSetting> {
         match self.0.as_str() {
-            Some("") => Err("it is empty".to_owned()),
+            Some("") => Err(invalid_setting!("it is empty")),
             Some(text) => Ok(text.to_owned()),
-            None => Err(format!("{} is not text in quotes", self.type_description())),
+            None => Err(invalid_setting!("{} is not text in quotes", self.type_description())),
         }
     }
 
     /// A path. Relative ones start at `base`.
-    pub fn path(&self, base: &Path) -> Result<PathBuf, String> {
+    pub fn path(&self, base: &Path) -> Result<PathBuf, InvalidSetting> {
         let text = self.text()?;
         if text == "~" || text.starts_with("~/") {
             let rest = text.trim_start_matches('~');
-            return Err(format!(
+            return Err(invalid_setting!(
                 "\"{text}\": only shells know what ~ means. Write the whole path, such as \"/home/jane{rest}\""
             ));
         }
@@ -287,17 +302,21 @@ impl ConfigValue<'_> {
     }
 
     /// An address with its port.
-    pub fn address(&self) -> Result<SocketAddr, String> {
+    pub fn address(&self) -> Result<SocketAddr, InvalidSetting> {
         let text = self.text()?;
-        let address: SocketAddr = text.parse().map_err(|_| invalid_address_message(&text))?;
-        if address.port() == 0 { Err("port 0 names no port".to_owned()) } else { Ok(address) }
+        let address: SocketAddr = text.parse().map_err(|_| invalid_address(&text))?;
+        if address.port() == 0 {
+            Err(invalid_setting!("port 0 names no port"))
+        } else {
+            Ok(address)
+        }
     }
 
     /// An address with its port, at which other nodes reach a node.
-    pub fn node_address(&self) -> Result<SocketAddr, String> {
+    pub fn node_address(&self) -> Result<SocketAddr, InvalidSetting> {
         let address = self.address()?;
         if address.ip().to_canonical().is_unspecified() {
-            return Err(format!(
+            return Err(invalid_setting!(
                 "{address} means every address of a host, and none that leads there: write the \
                  address at which the other nodes reach this node, such as \"192.0.2.1:14451\""
             ));
@@ -306,38 +325,40 @@ impl ConfigValue<'_> {
     }
 
     /// One or more addresses.
-    pub fn addresses(&self) -> Result<Vec<SocketAddr>, String> {
+    pub fn addresses(&self) -> Result<Vec<SocketAddr>, InvalidSetting> {
         let Some(list) = self.0.as_array() else {
-            return Err(format!(
+            return Err(invalid_setting!(
                 "{} is not a list of addresses: [\"127.0.0.1:4451\"]",
                 self.type_description()
             ));
         };
         if list.is_empty() {
-            return Err(
-                "the list is empty; name at least one address: [\"127.0.0.1:4451\"]".to_owned()
-            );
+            return Err(invalid_setting!(
+                "the list is empty; name at least one address: [\"127.0.0.1:4451\"]"
+            ));
         }
         list.iter().map(|entry| ConfigValue(entry.get_ref()).address()).collect()
     }
 
     /// A list of strings, which may be empty.
-    pub fn strings(&self) -> Result<Vec<String>, String> {
+    pub fn strings(&self) -> Result<Vec<String>, InvalidSetting> {
         let Some(list) = self.0.as_array() else {
-            return Err(format!(
+            return Err(invalid_setting!(
                 "{} is not a list of words: [\"/usr/local/sbin/cut-off\", \"now\"]",
                 self.type_description()
             ));
         };
         let word = |entry: &DeValue<'_>| match entry.as_str() {
             Some(word) => Ok(word.to_owned()),
-            None => Err(format!("this {} in the list is not text in quotes", entry.type_str())),
+            None => {
+                Err(invalid_setting!("this {} in the list is not text in quotes", entry.type_str()))
+            }
         };
         list.iter().map(|entry| word(entry.get_ref())).collect()
     }
 
     /// Text, a whole number or a flag, as text. True is 1, and false is 0.
-    pub fn scalar(&self) -> Result<String, String> {
+    pub fn scalar(&self) -> Result<String, InvalidSetting> {
         match self.0 {
             DeValue::Boolean(flag) => Ok(u8::from(*flag).to_string()),
             DeValue::Integer(_) => self.number(0..=u64::MAX).map(|number| number.to_string()),
@@ -346,9 +367,9 @@ impl ConfigValue<'_> {
     }
 
     /// The names and values of a table whose names are not known in advance.
-    pub fn entries(&self) -> Result<Vec<(&str, ConfigValue<'_>)>, String> {
+    pub fn entries(&self) -> Result<Vec<(&str, ConfigValue<'_>)>, InvalidSetting> {
         let Some(table) = self.0.as_table() else {
-            return Err(format!(
+            return Err(invalid_setting!(
                 "{} is not a table: {{ name = \"value\" }}",
                 self.type_description()
             ));
@@ -365,12 +386,12 @@ impl ConfigValue<'_> {
 }
 
 /// Explains what is wrong with the text of an address.
-fn invalid_address_message(text: &str) -> String {
+fn invalid_address(text: &str) -> InvalidSetting {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     let is_name = !host.contains(':') && host.contains(|c: char| c.is_ascii_alphabetic());
     let message = match is_name {
         true => "is a host name, which nodes do not look up: write an IP address with a port",
         false => "is not an address with a port",
     };
-    format!("\"{text}\" {message}, such as \"192.0.2.1:445\" or \"[2001:db8::1]:445\"")
+    invalid_setting!("\"{text}\" {message}, such as \"192.0.2.1:445\" or \"[2001:db8::1]:445\"")
 }

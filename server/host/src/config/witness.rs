@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use holdfast_proto::rpc::epm;
 
-use super::reader::ConfigSection;
+use super::reader::{ConfigSection, OptionalSection};
 
 /// Where the witness service listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,11 +15,11 @@ pub struct WitnessSettings {
 }
 
 impl WitnessSettings {
-    /// Reads the section. The outer value is None if something is wrong, the inner one if there is no such section.
-    pub(super) fn read(section: &ConfigSection<'_>) -> Option<Option<WitnessSettings>> {
+    /// Reads the section. `None` if it is invalid, which is recorded in the document.
+    pub(super) fn read(section: &ConfigSection<'_>) -> Option<OptionalSection<WitnessSettings>> {
         if section.is_absent("listen") && section.is_absent("endpoint_mapper_port") {
             section.reject_unknown_keys();
-            return Some(None);
+            return Some(OptionalSection::Absent);
         }
         let listen = section.required("listen", |value| value.address());
         let read = section.optional("endpoint_mapper_port", |value| value.number(0..=65_535));
@@ -35,7 +35,7 @@ impl WitnessSettings {
             );
             return None;
         }
-        Some(Some(WitnessSettings { listen, endpoint_mapper_port }))
+        Some(OptionalSection::Valid(WitnessSettings { listen, endpoint_mapper_port }))
     }
 
     pub(super) fn to_toml(self) -> String {

@@ -24,7 +24,7 @@ pub use lock::{DataDirectoryLock, DirectoryLockError};
 pub use owner::{
     chown_to_directory_owner, create_private_directory, create_private_directory_owned_like,
 };
-pub use volumes::{VolumeRecognition, VolumeRecords, is_id_file_missing};
+pub use volumes::{VolumeRecognition, VolumeRecordError, VolumeRecords, is_id_file_missing};
 
 /// The paths in a node's data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 //! If storage is not mounted, there is an empty directory of the host, which could pass as a
 //! volume. Every file would seem to be gone, and new ones would be written to the wrong place.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +19,56 @@ pub enum VolumeRecognition {
     Known,
     /// Nothing is wrong with the directory. Only the cluster can decide whether it is the volume.
     New,
+}
+
+/// Why a directory is not accepted as a volume, or why the records about it cannot be used. The text of a refusal
+/// continues a sentence that begins with the directory's path.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeRecordError {
+    #[error("is not there: {0}. Is it mounted?")]
+    UnreadableIdFile(io::Error),
+    #[error(
+        "is not this cluster's volume: is it mounted? It has no volume id file. If it was restored without its \
+         directory .holdfast, `holdfast cluster adopt-volume {}` creates a new one",
+        .0.0
+    )]
+    MissingIdFile(VolumeId),
+    #[error(
+        "is not this cluster's volume: it belongs to cluster {cluster_id}. If no node of that cluster will ever \
+         start again, `holdfast cluster adopt-volume {}` takes it over",
+        volume.0
+    )]
+    OtherCluster { cluster_id: Guid, volume: VolumeId },
+    #[error(
+        "is not this cluster's volume {}: it is volume {}. Are the mounts mixed up?",
+        expected.0,
+        found.0
+    )]
+    OtherVolume { expected: VolumeId, found: VolumeId },
+    #[error(
+        "is not this cluster's volume: is it mounted? The other nodes have seen another volume id file. If this \
+         is the right one, run `holdfast cluster adopt-volume {}`. Never do that if `holdfast cluster recover` \
+         has made a cluster without this node: replace its data directory",
+        .0.0
+    )]
+    RefusedIdFile(VolumeId),
+    #[error(
+        "is not the directory that was served from there before: is it mounted? If it was replaced on \
+         purpose, remove {}",
+        root_record.display()
+    )]
+    ReplacedRoot { root_record: PathBuf },
+    #[error(transparent)]
+    UnreadableRoot(io::Error),
+    /// A record in the data directory cannot be read or written.
+    #[error("{}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+}
+
+impl VolumeRecordError {
+    fn io(path: &Path, error: io::Error) -> VolumeRecordError {
+        VolumeRecordError::Io { path: path.to_owned(), error }
+    }
 }
 
 /// Notes about one volume in a node's data directory.
@@ -49,40 +99,31 @@ impl VolumeRecords {
     ///
     /// # Errors
     /// The reason why this is not the expected volume, as text for people.
-    pub fn recognise(&self) -> Result<VolumeRecognition, String> {
+    pub fn recognise(&self) -> Result<VolumeRecognition, VolumeRecordError> {
         let recorded = read_record(&self.id_record)?;
         let root = self.describe_root();
         let found = VolumeIdFile::read(&self.path);
-        let found = found.map_err(|error| format!("is not there: {error}. Is it mounted?"))?;
-        let adopt = format!("`holdfast cluster adopt-volume {}`", self.volume.0);
+        let found = found.map_err(VolumeRecordError::UnreadableIdFile)?;
         let Some(found) = found else {
             if !recorded.is_empty() {
-                return Err(format!(
-                    "is not this cluster's volume: is it mounted? It has no mark. If it was restored without its \
-                     folder .holdfast, {adopt} marks it anew"
-                ));
+                return Err(VolumeRecordError::MissingIdFile(self.volume));
             }
             return self.recognise_root(&root?);
         };
         if found.cluster != self.cluster_id {
-            return Err(format!(
-                "is not this cluster's volume: it belongs to cluster {}. If no node of that cluster will ever \
-                 start again, {adopt} takes it over",
-                found.cluster
-            ));
+            return Err(VolumeRecordError::OtherCluster {
+                cluster_id: found.cluster,
+                volume: self.volume,
+            });
         }
         if found.volume != self.volume {
-            return Err(format!(
-                "is not this cluster's volume {}: it is volume {}. Are the mounts mixed up?",
-                self.volume.0, found.volume.0
-            ));
+            return Err(VolumeRecordError::OtherVolume {
+                expected: self.volume,
+                found: found.volume,
+            });
         }
         if recorded == refused_record(Some(found.random_id)) {
-            return Err(format!(
-                "is not this cluster's volume: is it mounted? The other nodes have seen another \
-                 mark on the volume. If this is the right one, run {adopt}. Never do that if `holdfast cluster \
-                 recover` has made a cluster without this node: replace its data directory"
-            ));
+            return Err(VolumeRecordError::RefusedIdFile(self.volume));
         }
         Ok(if recorded == accepted_record(found.random_id) {
             VolumeRecognition::Known
@@ -92,32 +133,28 @@ impl VolumeRecords {
     }
 
     /// Compares the root of a volume without a mark with the one that was served before.
-    fn recognise_root(&self, root: &str) -> Result<VolumeRecognition, String> {
+    fn recognise_root(&self, root: &str) -> Result<VolumeRecognition, VolumeRecordError> {
         let recorded = read_record(&self.root_record)?;
         let path = |record: &str| record.split_once(' ').map(|(_, path)| path.to_owned());
         if recorded == root {
             return Ok(VolumeRecognition::Known);
         }
         if path(&recorded).is_some_and(|before| Some(before) == path(root)) {
-            return Err(format!(
-                "is not the directory that was served from there before: is it mounted? If it was replaced on \
-                 purpose, remove {}",
-                self.root_record.display()
-            ));
+            return Err(VolumeRecordError::ReplacedRoot { root_record: self.root_record.clone() });
         }
         Ok(VolumeRecognition::New)
     }
 
-    fn describe_root(&self) -> Result<String, String> {
-        let root = std::fs::metadata(&self.path).map_err(|error| error.to_string())?;
+    fn describe_root(&self) -> Result<String, VolumeRecordError> {
+        let root = std::fs::metadata(&self.path).map_err(VolumeRecordError::UnreadableRoot)?;
         Ok(format!("{} {}\n", root.ino(), self.path.display()))
     }
 
     /// Records which directory is served, as long as the volume has no mark.
     ///
     /// # Errors
-    /// The data directory cannot be used. The error is text for people.
-    pub fn record_root(&self) -> Result<(), String> {
+    /// The data directory cannot be used.
+    pub fn record_root(&self) -> Result<(), VolumeRecordError> {
         if !read_record(&self.id_record)?.is_empty() {
             return Ok(());
         }
@@ -127,44 +164,44 @@ impl VolumeRecords {
     /// True if the cluster has accepted this mark for the volume.
     ///
     /// # Errors
-    /// The data directory cannot be used. The error is text for people.
-    pub fn has_accepted(&self, instance_id: Guid) -> Result<bool, String> {
-        Ok(read_record(&self.id_record)? == accepted_record(instance_id))
+    /// The data directory cannot be used.
+    pub fn has_accepted(&self, random_id: Guid) -> Result<bool, VolumeRecordError> {
+        Ok(read_record(&self.id_record)? == accepted_record(random_id))
     }
 
     /// Records that the cluster has accepted this mark for the volume.
     ///
     /// # Errors
-    /// The data directory cannot be used. The error is text for people.
-    pub fn accept(&self, instance_id: Guid) -> Result<(), String> {
-        self.write(&self.id_record, &accepted_record(instance_id))?;
+    /// The data directory cannot be used.
+    pub fn accept(&self, random_id: Guid) -> Result<(), VolumeRecordError> {
+        self.write(&self.id_record, &accepted_record(random_id))?;
         self.remove_root_record()
     }
 
     /// Records that the directory, with this mark or without one, is not the cluster's volume.
     ///
     /// # Errors
-    /// The data directory cannot be used. The error is text for people.
-    pub fn refuse(&self, instance_id: Option<Guid>) -> Result<(), String> {
-        self.write(&self.id_record, &refused_record(instance_id))?;
+    /// The data directory cannot be used.
+    pub fn refuse(&self, random_id: Option<Guid>) -> Result<(), VolumeRecordError> {
+        self.write(&self.id_record, &refused_record(random_id))?;
         self.remove_root_record()
     }
 
-    fn remove_root_record(&self) -> Result<(), String> {
+    fn remove_root_record(&self) -> Result<(), VolumeRecordError> {
         match std::fs::remove_file(&self.root_record) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(format!("{}: {error}", self.root_record.display()))
+                Err(VolumeRecordError::io(&self.root_record, error))
             }
             _ => Ok(()),
         }
     }
 
-    fn write(&self, record: &Path, text: &str) -> Result<(), String> {
+    fn write(&self, record: &Path, text: &str) -> Result<(), VolumeRecordError> {
         if read_record(record)? == text {
             return Ok(());
         }
         write_atomically(record, text.as_bytes(), 0o600)
-            .map_err(|error| format!("{}: {error}", record.display()))
+            .map_err(|error| VolumeRecordError::io(record, error))
     }
 }
 
@@ -175,22 +212,22 @@ pub fn is_id_file_missing(directory: &Path, volume: VolumeId, path: &Path) -> bo
     has_record && !matches!(VolumeIdFile::read(path), Ok(Some(_)))
 }
 
-fn accepted_record(instance_id: Guid) -> String {
-    format!("is {instance_id}\n")
+fn accepted_record(random_id: Guid) -> String {
+    format!("is {random_id}\n")
 }
 
-fn refused_record(instance_id: Option<Guid>) -> String {
+fn refused_record(random_id: Option<Guid>) -> String {
     format!(
         "is not {}\n",
-        instance_id.map_or("unmarked".to_owned(), |instance_id| instance_id.to_string())
+        random_id.map_or("unmarked".to_owned(), |random_id| random_id.to_string())
     )
 }
 
 /// Content of a note. Empty if there is none.
-fn read_record(record: &Path) -> Result<String, String> {
+fn read_record(record: &Path) -> Result<String, VolumeRecordError> {
     match std::fs::read_to_string(record) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        read_record => read_record.map_err(|error| format!("{}: {error}", record.display())),
+        result => result.map_err(|error| VolumeRecordError::io(record, error)),
     }
 }
 
@@ -213,31 +250,39 @@ mod tests {
     fn another_directory_under_the_same_path_is_refused_before_there_are_marks() {
         let scratch = TempDir::new().unwrap();
         let (notes, path) = notes(&scratch, "a b");
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New));
+        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::New);
         notes.record_root().unwrap();
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
         std::fs::rename(&path, scratch.path().join("moved")).unwrap();
-        assert!(notes.recognise().unwrap_err().contains("Is it mounted?"));
+        assert!(notes.recognise().unwrap_err().to_string().contains("Is it mounted?"));
         std::fs::create_dir(&path).unwrap();
-        assert!(notes.recognise().unwrap_err().contains("volume-1"));
+        assert!(notes.recognise().unwrap_err().to_string().contains("volume-1"));
         let moved = VolumeRecords { path: scratch.path().join("moved"), ..notes };
-        assert_eq!(moved.recognise(), Ok(VolumeRecognition::New));
+        assert_eq!(moved.recognise().unwrap(), VolumeRecognition::New);
     }
 
     #[test]
     fn an_empty_mount_point_is_not_taken_for_the_volume() {
         let scratch = TempDir::new().unwrap();
         let (notes, path) = notes(&scratch, "mounted");
-        let instance_id = Guid([2; 16]);
-        VolumeIdFile::create(&path, OWN, ID, instance_id).unwrap();
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New), "the cluster may know better");
-        notes.accept(instance_id).unwrap();
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        let random_id = Guid([2; 16]);
+        VolumeIdFile::create(&path, OWN, ID, random_id).unwrap();
+        assert_eq!(
+            notes.recognise().unwrap(),
+            VolumeRecognition::New,
+            "the cluster may know better"
+        );
+        notes.accept(random_id).unwrap();
+        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
         let away = scratch.path().join("away");
         std::fs::rename(&path, &away).unwrap();
         std::fs::create_dir(&path).unwrap();
         assert!(
-            notes.recognise().unwrap_err().contains("not this cluster's volume: is it mounted?")
+            notes
+                .recognise()
+                .unwrap_err()
+                .to_string()
+                .contains("not this cluster's volume: is it mounted?")
         );
         assert!(std::fs::read_dir(&path).unwrap().next().is_none(), "nothing is written there");
         assert!(
@@ -246,12 +291,12 @@ mod tests {
         );
         std::fs::remove_dir(&path).unwrap();
         std::fs::rename(&away, &path).unwrap();
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::Known));
+        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
         // A mark that the cluster has refused stays refused until there is another one.
-        notes.refuse(Some(instance_id)).unwrap();
-        assert!(notes.recognise().unwrap_err().contains("another mark"));
+        notes.refuse(Some(random_id)).unwrap();
+        assert!(notes.recognise().unwrap_err().to_string().contains("another volume id file"));
         VolumeIdFile::adopt(&path, OWN, ID, Guid([3; 16])).unwrap();
-        assert_eq!(notes.recognise(), Ok(VolumeRecognition::New));
+        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::New);
     }
 
     #[test]
@@ -259,8 +304,8 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let (notes, path) = notes(&scratch, "volume");
         VolumeIdFile::adopt(&path, Guid([9; 16]), ID, OWN).unwrap();
-        assert!(notes.recognise().unwrap_err().contains("adopt-volume 1"));
+        assert!(notes.recognise().unwrap_err().to_string().contains("adopt-volume 1"));
         VolumeIdFile::adopt(&path, OWN, VolumeId(2), OWN).unwrap();
-        assert!(notes.recognise().unwrap_err().contains("it is volume 2"));
+        assert!(notes.recognise().unwrap_err().to_string().contains("it is volume 2"));
     }
 }

@@ -14,6 +14,7 @@ use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use super::agent::AgentFencer;
 use super::cephfs::CephFsFencer;
 use super::command::CommandFencer;
+use super::error::FenceMethodError;
 use super::history::FenceHistory;
 use crate::clock::HostClock;
 use crate::config::{FenceMethod, NodeConfig};
@@ -37,7 +38,7 @@ pub trait MethodFencer: Send + Sync {
     ///
     /// # Errors
     /// The cause and its remedy.
-    async fn check(&self) -> Result<(), String>;
+    async fn check(&self) -> Result<(), FenceMethodError>;
 
     /// The CephFS fence also identifies this node's own mounts.
     fn as_cephfs(self: Arc<Self>) -> Option<Arc<CephFsFencer>> {

@@ -7,6 +7,8 @@ mod cephfs;
 #[cfg(not(madsim))]
 mod command;
 #[cfg(not(madsim))]
+mod error;
+#[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
 mod method;
@@ -28,6 +30,8 @@ pub use crate::process::{boot_id, machine_id, process_start_time};
 pub use cephfs::fence_trial_client;
 #[cfg(not(madsim))]
 pub use command::unfence;
+#[cfg(not(madsim))]
+pub use error::FenceMethodError;
 #[cfg(not(madsim))]
 pub use history::{
     FENCE_TROUBLE_PREFIX, FenceCommandRun, FenceEvidence, FenceFailure, FenceHistory, FenceRecord,

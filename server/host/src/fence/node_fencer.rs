@@ -112,19 +112,21 @@ impl NodeFencer {
             if let Some(method) = &fencer.method
                 && let Err(problem) = method.check().await
             {
-                problems.push(prefix + &problem);
+                problems.push(format!("{prefix}{problem}"));
             }
         }
         for (path, command) in &self.unfence_commands {
-            problems.extend(
-                command.check_program_for_root().and_then(|()| MountTable::check_fstab(path)).err(),
-            );
+            if let Err(problem) = command.check_program_for_root() {
+                problems.push(problem.to_string());
+            } else if let Err(problem) = MountTable::check_fstab(path) {
+                problems.push(problem.to_string());
+            }
         }
-        problems.extend(
-            self.own_watchdog
-                .as_ref()
-                .and_then(|settings| watchdog_device::check_device(settings).err()),
-        );
+        if let Some(settings) = &self.own_watchdog
+            && let Err(problem) = watchdog_device::check_device(settings)
+        {
+            problems.push(problem.to_string());
+        }
         problems
     }
 

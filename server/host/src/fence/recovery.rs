@@ -13,7 +13,8 @@ use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cephfs::{CephFsFencer, MountError};
+use super::cephfs::{CephFsFencer, UnusableMount};
+use super::error::FenceMethodError;
 use super::node_fencer::NodeFencer;
 use crate::config::NodeConfig;
 use crate::mounts::RemountRequest;
@@ -97,7 +98,7 @@ impl FenceRecovery {
     }
 
     /// Fails unless each client that [`FenceRecovery::restore_mounts`] has returned is still mounted, and answers.
-    pub async fn check_mounts_unchanged(&self) -> Result<(), String> {
+    pub async fn check_mounts_unchanged(&self) -> Result<(), FenceMethodError> {
         let confirm =
             async |volume: VolumeId, path: &Path, recovery: &RecoveryMethod| match recovery {
                 RecoveryMethod::CephFs(fencer) => fencer.check_mount_unchanged(volume, path).await,
@@ -109,7 +110,7 @@ impl FenceRecovery {
     }
 
     /// Returns, with the reason, when [`FenceRecovery::check_mounts_unchanged`] fails. A mount that hangs is not lost.
-    pub async fn await_mount_loss(&self) -> String {
+    pub async fn await_mount_loss(&self) -> FenceMethodError {
         loop {
             if let Err(reason) = self.check_mounts_unchanged().await {
                 return reason;
@@ -136,7 +137,7 @@ impl FenceRecovery {
                         &format!("{} was fenced", path.display()),
                     );
                 }
-                Err(reason) => self.set_wait_reason(volume, reason),
+                Err(error) => self.set_wait_reason(volume, error.to_string()),
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -174,11 +175,11 @@ impl FenceRecovery {
                 Ok(_) => match request.withdraw() {
                     Ok(true) => continue,
                     Ok(false) => (format!("{} is being mounted", path.display()), false),
-                    Err(reason) => (reason, false),
+                    Err(error) => (error.to_string(), false),
                 },
-                Err(MountError::Broken(reason)) => (reason, true),
-                Err(MountError::NoSession(reason)) => (reason, is_before_first_request),
-                Err(MountError::Other(reason)) => (reason, false),
+                Err(UnusableMount::Broken(reason)) => (reason, true),
+                Err(UnusableMount::NoSession(reason)) => (reason, is_before_first_request),
+                Err(UnusableMount::Other(error)) => (error.to_string(), false),
             };
             let may_request_again =
                 last_request_at.is_none_or(|at| at.elapsed() >= REMOUNT_INTERVAL_MIN);
@@ -187,7 +188,8 @@ impl FenceRecovery {
                 true => request.submit().map(|()| last_request_at = Some(Instant::now())),
                 false => Ok(()),
             };
-            self.report_remount_wait(&request, volume, &submitted.err().unwrap_or(reason));
+            let reason = submitted.err().map_or(reason, |error| error.to_string());
+            self.report_remount_wait(&request, volume, &reason);
             // Each look at a mount that answers asks the monitors, and enters Ceph's audit log.
             sleep(if request.is_pending() { POLL_INTERVAL } else { POLL_INTERVAL * 5 }).await;
         }
@@ -217,8 +219,9 @@ async fn unfenced_client(
     path: &Path,
     fenced: Option<&NodeIdentity>,
     may_be_fenced_mount: bool,
-) -> Result<StorageClient, MountError> {
-    let fenced_error = || MountError::Broken(format!("the mount at {} was fenced", path.display()));
+) -> Result<StorageClient, UnusableMount> {
+    let fenced_error =
+        || UnusableMount::Broken(format!("the mount at {} was fenced", path.display()));
     let fenced_clients = fenced.map_or(&[][..], |identity| &identity.storage_clients);
     let client = match may_be_fenced_mount && !fenced_clients.is_empty() {
         true => timeout(FENCED_MOUNT_TIMEOUT, fencer.client_of_mount(volume, path))
@@ -256,7 +259,7 @@ mod tests {
         let mut restored = Box::pin(recovery.restore_mounts(Some(&fenced)));
         assert_eq!((&mut restored).now_or_never(), None);
         assert!(recovery.wait_reasons()[0].1.ends_with("systemctl start holdfast-mount"));
-        assert_eq!(request.claim(), Ok(true));
+        assert!(request.claim().unwrap());
         request.finish().unwrap();
         restored.await;
         assert_eq!(recovery.wait_reasons(), []);

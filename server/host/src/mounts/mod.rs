@@ -4,6 +4,39 @@ mod remount;
 mod request;
 mod table;
 
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
+
 pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
 pub use table::MountTable;
+
+/// Why a mount table cannot be read, or a volume cannot be unmounted or mounted.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error("{}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    #[error(
+        "/etc/fstab has no line for {}, so that it cannot be mounted anew after a fence. Add one whose \
+         mount point is the volume's path",
+        .0.display()
+    )]
+    MissingInFstab(PathBuf),
+    #[error("{program} {}: {status}", path.display())]
+    ProgramFailed { program: &'static str, path: PathBuf, status: ExitStatus },
+    /// `mount` has exited with 0, but the mount table has no entry.
+    #[error("mount has not mounted {}", .0.display())]
+    NotMounted(PathBuf),
+    #[error("cannot end the FUSE daemon {pid}: {error}")]
+    DaemonNotKilled { pid: u32, error: io::Error },
+    /// The task that waits for a program has panicked or was cancelled.
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+impl MountError {
+    fn io(path: impl AsRef<Path>, error: io::Error) -> MountError {
+        MountError::Io { path: path.as_ref().to_owned(), error }
+    }
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::MountTable;
+use super::{MountError, MountTable};
 use crate::process::{ProcessHandle, process_start_time};
 
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -24,7 +24,7 @@ pub enum UnmountMode {
 }
 
 /// Unmounts what is mounted at `path`, if anything.
-pub async fn unmount(path: &Path, mode: UnmountMode) -> Result<(), String> {
+pub async fn unmount(path: &Path, mode: UnmountMode) -> Result<(), MountError> {
     match mode {
         UnmountMode::Detach => detach(path).await,
         UnmountMode::Complete => unmount_completely(path).await,
@@ -32,7 +32,7 @@ pub async fn unmount(path: &Path, mode: UnmountMode) -> Result<(), String> {
 }
 
 /// Does not wait for `umount`, which may still be ending the old client after the mount has left the table.
-async fn detach(path: &Path) -> Result<(), String> {
+async fn detach(path: &Path) -> Result<(), MountError> {
     let detached = async || {
         while is_mounted(path)? {
             sleep(POLL_INTERVAL).await;
@@ -55,7 +55,7 @@ async fn detach(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-async fn unmount_completely(path: &Path) -> Result<(), String> {
+async fn unmount_completely(path: &Path) -> Result<(), MountError> {
     let daemons = fuse_daemons(path)?;
     while is_mounted(path)? {
         run("umount", &["--no-canonicalize", "--force"], path).await?;
@@ -68,27 +68,27 @@ async fn unmount_completely(path: &Path) -> Result<(), String> {
             daemon.kill()?;
             daemon.exited().await
         };
-        ended.await.map_err(|error| format!("cannot end the FUSE daemon {pid}: {error}"))?;
+        ended.await.map_err(|error| MountError::DaemonNotKilled { pid, error })?;
     }
     Ok(())
 }
 
 /// Mounts `path` as /etc/fstab says.
-pub async fn mount(path: &Path) -> Result<(), String> {
+pub async fn mount(path: &Path) -> Result<(), MountError> {
     run("mount", &["--target"], path).await?;
     // The helper of ceph-fuse exits with 0 even if it has failed.
     match is_mounted(path)? {
         true => Ok(()),
-        false => Err(format!("mount has not mounted {}", path.display())),
+        false => Err(MountError::NotMounted(path.to_owned())),
     }
 }
 
-fn is_mounted(path: &Path) -> Result<bool, String> {
+fn is_mounted(path: &Path) -> Result<bool, MountError> {
     Ok(MountTable::mounted()?.entry_at(path).is_some())
 }
 
 /// Runs a program for as long as it takes: a mount waits until the storage answers. A daemon that it starts stays.
-async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), String> {
+async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), MountError> {
     let mut command = Command::new(program);
     command
         .args(options)
@@ -98,16 +98,16 @@ async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(),
         .current_dir("/")
         .stdin(Stdio::null());
     let status = tokio::task::spawn_blocking(move || command.status()).await;
-    match status.map_err(|error| error.to_string())? {
+    match status? {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{program} {}: {status}", path.display())),
-        Err(error) => Err(format!("{program}: {error}")),
+        Ok(status) => Err(MountError::ProgramFailed { program, path: path.to_owned(), status }),
+        Err(error) => Err(MountError::io(program, error)),
     }
 }
 
 /// Id and start time of the processes in this mount namespace that have /dev/fuse open, and the mount point among their
 /// arguments.
-fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
+fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, MountError> {
     let namespace_of = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
     let own_namespace = namespace_of(Path::new("/proc/self"));
     // A process that cannot be read has ended.
@@ -123,6 +123,6 @@ fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
             .find(|it| Path::new(std::ffi::OsStr::from_bytes(it)) == path)?;
         Some((pid, process_start_time(pid).ok()?))
     };
-    let processes = fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
+    let processes = fs::read_dir("/proc").map_err(|error| MountError::io("/proc", error))?;
     Ok(processes.flatten().filter_map(daemon).collect())
 }

@@ -12,6 +12,8 @@ use std::time::Duration;
 use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
+use super::MountError;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct RemountRequest {
@@ -26,17 +28,17 @@ impl RemountRequest {
     }
 
     /// Asks for a new mount, unless the helper is making one.
-    pub fn submit(&self) -> Result<(), String> {
+    pub fn submit(&self) -> Result<(), MountError> {
         if self.is_pending() {
             return Ok(());
         }
         File::create(&self.requested_path)
             .map(drop)
-            .map_err(|error| error_message(&self.requested_path, &error))
+            .map_err(|error| MountError::io(&self.requested_path, error))
     }
 
     /// Returns when the helper has made a new mount.
-    pub async fn submit_and_wait(&self) -> Result<(), String> {
+    pub async fn submit_and_wait(&self) -> Result<(), MountError> {
         self.submit()?;
         while self.is_pending() {
             sleep(POLL_INTERVAL).await;
@@ -54,23 +56,23 @@ impl RemountRequest {
     }
 
     /// Takes the request back, if there is one. False if the helper is at work.
-    pub fn withdraw(&self) -> Result<bool, String> {
+    pub fn withdraw(&self) -> Result<bool, MountError> {
         ignore_absent(fs::remove_file(&self.requested_path))
-            .map_err(|error| error_message(&self.requested_path, &error))?;
+            .map_err(|error| MountError::io(&self.requested_path, error))?;
         Ok(!self.is_in_progress())
     }
 
     /// For the helper: true if there is a request, which the node can no longer withdraw.
-    pub fn claim(&self) -> Result<bool, String> {
+    pub fn claim(&self) -> Result<bool, MountError> {
         ignore_absent(fs::rename(&self.requested_path, &self.in_progress_path))
-            .map_err(|error| error_message(&self.requested_path, &error))?;
+            .map_err(|error| MountError::io(&self.requested_path, error))?;
         Ok(self.is_in_progress())
     }
 
     /// For the helper: reports that the volume is mounted.
-    pub fn finish(&self) -> Result<(), String> {
+    pub fn finish(&self) -> Result<(), MountError> {
         fs::remove_file(&self.in_progress_path)
-            .map_err(|error| error_message(&self.in_progress_path, &error))
+            .map_err(|error| MountError::io(&self.in_progress_path, error))
     }
 }
 
@@ -81,10 +83,6 @@ fn exists(path: &Path) -> bool {
 fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
     result
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-fn error_message(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
 }
 
 #[cfg(test)]
@@ -98,14 +96,14 @@ mod tests {
         let directory = TempDir::new().unwrap();
         let request = RemountRequest::new(directory.path(), VolumeId(1));
         request.submit().unwrap();
-        assert_eq!(RemountRequest::new(directory.path(), VolumeId(2)).claim(), Ok(false));
-        assert_eq!(request.withdraw(), Ok(true));
-        assert_eq!(request.claim(), Ok(false));
+        assert!(!RemountRequest::new(directory.path(), VolumeId(2)).claim().unwrap());
+        assert!(request.withdraw().unwrap());
+        assert!(!request.claim().unwrap());
 
         request.submit().unwrap();
-        assert_eq!(request.claim(), Ok(true));
-        assert_eq!(request.withdraw(), Ok(false));
-        assert_eq!(request.claim(), Ok(true), "a helper that starts again goes on");
+        assert!(request.claim().unwrap());
+        assert!(!request.withdraw().unwrap());
+        assert!(request.claim().unwrap(), "a helper that starts again goes on");
         request.submit().unwrap();
         request.finish().unwrap();
         assert!(!request.is_pending(), "one new mount answers both requests");

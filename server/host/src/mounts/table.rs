@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::MountError;
+
 /// One line of a table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MountEntry {
@@ -17,17 +19,17 @@ pub struct MountTable(Vec<MountEntry>);
 
 impl MountTable {
     /// What is mounted now.
-    pub fn mounted() -> Result<MountTable, String> {
+    pub fn mounted() -> Result<MountTable, MountError> {
         MountTable::read("/proc/self/mounts")
     }
 
     /// What the administrator has configured.
-    pub fn fstab() -> Result<MountTable, String> {
+    pub fn fstab() -> Result<MountTable, MountError> {
         MountTable::read("/etc/fstab")
     }
 
-    fn read(file: &str) -> Result<MountTable, String> {
-        let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
+    fn read(file: &str) -> Result<MountTable, MountError> {
+        let bytes = fs::read(file).map_err(|error| MountError::io(file, error))?;
         Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
     }
 
@@ -50,20 +52,11 @@ impl MountTable {
     }
 
     /// Fails if the mount helper could not mount `path`.
-    pub fn check_fstab(path: &Path) -> Result<(), String> {
+    pub fn check_fstab(path: &Path) -> Result<(), MountError> {
         MountTable::fstab()?
             .entry_at(path)
             .map(drop)
-            .ok_or_else(|| MountTable::missing_in_fstab(path))
-    }
-
-    /// The message about a volume that the mount helper cannot mount.
-    pub fn missing_in_fstab(path: &Path) -> String {
-        format!(
-            "/etc/fstab has no line for {}, so that it cannot be mounted anew after a fence. Add one whose \
-             mount point is the volume's path",
-            path.display()
-        )
+            .ok_or_else(|| MountError::MissingInFstab(path.to_owned()))
     }
 }
 

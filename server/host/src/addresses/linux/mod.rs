@@ -28,6 +28,24 @@ use netlink::{AssignedAddress, LinkState, NetlinkSocket};
 const CAPABILITY_REMEDY: &str = "run it as root, or with AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW in its \
      systemd unit, or leave [addresses] out of its settings";
 
+/// Why an interface cannot carry floating addresses.
+#[derive(Debug, thiserror::Error)]
+pub enum InterfaceError {
+    #[error(transparent)]
+    UnknownCapabilities(rustix::io::Errno),
+    #[error("floating addresses need {0}, which this process does not have: {CAPABILITY_REMEDY}")]
+    MissingCapability(&'static str),
+    #[error("there is no interface \"{name}\" on this host ({error}); \"ip link\" lists them")]
+    NotFound { name: String, error: io::Error },
+    #[error(
+        "interface \"{0}\" is not an Ethernet interface, so addresses cannot be announced on it: \
+         name the interface through which clients reach this host"
+    )]
+    NotEthernet(String),
+    #[error("interface \"{name}\": {error}")]
+    Io { name: String, error: io::Error },
+}
+
 /// The interface that the configuration names.
 #[derive(Debug)]
 pub struct HostInterface {
@@ -49,30 +67,21 @@ impl HostInterface {
     /// # Errors
     /// There is no such interface, it is not an Ethernet interface, or this process lacks a
     /// capability. The text says what to do.
-    pub fn open(name: &str) -> Result<HostInterface, String> {
-        let effective = capabilities(None).map_err(|error| error.to_string())?.effective;
+    pub fn open(name: &str) -> Result<HostInterface, InterfaceError> {
+        let effective = capabilities(None).map_err(InterfaceError::UnknownCapabilities)?.effective;
         for (capability, text) in
             [(CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN"), (CapabilitySet::NET_RAW, "CAP_NET_RAW")]
         {
             if !effective.contains(capability) {
-                return Err(format!(
-                    "floating addresses need {text}, which this process does not have: {CAPABILITY_REMEDY}"
-                ));
+                return Err(InterfaceError::MissingCapability(text));
             }
         }
-        let failed = |error: io::Error| format!("interface \"{name}\": {error}");
+        let failed = |error| InterfaceError::Io { name: name.to_owned(), error };
         let mut netlink = NetlinkSocket::open().map_err(failed)?;
-        let index = link::index_of(name).map_err(|error| {
-            format!(
-                "there is no interface \"{name}\" on this host ({error}); \"ip link\" lists them"
-            )
-        })?;
-        let found = netlink.link(index).map_err(failed)?;
-        if found.hardware.is_none() {
-            return Err(format!(
-                "interface \"{name}\" is not an Ethernet interface, so addresses cannot be announced \
-                 on it: name the interface through which clients reach this host"
-            ));
+        let index = link::index_of(name)
+            .map_err(|error| InterfaceError::NotFound { name: name.to_owned(), error })?;
+        if netlink.link(index).map_err(failed)?.hardware.is_none() {
+            return Err(InterfaceError::NotEthernet(name.to_owned()));
         }
         let link = LinkSocket::open(index).map_err(failed)?;
         let netlink = Mutex::new(netlink);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::FenceCommand;
 use super::command::check_program;
+use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::{ConfigSection, ConfigValue};
 
@@ -112,18 +113,18 @@ impl AgentParameters {
     }
 }
 
-fn agent_path(name: &str) -> Result<PathBuf, String> {
+fn agent_path(name: &str) -> Result<PathBuf, InvalidSetting> {
     if name.contains('/') {
         return check_program(Path::new(name)).map(|()| PathBuf::from(name));
     }
     if !name.starts_with("fence_") {
-        return Err(format!(
+        return Err(invalid_setting!(
             "\"{name}\" is neither the name of an agent, such as \"fence_ipmilan\", nor a path"
         ));
     }
     let program = Path::new(AGENT_DIRECTORY).join(name);
     if !program.exists() {
-        return Err(format!(
+        return Err(invalid_setting!(
             "there is no agent \"{name}\" in {AGENT_DIRECTORY}; correct the name, or install the \
              package fence-agents"
         ));
@@ -131,10 +132,10 @@ fn agent_path(name: &str) -> Result<PathBuf, String> {
     check_program(&program).map(|()| program)
 }
 
-fn host_address(value: &ConfigValue<'_>) -> Result<IpAddr, String> {
+fn host_address(value: &ConfigValue<'_>) -> Result<IpAddr, InvalidSetting> {
     let text = value.text()?;
     text.parse().map(|address: IpAddr| address.to_canonical()).map_err(|_| {
-        format!(
+        invalid_setting!(
             "\"{text}\" is not an IP address; write that of the host's cluster.listen without the \
              port, such as \"192.0.2.1\""
         )
@@ -143,17 +144,20 @@ fn host_address(value: &ConfigValue<'_>) -> Result<IpAddr, String> {
 
 fn read_table<T>(
     table: &ConfigValue<'_>,
-    read: fn(&str, &ConfigValue<'_>) -> Result<T, String>,
-) -> Result<Vec<(String, T)>, String> {
+    read: fn(&str, &ConfigValue<'_>) -> Result<T, InvalidSetting>,
+) -> Result<Vec<(String, T)>, InvalidSetting> {
     let read_entry = |(name, value): (&str, ConfigValue<'_>)| {
         let value = check_name(name).and_then(|()| read(name, &value));
-        Ok((name.to_owned(), value.map_err(|reason| format!("{}: {reason}", quoted(name)))?))
+        Ok((
+            name.to_owned(),
+            value.map_err(|reason| invalid_setting!("{}: {reason}", quoted(name)))?,
+        ))
     };
     table.entries()?.into_iter().map(read_entry).collect()
 }
 
 /// Refuses names that are not one word, and parameters that would undermine the proof or reveal a secret.
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), InvalidSetting> {
     let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let reason = match name {
         _ if name.is_empty() || !is_word => "a name has only letters, digits and underscores",
@@ -165,28 +169,28 @@ fn check_name(name: &str) -> Result<(), String> {
         }
         _ => return Ok(()),
     };
-    Err(reason.to_owned())
+    Err(invalid_setting!("{reason}"))
 }
 
-fn plain_value(name: &str, value: &ConfigValue<'_>) -> Result<String, String> {
+fn plain_value(name: &str, value: &ConfigValue<'_>) -> Result<String, InvalidSetting> {
     if SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
-        return Err(format!(
+        return Err(invalid_setting!(
             "this is a secret; save it in a file, and write secret_files = {{ {name} = \"/etc/holdfast/{name}\" }}"
         ));
     }
     let text = value.scalar()?;
     match text.contains(char::is_control) {
-        true => Err("a value is one line, without control characters".to_owned()),
+        true => Err(invalid_setting!("a value is one line, without control characters")),
         false => Ok(text),
     }
 }
 
-fn secret_file(_name: &str, value: &ConfigValue<'_>) -> Result<PathBuf, String> {
+fn secret_file(_name: &str, value: &ConfigValue<'_>) -> Result<PathBuf, InvalidSetting> {
     let path = PathBuf::from(value.text()?);
     // The message leaves the value out, which may be the secret itself.
     match path.is_absolute() {
         true => Ok(path),
-        false => Err("write the absolute path of the file that has the secret".to_owned()),
+        false => Err(invalid_setting!("write the absolute path of the file that has the secret")),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::{ConfigSection, ConfigValue};
 
@@ -54,22 +55,22 @@ impl CephFsFenceSettings {
     }
 }
 
-fn name(value: &ConfigValue<'_>) -> Result<String, String> {
+fn name(value: &ConfigValue<'_>) -> Result<String, InvalidSetting> {
     let text = value.text()?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     match text.len() <= NAME_MAX && text.chars().all(is_allowed) {
         true => Ok(text),
-        false => Err(format!(
+        false => Err(invalid_setting!(
             "a name in Ceph has at most {NAME_MAX} letters, digits, and the signs - _ ."
         )),
     }
 }
 
-fn absolute_path(value: &ConfigValue<'_>) -> Result<PathBuf, String> {
+fn absolute_path(value: &ConfigValue<'_>) -> Result<PathBuf, InvalidSetting> {
     // The value is not repeated: it may be a key that was meant for a keyring.
     let path = Some(PathBuf::from(value.text()?)).filter(|path| path.is_absolute());
     path.ok_or_else(|| {
-        "this is not the absolute path of a file, such as those in /etc/ceph".to_owned()
+        invalid_setting!("this is not the absolute path of a file, such as those in /etc/ceph")
     })
 }
 

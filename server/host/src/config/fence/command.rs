@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::TIMEOUT_DEFAULT;
+use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::ConfigSection;
 
@@ -24,11 +25,12 @@ impl FenceCommand {
     ///
     /// # Errors
     /// What is wrong with the words or the program, and what would be right.
-    pub fn from_argv(mut argv: Vec<String>) -> Result<FenceCommand, String> {
+    pub fn from_argv(mut argv: Vec<String>) -> Result<FenceCommand, InvalidSetting> {
         if argv.is_empty() {
-            return Err("the list is empty; name a program and its arguments: \
+            return Err(invalid_setting!(
+                "the list is empty; name a program and its arguments: \
                         [\"/usr/local/sbin/cut-off\", \"now\"]"
-                .to_owned());
+            ));
         }
         let program = PathBuf::from(argv.remove(0));
         check_program(&program)?;
@@ -39,7 +41,7 @@ impl FenceCommand {
     ///
     /// # Errors
     /// What is wrong with the program, and what would be right.
-    pub fn check_program(&self) -> Result<(), String> {
+    pub fn check_program(&self) -> Result<(), InvalidSetting> {
         check_program(&self.program)
     }
 
@@ -47,14 +49,14 @@ impl FenceCommand {
     ///
     /// # Errors
     /// What is wrong with the program, and what would be right.
-    pub fn check_program_for_root(&self) -> Result<(), String> {
+    pub fn check_program_for_root(&self) -> Result<(), InvalidSetting> {
         self.check_program()?;
-        let unreadable = |error| format!("{}: {error}", self.program.display());
+        let unreadable = |error| invalid_setting!("{}: {error}", self.program.display());
         let resolved = fs::canonicalize(&self.program).map_err(unreadable)?;
         for path in self.program.ancestors().chain(resolved.ancestors()) {
             if fs::metadata(path).map_err(unreadable)?.uid() != 0 {
                 let shown = path.display();
-                return Err(format!(
+                return Err(invalid_setting!(
                     "root runs the unfence command, and another user owns {shown}: chown root {shown}"
                 ));
             }
@@ -82,32 +84,33 @@ impl FenceCommand {
 
 /// Checks a fence program. A node runs it with its own rights and trusts its result. The program
 /// must therefore exist, and no other user may be able to replace it.
-pub(super) fn check_program(program: &Path) -> Result<(), String> {
+pub(super) fn check_program(program: &Path) -> Result<(), InvalidSetting> {
     let shown = program.display();
     if !program.is_absolute() {
-        return Err(format!(
+        return Err(invalid_setting!(
             "\"{shown}\" is not an absolute path such as /usr/local/sbin/cut-off; no search path \
              and no shell is used"
         ));
     }
-    let io_error = |error| format!("{shown}: {error}; name a program that is on this host");
+    let io_error =
+        |error| invalid_setting!("{shown}: {error}; name a program that is on this host");
     let resolved = fs::canonicalize(program).map_err(io_error)?;
     let metadata = fs::metadata(&resolved).map_err(io_error)?;
     if !metadata.is_file() {
-        return Err(format!("{shown} is not a file; name a program"));
+        return Err(invalid_setting!("{shown} is not a file; name a program"));
     }
     if metadata.mode() & 0o111 == 0 {
-        return Err(format!("{shown} is not executable: chmod 0755 {shown}"));
+        return Err(invalid_setting!("{shown} is not executable: chmod 0755 {shown}"));
     }
     if metadata.mode() & 0o022 != 0 {
-        return Err(format!(
+        return Err(invalid_setting!(
             "{shown} may be written by others than its owner, who could then have anything run by \
              this node: chmod go-w {shown}"
         ));
     }
     let own_uid = rustix::process::geteuid().as_raw();
     if metadata.uid() != 0 && metadata.uid() != own_uid && own_uid != 0 {
-        return Err(format!(
+        return Err(invalid_setting!(
             "{shown} belongs to user id {}; it must be root's, or belong to the user who runs this \
              node ({own_uid})",
             metadata.uid()
@@ -119,7 +122,7 @@ pub(super) fn check_program(program: &Path) -> Result<(), String> {
     for directory in ancestors {
         let mode = fs::metadata(directory).map_err(io_error)?.mode();
         if mode & 0o002 != 0 && mode & 0o1000 == 0 {
-            return Err(format!(
+            return Err(invalid_setting!(
                 "{shown}: everybody may write in {}, and put another program there: chmod o-w {}",
                 directory.display(),
                 directory.display()
@@ -156,7 +159,7 @@ mod tests {
         fs::remove_dir_all(&directory).unwrap();
 
         assert_eq!((good, sticky), (Ok(()), Ok(())));
-        assert!(group.unwrap_err().contains("chmod go-w"));
-        assert!(anybody.unwrap_err().contains("chmod o-w"));
+        assert!(group.unwrap_err().to_string().contains("chmod go-w"));
+        assert!(anybody.unwrap_err().to_string().contains("chmod o-w"));
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_proto::types::VolumeId;
 
+use super::problem::invalid_setting;
 use super::reader::ConfigSection;
 pub use agent::{AgentParameters, FenceAgent};
 pub use cephfs::CephFsFenceSettings;
@@ -236,7 +237,7 @@ fn read(section: &ConfigSection<'_>) -> Option<FenceSection> {
     let policy = section.optional("use", |value| match value.text()?.as_str() {
         "process" => Ok(FencePolicy::KillLocalProcess),
         "command" => Ok(FencePolicy::AlwaysUseMethod),
-        other => Err(format!(
+        other => Err(invalid_setting!(
             "\"{other}\" is neither \"process\" (SIGKILL for nodes of this host, the command for \
              others) nor \"command\" (the command for every node)"
         )),

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::config::problem::invalid_setting;
 use crate::config::quoted;
 use crate::config::reader::ConfigSection;
 
@@ -29,7 +30,9 @@ impl WatchdogSettings {
             let device = PathBuf::from(value.text()?);
             match device.is_absolute() {
                 true => Ok(device),
-                false => Err("write an absolute path, such as \"/dev/watchdog0\"".to_owned()),
+                false => {
+                    Err(invalid_setting!("write an absolute path, such as \"/dev/watchdog0\""))
+                }
             }
         });
         let seconds = section.optional("timeout_seconds", |value| value.number(TIMEOUT_SECONDS));

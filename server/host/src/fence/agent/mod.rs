@@ -20,6 +20,7 @@ use holdfast_cluster::ports::FenceError;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
+use super::error::{FenceMethodError, method_error};
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::{FenceAgent, FenceCommand};
@@ -83,15 +84,15 @@ impl AgentFencer {
         update(record)
     }
 
-    async fn turn_off(&self, identity: &NodeIdentity) -> Result<(), String> {
+    async fn turn_off(&self, identity: &NodeIdentity) -> Result<(), FenceMethodError> {
         let address = host_address(identity);
         // Nobody would see the host to be off, or turn it on again.
         if identity.boot_id == self.context.process.boot_id || address == Some(self.own_address()) {
-            return Err("a node does not turn its own host off".to_owned());
+            return Err(method_error!("a node does not turn its own host off"));
         }
         match address.and_then(|address| self.switches.get(&address)) {
             Some(switch) => switch.turn_off().await,
-            None => Err(missing_host_message(&identity.peer_address)),
+            None => Err(FenceMethodError(missing_host_message(&identity.peer_address))),
         }
     }
 
@@ -100,11 +101,11 @@ impl AgentFencer {
     }
 
     /// What is wrong with the settings, as far as that shows without asking a power controller.
-    async fn settings_problems(&self) -> Result<Vec<String>, String> {
+    async fn settings_problems(&self) -> Result<Vec<String>, FenceMethodError> {
         self.command.check_program()?;
         let metadata = read_metadata(&self.command).await?;
         if let Some(action) = metadata.missing_action() {
-            return Err(format!(
+            return Err(method_error!(
                 "it has no action \"{action}\"; name an agent that switches the power of hosts, or \
                  use fence.command"
             ));
@@ -116,7 +117,7 @@ impl AgentFencer {
         let mut problems: Vec<String> = hosts.iter().map(missing_host_message).collect();
         for (address, switch) in &self.switches {
             let parameters = metadata.parameter_problems(&switch.program.parameters);
-            let files = switch.program.check_secret_files().err();
+            let files = switch.program.check_secret_files().err().map(|error| error.to_string());
             let host_problems = parameters.into_iter().chain(files);
             problems.extend(host_problems.map(|problem| format!("host {address}: {problem}")));
         }
@@ -172,15 +173,15 @@ impl MethodFencer for AgentFencer {
         Ok(())
     }
 
-    async fn check(&self) -> Result<(), String> {
+    async fn check(&self) -> Result<(), FenceMethodError> {
         let problems = match self.settings_problems().await {
             Ok(problems) if problems.is_empty() => self.controller_problems().await,
             Ok(problems) => problems,
-            Err(problem) => vec![problem],
+            Err(problem) => vec![problem.to_string()],
         };
         match problems.is_empty() {
             true => Ok(()),
-            false => Err(format!("{}: {}", self.program_name(), problems.join(". "))),
+            false => Err(method_error!("{}: {}", self.program_name(), problems.join(". "))),
         }
     }
 }

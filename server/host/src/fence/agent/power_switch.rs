@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
 
 use super::program::{AgentProgram, PowerState};
+use crate::fence::error::{FenceMethodError, method_error};
 
 const POWER_ON_ATTEMPTS: u32 = 5;
 
@@ -49,13 +50,16 @@ impl PowerSwitch {
     }
 
     /// Succeeds once the host was seen to be off.
-    pub(super) async fn turn_off(self: &Arc<Self>) -> Result<(), String> {
+    pub(super) async fn turn_off(self: &Arc<Self>) -> Result<(), FenceMethodError> {
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(Arc::clone(self).run_power_cycle(sender));
-        receiver.await.unwrap_or_else(|_| Err("the node is shutting down".to_owned()))
+        receiver.await.unwrap_or_else(|_| Err(method_error!("the node is shutting down")))
     }
 
-    async fn run_power_cycle(self: Arc<Self>, result_sender: oneshot::Sender<Result<(), String>>) {
+    async fn run_power_cycle(
+        self: Arc<Self>,
+        result_sender: oneshot::Sender<Result<(), FenceMethodError>>,
+    ) {
         let mut cycles_started = self.cycles_started.lock().await;
         if result_sender.is_closed() {
             return;
@@ -74,11 +78,13 @@ impl PowerSwitch {
         }
     }
 
-    async fn turn_off_and_confirm(&self) -> Result<(), String> {
+    async fn turn_off_and_confirm(&self) -> Result<(), FenceMethodError> {
         self.program.set_power(PowerState::Off).await?;
         match self.program.power_state().await? {
             PowerState::Off => Ok(()),
-            PowerState::On => Err("action \"off\" has succeeded, but the host is on".to_owned()),
+            PowerState::On => {
+                Err(method_error!("action \"off\" has succeeded, but the host is on"))
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 use super::metadata::AgentMetadata;
 use crate::config::{AgentParameters, FenceCommand};
 use crate::fence::command::run::{Termination, run_with_input};
+use crate::fence::error::{FenceMethodError, method_error};
 
 /// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
 const OUTPUT_MAX: usize = 256 << 10;
@@ -44,14 +45,14 @@ struct ActionResult {
 }
 
 impl ActionResult {
-    fn into_error_message(self) -> String {
-        format!("action \"{}\": {}: {}", self.action, self.termination, self.output)
+    fn into_error(self) -> FenceMethodError {
+        method_error!("action \"{}\": {}: {}", self.action, self.termination, self.output)
     }
 }
 
 impl AgentProgram {
     /// Switches the power. The agent waits until the controller reports the new state.
-    pub(super) async fn set_power(&self, state: PowerState) -> Result<(), String> {
+    pub(super) async fn set_power(&self, state: PowerState) -> Result<(), FenceMethodError> {
         let action = match state {
             PowerState::On => "on",
             PowerState::Off => "off",
@@ -59,27 +60,26 @@ impl AgentProgram {
         let result = self.run(action).await?;
         match result.termination {
             Termination::Exited(0) => Ok(()),
-            _ => Err(result.into_error_message()),
+            _ => Err(result.into_error()),
         }
     }
 
-    pub(super) async fn power_state(&self) -> Result<PowerState, String> {
+    pub(super) async fn power_state(&self) -> Result<PowerState, FenceMethodError> {
         let result = self.run("status").await?;
         match result.termination {
             Termination::Exited(0) => Ok(PowerState::On),
             Termination::Exited(EXIT_STATUS_OFF) => Ok(PowerState::Off),
-            _ => Err(result.into_error_message()),
+            _ => Err(result.into_error()),
         }
     }
 
     /// Fails if every user of this host can read a secret.
-    pub(super) fn check_secret_files(&self) -> Result<(), String> {
+    pub(super) fn check_secret_files(&self) -> Result<(), FenceMethodError> {
         for path in self.parameters.secret_files.values() {
             let shown = path.display();
-            let metadata =
-                fs::metadata(path).map_err(|error| unreadable_secret_message(path, &error))?;
+            let metadata = fs::metadata(path).map_err(|error| unreadable_secret(path, &error))?;
             if metadata.mode() & 0o007 != 0 {
-                return Err(format!(
+                return Err(method_error!(
                     "every user has access to the secret in {shown}: chmod o= {shown}"
                 ));
             }
@@ -87,7 +87,7 @@ impl AgentProgram {
         Ok(())
     }
 
-    async fn run(&self, action: &'static str) -> Result<ActionResult, String> {
+    async fn run(&self, action: &'static str) -> Result<ActionResult, FenceMethodError> {
         let mut lines = Zeroizing::new(format!("action={action}\n"));
         for (name, value) in &self.parameters.values {
             lines.extend([name, "=", value, "\n"]);
@@ -110,7 +110,7 @@ impl AgentProgram {
 }
 
 /// Asks an agent for its actions and parameters.
-pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, String> {
+pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, FenceMethodError> {
     let arguments = vec!["-o".to_owned(), "metadata".to_owned()];
     let command = FenceCommand { arguments, ..agent.clone() };
     let (termination, output) = run_with_input(&command, &[], OUTPUT_MAX).await;
@@ -118,28 +118,30 @@ pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata,
     // Warnings of the interpreter may come first.
     let start = text.find("<resource-agent").filter(|_| termination == Termination::Exited(0));
     let Some(start) = start else {
-        return Err(format!(
+        return Err(method_error!(
             "\"-o metadata\" describes no fence agent ({termination}: {}); name an agent of Pacemaker, or \
              use fence.command",
             output_tail(&text)
         ));
     };
     AgentMetadata::parse(&text[start..])
-        .map_err(|error| format!("its metadata are not valid XML: {error}; install it again"))
+        .map_err(|error| method_error!("its metadata are not valid XML: {error}; install it again"))
 }
 
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    let file = File::open(path).map_err(|error| unreadable_secret_message(path, &error))?;
+fn read_secret(path: &Path) -> Result<Zeroizing<String>, FenceMethodError> {
+    let file = File::open(path).map_err(|error| unreadable_secret(path, &error))?;
     let secret = holdfast_input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
-        .map_err(|error| format!("{}: {error}", path.display()))?;
+        .map_err(|error| method_error!("{}: {error}", path.display()))?;
     match secret.trim().is_empty() {
-        true => Err(format!("{} is empty; write the secret in its first line", path.display())),
+        true => {
+            Err(method_error!("{} is empty; write the secret in its first line", path.display()))
+        }
         false => Ok(secret),
     }
 }
 
-fn unreadable_secret_message(path: &Path, error: &std::io::Error) -> String {
-    format!("{}: {error}; the node's user must be able to read this file", path.display())
+fn unreadable_secret(path: &Path, error: &std::io::Error) -> FenceMethodError {
+    method_error!("{}: {error}; the node's user must be able to read this file", path.display())
 }
 
 fn redact(text: &str, secrets: &[Zeroizing<String>]) -> String {

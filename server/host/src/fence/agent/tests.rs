@@ -188,7 +188,7 @@ async fn neither_this_host_nor_an_unknown_one_is_turned_off() {
 async fn secrets_are_removed_from_the_output_of_an_agent() {
     let site = TestSite::new();
     site.run_before("status", "cat input; sed \"s/'/'\\\"'\\\"'/\" input; exit 1");
-    let problem = site.fencer().check().await.unwrap_err();
+    let problem = site.fencer().check().await.unwrap_err().to_string();
     assert!(problem.contains("word=***") && !problem.contains("hunter"), "{problem}");
 }
 
@@ -199,7 +199,7 @@ async fn the_check_reports_what_would_make_fencing_fail() {
     assert_eq!(fencer.check().await, Ok(()));
     assert_eq!(site.actions(), "status", "of the other host alone");
     let reports = async |expected: &str| {
-        let problem = fencer.check().await.unwrap_err();
+        let problem = fencer.check().await.unwrap_err().to_string();
         assert!(problem.contains(expected), "{problem}");
     };
     site.run_before("status", "exit 1");

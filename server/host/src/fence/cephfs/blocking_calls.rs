@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::fence::error::{FenceMethodError, method_error};
+
 /// The most calls of one kind that may hang at a time. Further ones wait for their turn.
 const CALLS_MAX: usize = 4;
 
@@ -23,9 +25,9 @@ impl BlockingCalls {
     pub async fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, FenceMethodError> {
         let permit =
-            self.permits.clone().acquire_owned().await.map_err(|error| error.to_string())?;
+            self.permits.clone().acquire_owned().await.map_err(|error| method_error!("{error}"))?;
         let (sender, receiver) = oneshot::channel();
         let work = move || {
             // An error means that the caller has stopped waiting.
@@ -33,7 +35,7 @@ impl BlockingCalls {
             drop(permit);
         };
         let thread = std::thread::Builder::new().name("ceph-call".to_owned());
-        thread.spawn(work).map_err(|error| format!("cannot start a thread: {error}"))?;
-        receiver.await.map_err(|_| "a call to Ceph has panicked".to_owned())
+        thread.spawn(work).map_err(|error| method_error!("cannot start a thread: {error}"))?;
+        receiver.await.map_err(|_| method_error!("a call to Ceph has panicked"))
     }
 }

@@ -11,22 +11,24 @@ use tokio::sync::Mutex;
 
 use super::blocking_calls::BlockingCalls;
 use crate::config::CephFsFenceSettings;
+use crate::fence::error::{FenceMethodError, method_error};
 
 /// The capabilities that the Ceph user needs, as arguments of `ceph auth caps`.
 const CAPABILITIES: &str = "mon 'allow r, allow command \"osd blocklist\" with blocklistop=add' \
                             mds 'allow *' osd 'allow rw namespace=holdfast-fence'";
 
 /// Why a request to Ceph failed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
 pub(super) struct CephRequestError {
     pub kind: ErrorKind,
     /// The cause, and the remedy if one is known.
     pub message: String,
 }
 
-impl From<CephRequestError> for String {
-    fn from(error: CephRequestError) -> String {
-        error.message
+impl From<CephRequestError> for FenceMethodError {
+    fn from(error: CephRequestError) -> FenceMethodError {
+        FenceMethodError(error.message)
     }
 }
 
@@ -141,11 +143,11 @@ pub(super) fn client_settings(fence: &CephFsFenceSettings) -> CephClientSettings
     }
 }
 
-fn connect(settings: &CephClientSettings) -> Result<CephClients, String> {
+fn connect(settings: &CephClientSettings) -> Result<CephClients, FenceMethodError> {
     // The libraries report a file that they cannot read by an error number alone.
     for (key, path) in [("config", &settings.config), ("keyring", &settings.keyring)] {
         File::open(path).map_err(|error| {
-            format!(
+            method_error!(
                 "{}: {error}. Let the node's user read this file, or correct fence.cephfs.{key}",
                 path.display()
             )
@@ -156,22 +158,24 @@ fn connect(settings: &CephClientSettings) -> Result<CephClients, String> {
     Ok(CephClients { rados, metadata: MetadataClient::connect(settings).map_err(explain)? })
 }
 
-fn explain_connect_error(settings: &CephClientSettings, error: &CephError) -> String {
+fn explain_connect_error(settings: &CephClientSettings, error: &CephError) -> FenceMethodError {
     let user = &settings.user;
     let config = settings.config.display();
     let keyring = settings.keyring.display();
     let remedy = match (error, error.kind()) {
         (CephError::Library(_), _) => {
-            return format!("{error}. Install Ceph's libraries: apt install libcephfs2 librados2");
+            return method_error!(
+                "{error}. Install Ceph's libraries: apt install libcephfs2 librados2"
+            );
         }
         (_, ErrorKind::TimedOut) => format!("Check mon_host in {config}, and the network"),
         _ => format!(
             "Check {config}, and that {keyring} has the key of \"ceph auth get client.{user}\""
         ),
     };
-    format!("cannot connect to Ceph as client.{user}: {error}. {remedy}")
+    method_error!("cannot connect to Ceph as client.{user}: {error}. {remedy}")
 }
 
-fn other_error(message: String) -> CephRequestError {
+fn other_error(FenceMethodError(message): FenceMethodError) -> CephRequestError {
     CephRequestError { kind: ErrorKind::Other, message }
 }

@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use super::NAMESPACE;
 use super::connection::CephCluster;
 use super::placement::{RJENKINS, object_names_for_all_groups};
+use crate::fence::error::{FenceMethodError, method_error};
 
 /// The first and the longest pause before a metadata server is asked again for a session that it still has.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -52,14 +53,15 @@ impl MdsSession {
         self.client_metadata["root"].as_str().unwrap_or("/")
     }
 
-    fn address(&self) -> Result<String, String> {
+    fn address(&self) -> Result<String, FenceMethodError> {
         let address =
             without_protocol(self.inst.split_once(' ').map_or("", |(_, address)| address));
         match is_single_client_address(address) {
             true => Ok(address.to_owned()),
-            false => {
-                Err(format!("the address of \"{}\" does not tell it from other clients", self.inst))
-            }
+            false => Err(method_error!(
+                "the address of \"{}\" does not tell it from other clients",
+                self.inst
+            )),
         }
     }
 }
@@ -115,18 +117,18 @@ struct BlocklistEntry {
 
 impl CephFileSystem {
     /// The id of the Ceph cluster.
-    pub async fn cluster_id(&self) -> Result<String, String> {
+    pub async fn cluster_id(&self) -> Result<String, FenceMethodError> {
         let map: MonitorMap = self.query_monitors(json!({"prefix": "fsid"})).await?;
         Ok(map.fsid)
     }
 
     /// The value of [`StorageClient::file_system`] for clients of this file system.
-    async fn full_name(&self) -> Result<String, String> {
+    async fn full_name(&self) -> Result<String, FenceMethodError> {
         Ok(format!("{}/{}", self.cluster_id().await?, self.name))
     }
 
     /// The open session of a client, if it has one with any rank.
-    pub async fn find_session(&self, id: u64) -> Result<Option<MdsSession>, String> {
+    pub async fn find_session(&self, id: u64) -> Result<Option<MdsSession>, FenceMethodError> {
         for server in active_mds_gids(&self.mds_map().await?)? {
             let session = self.session_at(server, id).await?;
             if let Some(session) =
@@ -143,7 +145,7 @@ impl CephFileSystem {
         &self,
         volume: VolumeId,
         session: &MdsSession,
-    ) -> Result<StorageClient, String> {
+    ) -> Result<StorageClient, FenceMethodError> {
         let file_system = self.full_name().await?;
         Ok(StorageClient { volume, file_system, id: session.id, address: session.address()? })
     }
@@ -154,23 +156,24 @@ impl CephFileSystem {
         &self,
         client: &StorageClient,
         lifetime: Duration,
-    ) -> Result<String, String> {
+    ) -> Result<String, FenceMethodError> {
         let own_file_system = self.full_name().await?;
         if client.file_system != own_file_system {
-            return Err(format!(
+            return Err(method_error!(
                 "the node has mounted {}, and this node's fence is for {own_file_system}. Give all nodes the same [fence.cephfs]",
                 client.file_system
             ));
         }
         if !is_single_client_address(&client.address) {
-            return Err(format!("\"{}\" is not the address of one client", client.address));
+            return Err(method_error!("\"{}\" is not the address of one client", client.address));
         }
         // Each addition makes a new OSD map, even if it changes nothing.
         if self.blocklisted_until(&client.address).await?.is_none() {
             self.cluster.monitor_command(blocklist_command(&client.address, lifetime)).await?;
         }
         let until = self.blocklisted_until(&client.address).await?;
-        let until = until.ok_or_else(|| format!("{} is not on the blocklist", client.address))?;
+        let until =
+            until.ok_or_else(|| method_error!("{} is not on the blocklist", client.address))?;
         let OsdStatus { epoch } = self.query_monitors(json!({"prefix": "osd stat"})).await?;
         let map = self.mds_map().await?;
         let mds_gids = active_mds_gids(&map)?;
@@ -184,7 +187,7 @@ impl CephFileSystem {
     }
 
     /// Sends every kind of request that an eviction sends, without changing anything.
-    pub async fn check_permissions(&self) -> Result<(), String> {
+    pub async fn check_permissions(&self) -> Result<(), FenceMethodError> {
         let map = self.mds_map().await?;
         // The monitors check the rights before they parse the address.
         match self.cluster.monitor_command(blocklist_command("no-address", Duration::ZERO)).await {
@@ -207,7 +210,7 @@ impl CephFileSystem {
         mds_gid: u64,
         client: u64,
         epoch: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), FenceMethodError> {
         let mut poll_interval = POLL_INTERVAL_MIN;
         loop {
             // The map comes first: without it, the server would let the client open another session.
@@ -221,7 +224,10 @@ impl CephFileSystem {
         }
     }
 
-    async fn await_osd_map_on_placement_groups(&self, map: &MdsMap) -> Result<(), String> {
+    async fn await_osd_map_on_placement_groups(
+        &self,
+        map: &MdsMap,
+    ) -> Result<(), FenceMethodError> {
         for pool in self.data_pools(map).await? {
             let names = object_names_for_all_groups(NAMESPACE, pool.pg_num);
             self.cluster.probe_objects(pool.pool_id, names).await?;
@@ -229,7 +235,7 @@ impl CephFileSystem {
         Ok(())
     }
 
-    async fn data_pools(&self, map: &MdsMap) -> Result<Vec<OsdPool>, String> {
+    async fn data_pools(&self, map: &MdsMap) -> Result<Vec<OsdPool>, FenceMethodError> {
         let mut pools: Vec<OsdPool> =
             self.query_monitors(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
         pools.retain(|pool| map.data_pools.contains(&pool.pool_id));
@@ -237,26 +243,27 @@ impl CephFileSystem {
             |pool: &OsdPool| pool.object_hash == RJENKINS && pool.pg_num <= PLACEMENT_GROUPS_MAX;
         match pools.len() == map.data_pools.len() && pools.iter().all(has_known_placement) {
             true => Ok(pools),
-            false => {
-                Err(format!("cannot tell how the data pools {:?} place objects", map.data_pools))
-            }
+            false => Err(method_error!(
+                "cannot tell how the data pools {:?} place objects",
+                map.data_pools
+            )),
         }
     }
 
-    async fn blocklisted_until(&self, address: &str) -> Result<Option<String>, String> {
+    async fn blocklisted_until(&self, address: &str) -> Result<Option<String>, FenceMethodError> {
         let entries: Vec<BlocklistEntry> =
             self.query_monitors(json!({"prefix": "osd blocklist ls"})).await?;
         let entry = entries.into_iter().find(|entry| without_protocol(&entry.addr) == address);
         Ok(entry.map(|entry| entry.until))
     }
 
-    async fn mds_map(&self) -> Result<MdsMap, String> {
+    async fn mds_map(&self) -> Result<MdsMap, FenceMethodError> {
         let command = json!({"prefix": "fs get", "fs_name": self.name, "format": "json"});
         match self.cluster.monitor_command(command).await {
             Ok(output) => {
                 parse_reply::<FileSystemReply>(&output, "fs get").map(|reply| reply.mdsmap)
             }
-            Err(error) if error.kind == ErrorKind::NotFound => Err(format!(
+            Err(error) if error.kind == ErrorKind::NotFound => Err(method_error!(
                 "Ceph has no file system \"{}\". Correct fence.cephfs.file_system: \"ceph fs ls\" lists the names",
                 self.name
             )),
@@ -264,13 +271,20 @@ impl CephFileSystem {
         }
     }
 
-    async fn session_at(&self, mds_gid: u64, id: u64) -> Result<Option<MdsSession>, String> {
+    async fn session_at(
+        &self,
+        mds_gid: u64,
+        id: u64,
+    ) -> Result<Option<MdsSession>, FenceMethodError> {
         let command = json!({"prefix": "session ls", "filters": [format!("id={id}")]});
         let sessions: Vec<MdsSession> = self.query_mds(mds_gid, command).await?;
         Ok(sessions.into_iter().find(|session| session.id == id))
     }
 
-    async fn query_monitors<T: DeserializeOwned>(&self, mut command: Value) -> Result<T, String> {
+    async fn query_monitors<T: DeserializeOwned>(
+        &self,
+        mut command: Value,
+    ) -> Result<T, FenceMethodError> {
         command["format"] = "json".into();
         let command_name = command["prefix"].to_string();
         parse_reply(&self.cluster.monitor_command(command).await?, &command_name)
@@ -280,7 +294,7 @@ impl CephFileSystem {
         &self,
         mds_gid: u64,
         mut command: Value,
-    ) -> Result<T, String> {
+    ) -> Result<T, FenceMethodError> {
         command["format"] = "json".into();
         let command_name = command["prefix"].to_string();
         parse_reply(&self.cluster.mds_command(mds_gid, command).await?, &command_name)
@@ -288,16 +302,18 @@ impl CephFileSystem {
 }
 
 /// The global id of the server of each rank. Fails unless every rank has one that serves clients.
-fn active_mds_gids(map: &MdsMap) -> Result<Vec<u64>, String> {
+fn active_mds_gids(map: &MdsMap) -> Result<Vec<u64>, FenceMethodError> {
     if map.ranks.is_empty() {
-        return Err("the file system has no metadata server. See \"ceph fs status\"".to_owned());
+        return Err(method_error!(
+            "the file system has no metadata server. See \"ceph fs status\""
+        ));
     }
     let is_active =
         |server: &&MdsDaemon| matches!(server.state.as_str(), "up:active" | "up:stopping");
     let gid_of_rank = |rank: &i64| {
         let server = map.info.values().filter(is_active).find(|server| server.rank == *rank);
         server.map(|server| server.gid).ok_or_else(|| {
-            format!("rank {rank} of the file system has no active metadata server. See \"ceph fs status\"")
+            method_error!("rank {rank} of the file system has no active metadata server. See \"ceph fs status\"")
         })
     };
     map.ranks.iter().map(gid_of_rank).collect()
@@ -319,7 +335,7 @@ fn is_single_client_address(address: &str) -> bool {
 }
 
 /// Reads the first JSON value. `osd blocklist ls` prints a second one, with address ranges.
-fn parse_reply<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, String> {
+fn parse_reply<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, FenceMethodError> {
     T::deserialize(&mut serde_json::Deserializer::from_str(output))
-        .map_err(|error| format!("cannot read Ceph's reply to {command}: {error}"))
+        .map_err(|error| method_error!("cannot read Ceph's reply to {command}: {error}"))
 }

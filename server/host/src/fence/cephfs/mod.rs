@@ -25,10 +25,11 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::time::timeout;
 
+use super::error::{FenceMethodError, method_error};
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::CephFsFenceSettings;
-use crate::mounts::{MountTable, RemountRequest};
+use crate::mounts::{MountError, MountTable, RemountRequest};
 use connection::LibraryConnection;
 use file_system::{CephFileSystem, MdsSession};
 pub use trial::fence_trial_client;
@@ -39,28 +40,22 @@ const NAMESPACE: &str = "holdfast-fence";
 const BLOCKLIST_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Why a volume's mount cannot be used.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum MountError {
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum UnusableMount {
     /// Nothing is mounted, or the mount returns errors. A new mount may help.
+    #[error("{0}")]
     Broken(String),
-    /// The metadata servers do not know the client: it was evicted, or belongs to another file system.
+    /// The metadata servers have no session of the client: it was evicted, or belongs to another file system.
+    #[error("{0}")]
     NoSession(String),
     /// A new mount would not help.
-    Other(String),
+    #[error(transparent)]
+    Other(#[from] FenceMethodError),
 }
 
-impl From<String> for MountError {
-    fn from(reason: String) -> MountError {
-        MountError::Other(reason)
-    }
-}
-
-impl From<MountError> for String {
-    fn from(problem: MountError) -> String {
-        let (MountError::Broken(reason)
-        | MountError::NoSession(reason)
-        | MountError::Other(reason)) = problem;
-        reason
+impl From<UnusableMount> for FenceMethodError {
+    fn from(error: UnusableMount) -> FenceMethodError {
+        FenceMethodError(error.to_string())
     }
 }
 
@@ -103,7 +98,7 @@ impl CephFsFencer {
         &self,
         volume: VolumeId,
         path: &Path,
-    ) -> Result<StorageClient, MountError> {
+    ) -> Result<StorageClient, UnusableMount> {
         let session = self.session_of_mount(path).await?;
         Ok(self.file_system.storage_client(volume, &session).await?)
     }
@@ -118,39 +113,34 @@ impl CephFsFencer {
         &self,
         volume: VolumeId,
         path: &Path,
-    ) -> Result<(), String> {
+    ) -> Result<(), FenceMethodError> {
         let (_, id) = self.mount_identity(path).await?;
         match self.own_clients.lock().get(&volume).is_some_and(|client| client.id == id) {
             true => Ok(()),
-            false => Err(format!("{} was mounted anew since this node joined", path.display())),
+            false => {
+                Err(method_error!("{} was mounted anew since this node joined", path.display()))
+            }
         }
     }
 
-    async fn session_of_mount(&self, path: &Path) -> Result<MdsSession, MountError> {
-        check_mount_entry(&MountTable::mounted()?, path)?;
-        if self
-            .file_system
-            .cluster
-            .client_option("client_reconnect_stale")
-            .await
-            .map_err(String::from)?
-            != "false"
-        {
-            return Err(MountError::Other(
+    async fn session_of_mount(&self, path: &Path) -> Result<MdsSession, UnusableMount> {
+        check_mount_entry(&MountTable::mounted().map_err(FenceMethodError::from)?, path)?;
+        let reconnects = self.file_system.cluster.client_option("client_reconnect_stale").await;
+        if reconnects.map_err(FenceMethodError::from)? != "false" {
+            return Err(UnusableMount::Other(method_error!(
                 "with Ceph's option client_reconnect_stale, an evicted ceph-fuse comes back by itself. Turn it off"
-                    .to_owned(),
-            ));
+            )));
         }
         let (cluster, id) = self.mount_identity(path).await?;
         let expected = self.file_system.cluster_id().await?;
         if cluster != expected {
-            return Err(MountError::Other(format!(
+            return Err(UnusableMount::Other(method_error!(
                 "{} is mounted from Ceph cluster {cluster}, and fence.cephfs.config names cluster {expected}",
                 path.display()
             )));
         }
         self.file_system.find_session(id).await?.ok_or_else(|| {
-            MountError::NoSession(format!(
+            UnusableMount::NoSession(format!(
                 "file system \"{}\" has no session of the mount at {} (client {id}). It was evicted, or \
                  fence.cephfs.file_system names another file system",
                 self.file_system.name,
@@ -160,7 +150,7 @@ impl CephFsFencer {
     }
 
     /// The id of the Ceph cluster, and the id of the client.
-    async fn mount_identity(&self, path: &Path) -> Result<(String, u64), MountError> {
+    async fn mount_identity(&self, path: &Path) -> Result<(String, u64), UnusableMount> {
         let path = path.to_owned();
         self.mount_calls.run(move || read_mount_identity(&path)).await?
     }
@@ -169,11 +159,11 @@ impl CephFsFencer {
     fn clients_to_evict<'i>(
         &self,
         identity: &'i NodeIdentity,
-    ) -> Result<Vec<&'i StorageClient>, String> {
+    ) -> Result<Vec<&'i StorageClient>, FenceMethodError> {
         let client_for = |volume: &VolumeId| {
             let client = identity.storage_clients.iter().find(|client| client.volume == *volume);
             let client = client.ok_or_else(|| {
-                format!(
+                method_error!(
                     "it has recorded no CephFS client for volume {}. Give it [fence.cephfs], and restart it \
                      when all nodes run this version",
                     volume.0
@@ -185,7 +175,7 @@ impl CephFsFencer {
                 .values()
                 .any(|own_client| own_client.address == client.address)
             {
-                true => Err(format!(
+                true => Err(method_error!(
                     "it shares this node's mount of volume {}. Give each node its own",
                     volume.0
                 )),
@@ -200,7 +190,7 @@ impl CephFsFencer {
         incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         client: &StorageClient,
-    ) -> Result<(), String> {
+    ) -> Result<(), FenceMethodError> {
         let until = self.file_system.evict(client, BLOCKLIST_LIFETIME).await?;
         if is_far_in_future(&until, self.context.clock.wall()) {
             return Ok(());
@@ -211,7 +201,7 @@ impl CephFsFencer {
             .filter(|_| incarnation.node == self.context.own_node && self.is_own_host(identity))
         {
             Some(path) => self.replace_mount(client, path).await,
-            None => Err(format!(
+            None => Err(method_error!(
                 "Ceph's blocklist has {address} only until {until}, and a host that stands still could write \
                  after that. Start the node, or let Holdfast renew the entry: ceph osd blocklist rm {address}",
                 address = client.address
@@ -224,7 +214,11 @@ impl CephFsFencer {
     }
 
     /// Has the mount helper replace the mount, which ends its client.
-    async fn replace_mount(&self, client: &StorageClient, path: &Path) -> Result<(), String> {
+    async fn replace_mount(
+        &self,
+        client: &StorageClient,
+        path: &Path,
+    ) -> Result<(), FenceMethodError> {
         let is_replaced =
             |identity: Result<(String, u64), _>| identity.is_ok_and(|(_, id)| id != client.id);
         if !is_replaced(self.mount_identity(path).await) {
@@ -235,29 +229,32 @@ impl CephFsFencer {
         Ok(())
     }
 
-    async fn check_all(&self) -> Result<(), String> {
+    async fn check_all(&self) -> Result<(), FenceMethodError> {
         self.file_system.check_permissions().await?;
         for (node, identity) in self.peers.lock().iter() {
             self.clients_to_evict(identity)
-                .map_err(|reason| format!("node {} cannot be fenced: {reason}", node.0))?;
+                .map_err(|reason| method_error!("node {} cannot be fenced: {reason}", node.0))?;
         }
         let fstab = MountTable::fstab()?;
         for path in self.context.volumes.values() {
             check_mount_entry(&fstab, path).map_err(|problem| match problem {
-                MountError::Broken(_) => MountTable::missing_in_fstab(path),
-                other => format!("/etc/fstab: {}", String::from(other)),
+                UnusableMount::Broken(_) => MountError::MissingInFstab(path.clone()).into(),
+                other => method_error!("/etc/fstab: {other}"),
             })?;
             match self.session_of_mount(path).await {
                 // The node has such a volume mounted before it joins.
-                Ok(_) | Err(MountError::Broken(_)) => {}
+                Ok(_) | Err(UnusableMount::Broken(_)) => {}
                 Err(problem) => return Err(problem.into()),
             }
         }
         Ok(())
     }
 
-    fn timeout_message(&self) -> String {
-        format!("Ceph has not answered within {} s. See \"ceph status\"", self.timeout.as_secs())
+    fn timeout_error(&self) -> FenceMethodError {
+        method_error!(
+            "Ceph has not answered within {} s. See \"ceph status\"",
+            self.timeout.as_secs()
+        )
     }
 }
 
@@ -270,15 +267,15 @@ impl MethodFencer for CephFsFencer {
     ) -> Result<(), FenceError> {
         let clients = self
             .clients_to_evict(identity)
-            .map_err(|reason| FenceError::Unsupported(incarnation, reason))?;
+            .map_err(|reason| FenceError::Unsupported(incarnation, reason.to_string()))?;
         let started_at = self.context.clock.wall();
         let addresses: Vec<&str> = clients.iter().map(|client| client.address.as_str()).collect();
         tracing::warn!(life = ?incarnation, ?addresses, "evicting a node from CephFS");
         let evictions = clients.iter().map(|client| self.evict(incarnation, identity, client));
         let evicted = timeout(self.timeout, futures::future::try_join_all(evictions)).await;
         evicted
-            .unwrap_or_else(|_| Err(self.timeout_message()))
-            .map_err(|reason| FenceError::NoProof(incarnation, reason))?;
+            .unwrap_or_else(|_| Err(self.timeout_error()))
+            .map_err(|reason| FenceError::NoProof(incarnation, reason.to_string()))?;
         let ended_at = self.context.clock.wall();
         tracing::warn!(life = ?incarnation, took = ?ended_at.saturating_sub(started_at), "evicted a node from CephFS");
         let program = format!("cephfs (evicted {})", addresses.join(", "));
@@ -295,10 +292,8 @@ impl MethodFencer for CephFsFencer {
         Ok(())
     }
 
-    async fn check(&self) -> Result<(), String> {
-        timeout(self.timeout, self.check_all())
-            .await
-            .unwrap_or_else(|_| Err(self.timeout_message()))
+    async fn check(&self) -> Result<(), FenceMethodError> {
+        timeout(self.timeout, self.check_all()).await.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
     fn prepare(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
@@ -311,13 +306,13 @@ impl MethodFencer for CephFsFencer {
 }
 
 /// Fails unless the table has CephFS at `path`, with options under which an eviction lasts.
-fn check_mount_entry(table: &MountTable, path: &Path) -> Result<(), MountError> {
+fn check_mount_entry(table: &MountTable, path: &Path) -> Result<(), UnusableMount> {
     let shown = path.display();
     let mount = table
         .entry_at(path)
-        .ok_or_else(|| MountError::Broken(format!("nothing is mounted at {shown}")))?;
+        .ok_or_else(|| UnusableMount::Broken(format!("nothing is mounted at {shown}")))?;
     if !matches!(mount.fs_type.as_str(), "ceph" | "fuse.ceph" | "fuse.ceph-fuse") {
-        return Err(format!(
+        return Err(method_error!(
             "{shown} has the type {}, not CephFS. Give the volume another fence",
             mount.fs_type
         )
@@ -328,7 +323,7 @@ fn check_mount_entry(table: &MountTable, path: &Path) -> Result<(), MountError> 
         *option == "recover_session=clean" || value.is_some_and(|value| value != "=false")
     };
     match mount.options.iter().find(enables_reconnect) {
-        Some(option) => Err(format!(
+        Some(option) => Err(method_error!(
             "with {option}, an evicted client comes back by itself. Mount {shown} without it"
         )
         .into()),
@@ -336,23 +331,24 @@ fn check_mount_entry(table: &MountTable, path: &Path) -> Result<(), MountError> 
     }
 }
 
-fn read_mount_identity(path: &Path) -> Result<(String, u64), MountError> {
+fn read_mount_identity(path: &Path) -> Result<(String, u64), UnusableMount> {
     let shown = path.display();
     let read = |name: &str| {
         let mut value = [0; 64];
         let length = rustix::fs::getxattr(path, name, &mut value).map_err(|error| match error {
-            Errno::NODATA | Errno::OPNOTSUPP => MountError::Other(format!(
+            Errno::NODATA | Errno::OPNOTSUPP => UnusableMount::Other(method_error!(
                 "{shown} has no attribute {name}. Mount CephFS there with a newer kernel or ceph-fuse"
             )),
-            error => MountError::Broken(format!("{shown} cannot be read: {error}")),
+            error => UnusableMount::Broken(format!("{shown} cannot be read: {error}")),
         })?;
-        Ok::<_, MountError>(
+        Ok::<_, UnusableMount>(
             String::from_utf8_lossy(&value[..length]).trim_end_matches('\0').to_owned(),
         )
     };
     let client = read("ceph.client_id")?;
     let id = client.strip_prefix("client").and_then(|id| id.parse().ok());
-    let id = id.ok_or_else(|| format!("{shown} reports the unknown client id \"{client}\""))?;
+    let id =
+        id.ok_or_else(|| method_error!("{shown} reports the unknown client id \"{client}\""))?;
     Ok((read("ceph.cluster_fsid")?, id))
 }
 

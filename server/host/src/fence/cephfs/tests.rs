@@ -202,14 +202,14 @@ async fn a_fence_that_cannot_work_is_reported_without_changing_anything() {
     fencer.file_system.check_permissions().await.unwrap();
     assert_eq!(ceph.lock().blocklist_additions, 0);
     fencer.prepare(INCARNATION, &NodeIdentity::default());
-    let problem = fencer.check().await.unwrap_err();
+    let problem = fencer.check().await.unwrap_err().to_string();
     assert!(problem.starts_with("node 2 cannot be fenced: it has recorded no"), "{problem}");
 
     let (fencer, _) = fencer_of(FakeCeph::default(), "typo");
-    assert!(fencer.check().await.unwrap_err().contains("no file system \"typo\""));
+    assert!(fencer.check().await.unwrap_err().to_string().contains("no file system \"typo\""));
     let (fencer, _) =
         fencer_of(FakeCeph { may_not_blocklist: true, ..FakeCeph::default() }, "files");
-    assert!(fencer.check().await.unwrap_err().contains("permission denied"));
+    assert!(fencer.check().await.unwrap_err().to_string().contains("permission denied"));
 }
 
 #[test]
@@ -217,12 +217,12 @@ fn a_mount_whose_client_comes_back_by_itself_is_refused() {
     let check = |line: &str| check_mount_entry(&MountTable::parse(line), Path::new("/srv/v"));
     assert_eq!(check(":/ /srv/v ceph name=x,recover_session=no"), Ok(()));
     assert_eq!(check("none /srv/v fuse.ceph ceph.client_reconnect_stale=false"), Ok(()));
-    assert!(matches!(check(":/ /srv ceph rw"), Err(MountError::Broken(_))));
+    assert!(matches!(check(":/ /srv ceph rw"), Err(UnusableMount::Broken(_))));
     for line in [
         ":/ /srv/v ceph name=x,recover_session=clean",
         "none /srv/v fuse.ceph ceph.client_reconnect_stale=true",
         "server:/ /srv/v nfs4 rw",
     ] {
-        assert!(matches!(check(line), Err(MountError::Other(_))), "{line}");
+        assert!(matches!(check(line), Err(UnusableMount::Other(_))), "{line}");
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::connection::client_settings;
 use super::{CephFsFencer, NAMESPACE};
 use crate::config::CephFsFenceSettings;
+use crate::fence::error::{FenceMethodError, method_error};
 use crate::fence::method::{FenceContext, MethodFencer};
 
 /// The trial client ends with this process, so that its entry need not last.
@@ -25,11 +26,11 @@ pub async fn fence_trial_client(
     context: FenceContext,
     volume: VolumeId,
     path: &Path,
-) -> Result<Duration, String> {
+) -> Result<Duration, FenceMethodError> {
     let fencer = CephFsFencer::new(fence, context);
     fencer.check().await?;
     let result = timeout(fence.timeout, run_trial(&fencer, fence, volume, path)).await;
-    result.unwrap_or_else(|_| Err(fencer.timeout_message()))
+    result.unwrap_or_else(|_| Err(fencer.timeout_error()))
 }
 
 async fn run_trial(
@@ -37,7 +38,7 @@ async fn run_trial(
     fence: &CephFsFenceSettings,
     volume: VolumeId,
     path: &Path,
-) -> Result<Duration, String> {
+) -> Result<Duration, FenceMethodError> {
     let calls = &fencer.mount_calls;
     let mount_session = fencer.session_of_mount(path).await?;
     let process = &fencer.context.process;
@@ -50,11 +51,12 @@ async fn run_trial(
         file.write_and_sync().map(|()| file)
     };
     let file = calls.run(create).await?.map_err(|error| {
-        format!("a trial client cannot write: {error}. The Ceph user needs osd 'allow rw namespace={NAMESPACE}'")
+        method_error!("a trial client cannot write: {error}. The Ceph user needs osd 'allow rw namespace={NAMESPACE}'")
     })?;
 
     let session = fencer.file_system.find_session(file.client_id()).await?;
-    let session = session.ok_or("the metadata servers do not list the trial client")?;
+    let session = session
+        .ok_or_else(|| method_error!("the metadata servers do not list the trial client"))?;
     let client = fencer.file_system.storage_client(volume, &session).await?;
     let started_at = Instant::now();
     fencer.file_system.evict(&client, BLOCKLIST_LIFETIME).await?;
@@ -65,8 +67,10 @@ async fn run_trial(
         (written, file.abort())
     };
     match calls.run(write_again).await? {
-        (Ok(()), _) => Err(format!("client {} could write after it was evicted", client.address)),
-        (Err(_), Err(error)) => Err(format!("the trial client cannot be ended: {error}")),
+        (Ok(()), _) => {
+            Err(method_error!("client {} could write after it was evicted", client.address))
+        }
+        (Err(_), Err(error)) => Err(method_error!("the trial client cannot be ended: {error}")),
         (Err(_), Ok(())) => Ok(duration),
     }
 }

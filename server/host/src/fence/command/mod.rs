@@ -24,6 +24,7 @@ use holdfast_cluster::ports::FenceError;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
+use super::error::FenceMethodError;
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::FenceCommand;
@@ -67,8 +68,8 @@ impl MethodFencer for CommandFencer {
     }
 
     /// The command has no dry run. Only the program itself can be examined.
-    async fn check(&self) -> Result<(), String> {
-        self.command.check_program()
+    async fn check(&self) -> Result<(), FenceMethodError> {
+        Ok(self.command.check_program()?)
     }
 }
 

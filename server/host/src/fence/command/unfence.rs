@@ -4,6 +4,7 @@ use holdfast_proto::types::VolumeId;
 
 use super::run::{Termination, run};
 use crate::config::{FenceCommand, NodeConfig};
+use crate::fence::error::{FenceMethodError, method_error};
 
 /// Runs the command for the node of `config`, on its own host.
 ///
@@ -13,7 +14,7 @@ pub async fn unfence(
     command: &FenceCommand,
     config: &NodeConfig,
     volume: VolumeId,
-) -> Result<(), String> {
+) -> Result<(), FenceMethodError> {
     command.check_program_for_root()?;
     let environment = [
         ("HOLDFAST_NODE", config.id.0.to_string()),
@@ -25,7 +26,7 @@ pub async fn unfence(
     match run(command, &environment).await {
         (Termination::Exited(0), _) => Ok(()),
         (termination, output) => {
-            Err(format!("{}: {termination}; its output: {output}", command.program.display()))
+            Err(method_error!("{}: {termination}; its output: {output}", command.program.display()))
         }
     }
 }

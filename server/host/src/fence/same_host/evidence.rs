@@ -8,6 +8,7 @@ use holdfast_cluster::command::NodeIdentity;
 use rustix::fs::fstatfs;
 
 use crate::data_directory::{ProcessStamp, lock_is_free, read_process_stamp};
+use crate::fence::error::{FenceMethodError, method_error};
 use crate::process::{ProcessHandle, machine_id};
 
 /// Process and lock of one incarnation, opened as early as possible.
@@ -76,8 +77,8 @@ pub(super) fn open_lock(identity: &NodeIdentity) -> io::Result<File> {
 
 /// Proves that the incarnation ran on this host before its last reboot. The lock file is on a disk
 /// of this host, contains the id of this installation, and is not locked.
-pub(super) fn prove_earlier_boot(identity: &NodeIdentity) -> Result<(), String> {
-    let no_proof = |reason: &str| Err(format!("it ran under another boot id, and {reason}"));
+pub(super) fn prove_earlier_boot(identity: &NodeIdentity) -> Result<(), FenceMethodError> {
+    let no_proof = |reason: &str| Err(method_error!("it ran under another boot id, and {reason}"));
     let Ok(mut file) = File::open(&identity.lock_path) else {
         return no_proof("its lock file is not on this host");
     };

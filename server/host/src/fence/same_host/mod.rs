@@ -22,6 +22,7 @@ use holdfast_cluster::ports::{Clock, FenceError};
 use holdfast_cluster::shared_ticks;
 use parking_lot::Mutex;
 
+use super::error::{FenceMethodError, method_error};
 use super::history::{FenceEvidence, FenceHistory, FenceRecord, ProcessExitTimes};
 use crate::process::ProcessHandle;
 use evidence::ProcessEvidence;
@@ -137,7 +138,9 @@ impl SameHostFencer {
                 )
             }
         }
-        self.confirm_lock_release(&evidence, identity).await.map_err(no_proof)?;
+        self.confirm_lock_release(&evidence, identity)
+            .await
+            .map_err(|error| no_proof(error.to_string()))?;
         times.lock_released_at = Some(self.clock.wall());
         let evidence_kind = FenceEvidence::Process(times);
         let record =
@@ -150,19 +153,19 @@ impl SameHostFencer {
         &self,
         evidence: &ProcessEvidence,
         identity: &NodeIdentity,
-    ) -> Result<(), String> {
+    ) -> Result<(), FenceMethodError> {
         let wait = async {
             loop {
                 match evidence.lock_is_free() {
                     Ok(true) => return Ok(()),
                     Ok(false) => tokio::time::sleep(LOCK_RELEASE_POLL_INTERVAL).await,
-                    Err(error) => return Err(format!("{}: {error}", identity.lock_path)),
+                    Err(error) => return Err(method_error!("{}: {error}", identity.lock_path)),
                 }
             }
         };
         match tokio::time::timeout(LOCK_RELEASE_TIMEOUT, wait).await {
             Ok(result) => result,
-            Err(_) => Err(format!(
+            Err(_) => Err(method_error!(
                 "{} is still locked: the process runs where this node cannot reach it",
                 identity.lock_path
             )),
@@ -260,7 +263,7 @@ impl SameHostFencer {
                 );
                 Ok(FenceProof::HostRebooted)
             }
-            Err(reason) => Err(FenceError::Unsupported(incarnation, reason)),
+            Err(reason) => Err(FenceError::Unsupported(incarnation, reason.to_string())),
         }
     }
 }

@@ -15,6 +15,7 @@ use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use rustix::fs::{Access, access};
 use tokio::time::{Instant, sleep_until};
 
+use super::error::{FenceMethodError, method_error};
 use super::history::{FenceEvidence, FenceRecord};
 use super::method::FenceContext;
 use crate::config::WatchdogSettings;
@@ -72,14 +73,19 @@ impl WatchdogFencer {
 }
 
 /// Tests whether this process could use the device. It is not opened, because that would arm it.
-pub(super) fn check_device(settings: &WatchdogSettings) -> Result<(), String> {
+pub(super) fn check_device(settings: &WatchdogSettings) -> Result<(), FenceMethodError> {
     let shown = settings.device.display();
     let metadata = settings.device.metadata().map_err(|error| {
-        format!("watchdog {shown}: {error}; load its driver, or correct fence.watchdog.device")
+        method_error!(
+            "watchdog {shown}: {error}; load its driver, or correct fence.watchdog.device"
+        )
     })?;
     if !metadata.file_type().is_char_device() {
-        return Err(format!("watchdog {shown} is not a device; correct fence.watchdog.device"));
+        return Err(method_error!(
+            "watchdog {shown} is not a device; correct fence.watchdog.device"
+        ));
     }
-    access(&settings.device, Access::WRITE_OK)
-        .map_err(|error| format!("watchdog {shown}: {error}; give the device to the node's user"))
+    access(&settings.device, Access::WRITE_OK).map_err(|error| {
+        method_error!("watchdog {shown}: {error}; give the device to the node's user")
+    })
 }

@@ -89,7 +89,9 @@ async fn waiting_proves_nothing_without_a_device_or_about_this_node_or_host() {
 fn the_check_names_a_path_that_is_no_device() {
     let problem = |device: &str| {
         let timeout = Duration::from_secs(10);
-        check_device(&WatchdogSettings { device: PathBuf::from(device), timeout }).unwrap_err()
+        check_device(&WatchdogSettings { device: PathBuf::from(device), timeout })
+            .unwrap_err()
+            .to_string()
     };
     assert!(problem("/nowhere/watchdog").contains("load its driver"));
     assert!(problem("/proc").contains("is not a device"));
