@@ -1,26 +1,15 @@
-//! Reads the fields of certificates that people need. There are only four, so the DER (X.690) is
-//! read by hand. Whether a certificate can be trusted is not checked here.
+//! Reads the fields of X.509 certificates that are shown to administrators. Whether a certificate can be trusted is not
+//! checked here.
 
 use std::time::Duration;
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::{self, PemObject};
-use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
-
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 0x02;
-const OCTET_STRING: u8 = 0x04;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-/// `[0] version` of a TBSCertificate (RFC 5280, 4.1).
-const VERSION: u8 = 0xa0;
-/// `[3] extensions`.
-const EXTENSIONS: u8 = 0xa3;
-/// `[2] dNSName` of a GeneralName (RFC 5280, 4.2.1.6).
-const DNS_NAME: u8 = 0x82;
-/// subjectAltName, 2.5.29.17.
-const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+use time::OffsetDateTime;
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 /// Why a PEM file of certificates cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -63,102 +52,27 @@ pub fn format_date(time: Duration) -> String {
 }
 
 /// Reads a certificate in DER. `None` if it is damaged.
-pub fn parse_der_certificate(certificate: &[u8]) -> Option<CertificateInfo> {
-    let mut certificate = Der(Der(certificate).take(SEQUENCE)?);
-    let mut fields = Der(certificate.take(SEQUENCE)?);
-    if fields.tag() == Some(VERSION) {
-        fields.take(VERSION)?;
-    }
-    let serial = fields.take(INTEGER)?.iter().map(|byte| format!("{byte:02x}")).collect();
-    let _algorithm = fields.take(SEQUENCE)?;
-    let _issuer = fields.take(SEQUENCE)?;
-    let mut validity = Der(fields.take(SEQUENCE)?);
-    let not_before = validity.time()?;
-    let not_after = validity.time()?;
-    let mut dns_names = Vec::new();
-    while let Some(tag) = fields.tag() {
-        let field = fields.take(tag)?;
-        if tag == EXTENSIONS {
-            dns_names = alternative_names(field)?;
-        }
-    }
-    Some(CertificateInfo { serial, dns_names, not_before, not_after })
-}
-
-fn alternative_names(extensions: &[u8]) -> Option<Vec<String>> {
-    let mut names = Vec::new();
-    let mut extensions = Der(Der(extensions).take(SEQUENCE)?);
-    while extensions.tag().is_some() {
-        let mut extension = Der(extensions.take(SEQUENCE)?);
-        if extension.take(OBJECT_IDENTIFIER)? != SUBJECT_ALT_NAME {
-            continue;
-        }
-        while extension.tag()? != OCTET_STRING {
-            extension.take(extension.tag()?)?;
-        }
-        let mut found = Der(Der(extension.take(OCTET_STRING)?).take(SEQUENCE)?);
-        while let Some(tag) = found.tag() {
-            let name = found.take(tag)?;
-            if tag == DNS_NAME {
-                names.push(String::from_utf8_lossy(name).into_owned());
-            }
-        }
-    }
-    Some(names)
-}
-
-/// The bytes that were not read yet.
-struct Der<'a>(&'a [u8]);
-
-impl<'a> Der<'a> {
-    /// Tag of the next value. `None` at the end.
-    fn tag(&self) -> Option<u8> {
-        self.0.first().copied()
-    }
-
-    /// Content of the next value. `None` if it has another tag or is truncated.
-    fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
-        let (&found, rest) = self.0.split_first()?;
-        let (&first, rest) = rest.split_first()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x84 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                (bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        if found != tag {
-            return None;
-        }
-        self.0 = rest;
-        Some(content)
-    }
-
-    /// Reads a time in one of the two formats of RFC 5280, 4.1.2.5. Times before 1970 become 1970.
-    fn time(&mut self) -> Option<Duration> {
-        let tag = self.tag()?;
-        let text = self.take(tag)?.strip_suffix(b"Z")?;
-        let (year, rest) = match tag {
-            GENERALIZED_TIME => (number(text.get(..4)?)?, text.get(4..)?),
-            UTC_TIME => match number(text.get(..2)?)? {
-                year @ 0..50 => (2000 + year, text.get(2..)?),
-                year => (1900 + year, text.get(2..)?),
-            },
-            _ => return None,
-        };
-        let part = |at: usize| u8::try_from(number(rest.get(at..at + 2)?)?).ok();
-        let month = Month::try_from(part(0)?).ok()?;
-        let format_date = Date::from_calendar_date(year, month, part(2)?).ok()?;
-        let time = Time::from_hms(part(4)?, part(6)?, part(8)?).ok()?;
-        let seconds = PrimitiveDateTime::new(format_date, time).assume_utc().unix_timestamp();
-        Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
-    }
-}
-
-fn number(digits: &[u8]) -> Option<i32> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
+pub fn parse_der_certificate(der: &[u8]) -> Option<CertificateInfo> {
+    let certificate = Certificate::from_der(der).ok()?;
+    let fields = certificate.tbs_certificate();
+    let alternative_names = fields.get_extension::<SubjectAltName>().ok()?;
+    let alternative_names =
+        alternative_names.map(|(_is_critical, names)| names.0).unwrap_or_default();
+    let dns_names = alternative_names.iter().filter_map(|name| match name {
+        GeneralName::DnsName(name) => Some(name.as_str().to_owned()),
+        _ => None,
+    });
+    Some(CertificateInfo {
+        serial: fields
+            .serial_number()
+            .as_bytes()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect(),
+        dns_names: dns_names.collect(),
+        not_before: fields.validity().not_before.to_unix_duration(),
+        not_after: fields.validity().not_after.to_unix_duration(),
+    })
 }
 
 #[cfg(test)]

@@ -1,43 +1,26 @@
-//! Requests to the kernel about interfaces (rtnetlink(7)): reading a link, reading its addresses,
-//! and adding or removing an address. Numbers are in the host's byte order.
+//! Requests to the kernel about interfaces (rtnetlink(7)): reading a link, reading its addresses, and adding or removing
+//! an address.
 
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use netlink_packet_core::{
+    DecodeError, Emitable, ErrorBuffer, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE,
+    NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkMessage, NlasIterator, Parseable,
+};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkLayerType, LinkMessage};
 use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 
 use crate::addresses::frames::HardwareAddress;
 
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
-const RTM_NEWLINK: u16 = 16;
-const RTM_GETLINK: u16 = 18;
-const RTM_NEWADDR: u16 = 20;
-const RTM_DELADDR: u16 = 21;
-const RTM_GETADDR: u16 = 22;
-const NLM_F_REQUEST: u16 = 1;
-const NLM_F_ACK: u16 = 4;
-const NLM_F_DUMP: u16 = 0x300;
-const NLM_F_REPLACE: u16 = 0x100;
-const NLM_F_CREATE: u16 = 0x400;
+/// Type of the attribute with the hardware address of a link.
 const IFLA_ADDRESS: u16 = 1;
-const IFA_ADDRESS: u16 = 1;
-const IFA_LOCAL: u16 = 2;
-const IFA_CACHEINFO: u16 = 6;
-const IFA_FLAGS: u16 = 8;
-/// No duplicate address detection, which takes a second. The log gives an address to one node only.
-const IFA_F_NODAD: u32 = 2;
-const ARPHRD_ETHER: u16 = 1;
-const IFF_UP: u32 = 1;
-const IFF_LOWER_UP: u32 = 1 << 16;
-const HEADER: usize = 16;
-/// Length of the header in messages about a link. The header in messages about an address is half as long.
-const LINK_HEADER: usize = 16;
-const ADDRESS_HEADER: usize = 8;
 /// The kernel answers at once. This timeout only prevents waiting forever.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -79,23 +62,12 @@ impl NetlinkSocket {
 
     /// Reads the state of an interface.
     pub fn link(&mut self, index: u32) -> io::Result<LinkState> {
-        let mut body = vec![0; LINK_HEADER];
-        body[4..8].copy_from_slice(&index.to_ne_bytes());
-        let mut link = None;
-        self.ask(RTM_GETLINK, NLM_F_ACK, &body, |kind, body| {
-            if kind == RTM_NEWLINK && body.len() >= LINK_HEADER && number(&body[4..8]) == index {
-                let ethernet = body[2..4] == ARPHRD_ETHER.to_ne_bytes();
-                let flags = number(&body[8..12]);
-                let address =
-                    attributes(&body[LINK_HEADER..]).find(|(kind, _)| *kind == IFLA_ADDRESS);
-                let hardware = address.and_then(|(_, value)| value.try_into().ok());
-                link = Some(LinkState {
-                    hardware: hardware.filter(|_| ethernet),
-                    up: flags & (IFF_UP | IFF_LOWER_UP) == IFF_UP | IFF_LOWER_UP,
-                });
-            }
-        })?;
-        link.ok_or_else(|| io::Error::other("the interface does not exist"))
+        let mut request = LinkMessage::default();
+        request.header.index = index;
+        let replies = self.request(RouteNetlinkMessage::GetLink(request), NLM_F_ACK)?;
+        let reply =
+            replies.first().ok_or_else(|| io::Error::other("the interface does not exist"))?;
+        parse_link(reply).map_err(io::Error::other)
     }
 
     /// The addresses on an interface.
@@ -106,23 +78,11 @@ impl NetlinkSocket {
 
     /// Every address of this host.
     pub fn all_addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
-        let mut found = Vec::new();
-        self.ask(RTM_GETADDR, NLM_F_DUMP, &[0; ADDRESS_HEADER], |kind, body| {
-            if kind != RTM_NEWADDR || body.len() < ADDRESS_HEADER {
-                return;
-            }
-            let prefix = body[1];
-            let index = number(&body[4..8]);
-            let of = |wanted| attributes(&body[ADDRESS_HEADER..]).find(|(kind, _)| *kind == wanted);
-            // For IPv4, the local address. The other one is the remote end's if there is one.
-            if let Some((_, value)) = of(IFA_LOCAL).or_else(|| of(IFA_ADDRESS)) {
-                let four = <[u8; 4]>::try_from(value).map(IpAddr::from);
-                let sixteen = || <[u8; 16]>::try_from(value).map(IpAddr::from);
-                let address = four.or_else(|_| sixteen());
-                found.extend(address.map(|address| AssignedAddress { index, address, prefix }));
-            }
-        })?;
-        Ok(found)
+        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        let replies = self.request(request, NLM_F_DUMP)?;
+        // A dump also has the addresses of families other than IPv4 and IPv6, which cannot be parsed.
+        let messages = replies.iter().filter_map(|reply| AddressMessage::parse(reply).ok());
+        Ok(messages.filter_map(|message| assigned_address(&message)).collect())
     }
 
     /// Puts an address on an interface for some time, or renews it there. It is a host address, so that
@@ -133,19 +93,22 @@ impl NetlinkSocket {
         address: IpAddr,
         lifetime: Duration,
     ) -> io::Result<()> {
-        let mut body = about(index, address);
-        let valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).max(1);
-        let preferred = 0u32;
-        let times = [preferred, valid, 0, 0].map(u32::to_ne_bytes).concat();
-        attribute(&mut body, IFA_CACHEINFO, &times);
-        attribute(&mut body, IFA_FLAGS, &IFA_F_NODAD.to_ne_bytes());
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).max(1);
+        // The kernel does not choose a deprecated address as a source address.
+        lifetimes.ifa_preferred = 0;
+        let mut message = host_address_message(index, address);
+        message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        // Duplicate address detection would take a second. The log assigns an address to one node only.
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
-        self.ask(RTM_NEWADDR, flags, &body, |_, _| {})
+        self.request(RouteNetlinkMessage::NewAddress(message), flags).map(drop)
     }
 
     /// Removes an address from an interface, if it is there.
     pub fn remove_address(&mut self, index: u32, address: IpAddr) -> io::Result<()> {
-        let removed = self.ask(RTM_DELADDR, NLM_F_ACK, &about(index, address), |_, _| {});
+        let request = RouteNetlinkMessage::DelAddress(host_address_message(index, address));
+        let removed = self.request(request, NLM_F_ACK).map(drop);
         // The interface itself may be gone, and its addresses with it.
         let absent = [Errno::ADDRNOTAVAIL, Errno::NODEV].map(|error| Some(error.raw_os_error()));
         match removed {
@@ -154,88 +117,90 @@ impl NetlinkSocket {
         }
     }
 
-    /// Sends a request, and calls `each` with every message of the reply.
-    fn ask(
-        &mut self,
-        kind: u16,
-        flags: u16,
-        body: &[u8],
-        mut each: impl FnMut(u16, &[u8]),
-    ) -> io::Result<()> {
+    /// Sends a request. Returns the payloads of the replies before the acknowledgement, or before the end of the dump.
+    fn request(&mut self, request: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<Vec<u8>>> {
         self.sequence = self.sequence.wrapping_add(1);
-        let length = (HEADER + body.len()) as u32;
-        let mut message = length.to_ne_bytes().to_vec();
-        message.extend_from_slice(&kind.to_ne_bytes());
-        message.extend_from_slice(&(NLM_F_REQUEST | flags).to_ne_bytes());
-        message.extend_from_slice(&self.sequence.to_ne_bytes());
-        message.extend_from_slice(&[0; 4]);
-        message.extend_from_slice(body);
+        let mut message = NetlinkMessage::from(request);
+        message.header.flags = NLM_F_REQUEST | flags;
+        message.header.sequence_number = self.sequence;
+        message.finalize();
+        let mut bytes = vec![0; message.buffer_len()];
+        message.serialize(&mut bytes);
         let kernel = SocketAddrNetlink::new(0, 0);
-        rustix::net::sendto(&self.socket, &message, SendFlags::empty(), &kernel)?;
+        rustix::net::sendto(&self.socket, &bytes, SendFlags::empty(), &kernel)?;
+
+        let mut payloads = Vec::new();
         let mut buffer = vec![0; 64 << 10];
         loop {
             let (_, received) =
                 rustix::net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())?;
             let mut rest = &buffer[..received.min(buffer.len())];
-            while rest.len() >= HEADER {
-                let length = (number(&rest[..4]) as usize).clamp(HEADER, rest.len());
-                let kind = u16::from_ne_bytes([rest[4], rest[5]]);
-                let body = &rest[HEADER..length];
-                // Messages that reply to an earlier request are skipped.
-                if number(&rest[8..12]) == self.sequence {
-                    match kind {
-                        NLMSG_DONE => return Ok(()),
-                        NLMSG_ERROR => return acknowledged(body),
-                        kind => each(kind, body),
+            while !rest.is_empty() {
+                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                // Replies to an earlier request are skipped.
+                if reply.sequence_number() == self.sequence {
+                    match reply.message_type() {
+                        NLMSG_DONE => return Ok(payloads),
+                        NLMSG_ERROR => {
+                            return check_acknowledgement(reply.payload()).map(|()| payloads);
+                        }
+                        _ => payloads.push(reply.payload().to_vec()),
                     }
                 }
-                rest = &rest[length.next_multiple_of(4).min(rest.len())..];
+                rest = &rest[(reply.length() as usize).next_multiple_of(4).min(rest.len())..];
             }
         }
     }
 }
 
-/// Body of a message about an address with a prefix for a single host.
-fn about(index: u32, address: IpAddr) -> Vec<u8> {
-    let (family, octets) = match address {
-        IpAddr::V4(address) => (AddressFamily::INET, address.octets().to_vec()),
-        IpAddr::V6(address) => (AddressFamily::INET6, address.octets().to_vec()),
-    };
-    let mut body = vec![family.as_raw() as u8, octets.len() as u8 * 8, 0, 0];
-    body.extend_from_slice(&index.to_ne_bytes());
-    attribute(&mut body, IFA_LOCAL, &octets);
-    attribute(&mut body, IFA_ADDRESS, &octets);
-    body
-}
-
-fn attribute(message: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    message.extend_from_slice(&(4 + value.len() as u16).to_ne_bytes());
-    message.extend_from_slice(&kind.to_ne_bytes());
-    message.extend_from_slice(value);
-    message.resize(message.len().next_multiple_of(4), 0);
-}
-
-fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        if bytes.len() < 4 {
-            return None;
-        }
-        let length = usize::from(u16::from_ne_bytes([bytes[0], bytes[1]])).clamp(4, bytes.len());
-        let kind = u16::from_ne_bytes([bytes[2], bytes[3]]);
-        let value = &bytes[4..length];
-        bytes = &bytes[length.next_multiple_of(4).min(bytes.len())..];
-        Some((kind, value))
+/// Parses the header and one attribute only. `LinkMessage::parse` would fail if a newer kernel changed any of the
+/// dozens of other attributes.
+fn parse_link(payload: &[u8]) -> Result<LinkState, DecodeError> {
+    let header = LinkHeader::parse(payload)?;
+    let mut attributes = NlasIterator::new(&payload[header.buffer_len()..]).map_while(Result::ok);
+    let address = attributes.find(|attribute| attribute.kind() == IFLA_ADDRESS);
+    let hardware = address.and_then(|attribute| attribute.value().try_into().ok());
+    Ok(LinkState {
+        hardware: hardware.filter(|_| header.link_layer_type == LinkLayerType::Ether),
+        up: header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
     })
 }
 
-fn number(bytes: &[u8]) -> u32 {
-    bytes.try_into().map_or(0, u32::from_ne_bytes)
+fn assigned_address(message: &AddressMessage) -> Option<AssignedAddress> {
+    let mut local = None;
+    let mut address = None;
+    for attribute in &message.attributes {
+        match attribute {
+            AddressAttribute::Local(value) => local = Some(*value),
+            AddressAttribute::Address(value) => address = Some(*value),
+            _ => {}
+        }
+    }
+    // On a point-to-point link, IFA_ADDRESS is the address of the remote end.
+    let address = local.or(address)?;
+    Some(AssignedAddress {
+        index: message.header.index,
+        address,
+        prefix: message.header.prefix_len,
+    })
 }
 
-/// Converts the kernel's acknowledgement of a request: 0, or the negative number of an error.
-fn acknowledged(body: &[u8]) -> io::Result<()> {
-    match body.get(..4).map(number).unwrap_or_default() as i32 {
-        0 => Ok(()),
-        error => Err(io::Error::from_raw_os_error(error.wrapping_neg())),
+/// A message about an address with the prefix of a single host.
+fn host_address_message(index: u32, address: IpAddr) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    (message.header.family, message.header.prefix_len) = match address {
+        IpAddr::V4(_) => (netlink_packet_route::AddressFamily::Inet, 32),
+        IpAddr::V6(_) => (netlink_packet_route::AddressFamily::Inet6, 128),
+    };
+    message.header.index = index;
+    message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
+    message
+}
+
+/// Converts the kernel's acknowledgement of a request, which has 0 or a negative error number.
+fn check_acknowledgement(payload: &[u8]) -> io::Result<()> {
+    match ErrorBuffer::new_checked(payload).map_err(io::Error::other)?.code() {
+        None => Ok(()),
+        Some(code) => Err(io::Error::from_raw_os_error(code.get().wrapping_neg())),
     }
 }
