@@ -5,8 +5,8 @@ use std::{panic, process};
 /// Exit status that a shell reports for a program that SIGPIPE has ended.
 const SIGPIPE_EXIT_STATUS: i32 = 128 + 13;
 
-/// Lets this program end quietly once the reader of its output has gone, as `head` does: printing
-/// panics then. Only for commands that have nothing else to do, so not for a node.
+/// Makes this program exit quietly when the reader of its output, such as `head`, has gone and printing panics. Only
+/// for commands that have nothing else to do, not for a node.
 pub fn exit_on_broken_pipe() {
     let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

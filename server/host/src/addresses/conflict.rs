@@ -16,7 +16,7 @@ const PROBE_COUNT: usize = 3;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 const REPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A search for the host that has an address. Every call returns quickly.
+/// Probes a network for the host that has an address. Every call returns quickly.
 pub trait AddressProbe: Send + Sync {
     /// Sends one request to the network.
     ///
@@ -30,11 +30,11 @@ pub trait AddressProbe: Send + Sync {
     fn poll_reply(&self) -> io::Result<Option<HardwareAddress>>;
 }
 
-/// Reason why the cluster must not hold an address on the interface of `port`, as text for people.
+/// Reason why the cluster must not hold an address on the interface of `port`, as a message for the administrator.
 /// `None` if there is none. `own` are the addresses of this host.
 ///
 /// # Errors
-/// The interface cannot be asked.
+/// The interface cannot be queried, or the probe fails.
 pub async fn find_conflict(
     port: &dyn FloatingAddressPort,
     own: &[IpAddr],

@@ -44,7 +44,7 @@ pub trait FloatingAddressPort: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// An error of the operating system.
     fn networks(&self) -> io::Result<Vec<(IpAddr, u8)>>;
-    /// Begins to search the interface's network for the host that has an address.
+    /// Opens a probe for the host on the interface's network that has an address.
     ///
     /// # Errors
     /// An error of the operating system.
@@ -64,8 +64,8 @@ pub trait FloatingAddressPort: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// An error of the operating system.
     fn announce(&self, address: IpAddr) -> io::Result<()>;
-    /// Makes a client notice that its connection is lost. Sends a segment that the client's TCP
-    /// answers; the host that has the address refuses the answer.
+    /// Makes a client notice that its connection is lost. Sends a TCP segment that the client acknowledges, and the
+    /// host that has the address now responds with a reset.
     ///
     /// # Errors
     /// An error of the operating system.
@@ -116,7 +116,9 @@ pub enum ConflictCheckError {
 pub struct NodeAddresses {
     /// Floating addresses on this node's interface.
     assigned: Mutex<BTreeSet<IpAddr>>,
+    /// Floating addresses that this node is handing over.
     releasing: Mutex<BTreeSet<IpAddr>>,
+    /// The interfaces of the host, and the addresses at which the node listens.
     host: OnceLock<(Arc<dyn InterfaceSource>, Vec<IpAddr>)>,
     /// The interface that carries floating addresses. Not set if this node takes none.
     port: OnceLock<Arc<dyn FloatingAddressPort>>,
@@ -138,7 +140,7 @@ impl NodeAddresses {
         assert!(self.port.set(port).is_ok(), "a node has one keeper");
     }
 
-    /// Reason why this node should not hold a floating address, as text for people. `None` if there is none.
+    /// Reason why this node should not hold a floating address, as a message for the administrator. `None` if there is none.
     ///
     /// # Errors
     /// The node has no interface for floating addresses, or cannot query it.
@@ -171,8 +173,8 @@ impl NodeAddresses {
         multichannel_addresses(local, listen_addresses, &all, is_floating)
     }
 
-    /// The addresses of this host at which clients reach the node, without floating ones. Loopback addresses count
-    /// only if the node listens at no others.
+    /// The addresses of this host at which clients reach the node, without floating ones. A loopback address counts
+    /// only if the node listens at it explicitly.
     pub fn fixed_addresses(&self, is_floating: impl Fn(IpAddr) -> bool) -> Vec<IpAddr> {
         let Some((interfaces, listen_addresses)) = self.host.get() else { return Vec::new() };
         // An error is logged when clients ask for further addresses.
@@ -190,6 +192,7 @@ impl NodeAddresses {
         self.assigned.lock().is_empty()
     }
 
+    /// Records which floating addresses are on the interface, and which the node is handing over.
     pub fn set_floating(&self, assigned: BTreeSet<IpAddr>, releasing: BTreeSet<IpAddr>) {
         *self.assigned.lock() = assigned;
         *self.releasing.lock() = releasing;

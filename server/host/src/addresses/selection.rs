@@ -37,7 +37,7 @@ pub fn multichannel_addresses(
     selected
 }
 
-/// Selects those of `all` addresses of this host at which the node can be reached for good.
+/// Selects those of `all` addresses of this host at which the node listens and which do not float.
 pub fn fixed_addresses(
     listen_addresses: &[IpAddr],
     all: &[InterfaceAddress],

@@ -12,7 +12,7 @@ const FILE_MAX: u64 = 64 << 20;
 /// Number of full files that are kept beside the current one.
 const ROTATED_FILES: u32 = 4;
 
-/// Files `audit.jsonl`, `audit.1.jsonl` (the youngest full one), and so on.
+/// The files `audit.jsonl`, `audit.1.jsonl` (the newest full one), and so on.
 #[derive(Debug)]
 pub(super) struct AuditFile {
     directory: PathBuf,

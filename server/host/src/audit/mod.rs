@@ -1,7 +1,7 @@
 //! The audit log of a node: who did what, as lines of JSON in a file.
 //!
 //! Requests never wait for the file. If the disk is too slow for all events, the rest is dropped, and a line in the log
-//! tells how many events are missing.
+//! reports how many are missing.
 
 #[cfg(not(madsim))]
 mod file;
@@ -83,7 +83,7 @@ pub struct AuditEvent {
     pub share: String,
     /// Path within the share, with `/` between names.
     pub path: String,
-    /// What else there is to say, such as the new name.
+    /// Further information, such as the new name.
     pub detail: String,
 }
 
@@ -95,7 +95,7 @@ pub struct AuditRecord {
     pub fields: Vec<(&'static str, String)>,
 }
 
-/// The events that the log has no room for are only counted.
+/// Queues events for the thread that writes them. Events for which the queue has no room are only counted.
 #[derive(Debug, Default)]
 pub struct AuditLog {
     /// The directory for the files. Without one, nothing is recorded.
@@ -139,8 +139,8 @@ impl AuditLog {
     }
 }
 
-/// Appends a line to the log in a directory at once. This is for acts before a node has its [`AuditLog`], and while it
-/// does not run. As there, a failure is logged and does not undo the act.
+/// Appends a line to the log in a directory synchronously, for events while the node has no [`AuditLog`] or does not
+/// run. A failure is logged and does not undo the audited action.
 #[cfg(not(madsim))]
 pub fn append(directory: &std::path::Path, record: &AuditRecord) {
     use writer::LineSink;

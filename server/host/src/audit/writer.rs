@@ -52,7 +52,7 @@ fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut sink: impl Lin
         match sink.append(&lines) {
             Ok(()) => is_failing = false,
             Err(error) => {
-                // Told with the next events that can be written.
+                // The loss is reported with the next batch that can be written.
                 dropped.fetch_add(missing + count, Ordering::Relaxed);
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::error!(%error, "cannot write the audit log: events are missing there");
@@ -85,7 +85,7 @@ pub(super) fn push_line(lines: &mut String, record: &AuditRecord) {
     lines.push_str("}\n");
 }
 
-/// Tells that events are missing.
+/// Appends the line that reports how many events are missing.
 fn push_dropped_notice(lines: &mut String, time: Duration, missing: u64) {
     push_time(lines, time);
     let _ = writeln!(lines, ", \"kind\": \"log\", \"event\": \"dropped\", \"events\": {missing}}}");

@@ -1,10 +1,10 @@
-//! The authority of a cluster. Its key issues the certificates of nodes.
+//! The certificate authority (CA) of a cluster. Its key issues the certificates of nodes.
 //!
 //! Its directory contains two files. `authority.pem` is the key with its certificate (mode 0600).
-//! `trusted.pem` has the certificates that nodes must trust: this authority's and, until a
-//! replacement is finished, those of earlier ones.
+//! `trusted.pem` has the certificates that nodes must trust: this CA's and, until a
+//! rotation is finished, those of earlier ones.
 //!
-//! All authorities of a cluster have the same name. To issue a certificate, the issuer's own
+//! All CAs of a cluster have the same name. To issue a certificate, the issuer's own
 //! certificate therefore need not be read.
 
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::data_directory::write_atomically;
 
-/// How long an authority is valid, in days.
+/// How long a CA is valid, in days.
 pub const CA_VALIDITY_DAYS: u32 = 3650;
 /// How long a node's certificate is valid, in days.
 pub const NODE_VALIDITY_DAYS: u32 = 730;
@@ -35,7 +35,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates are valid from some time before their creation, because clocks differ.
 const CLOCK_SKEW_ALLOWANCE: Duration = DAY;
 
-/// First words of the authority's file, before the cluster's id.
+/// First words of the CA's file, before the cluster's id.
 const HEADING: &str = "Authority of the Holdfast cluster ";
 const KEY_PEM_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
 const CERTIFICATE_PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
@@ -55,7 +55,7 @@ pub enum CaFileDefect {
     UnknownKeyType,
 }
 
-/// A cluster's authority, with its key.
+/// A cluster's CA, with its key.
 pub struct CertificateAuthority {
     directory: PathBuf,
     cluster_id: Guid,
@@ -64,7 +64,7 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Creates the authority of a cluster in a directory that has none.
+    /// Creates the CA of a cluster in a directory that has none.
     pub fn create(
         directory: &Path,
         cluster_id: Guid,
@@ -81,14 +81,14 @@ impl CertificateAuthority {
         Ok(ca)
     }
 
-    /// Opens the directory of an authority.
+    /// Opens the directory of a CA.
     pub fn open(directory: &Path) -> Result<CertificateAuthority, CertificateError> {
         let path = key_path(directory);
         let text = super::directory::read_private(&path)?;
         parse(directory, &text).map_err(|defect| CertificateError::InvalidCaFile { path, defect })
     }
 
-    /// Opens the directory of the cluster's authority. Creates an authority if the directory has none.
+    /// Opens the directory of the cluster's CA. Creates a CA if the directory has none.
     pub fn open_or_create(
         directory: &Path,
         cluster_id: Option<Guid>,
@@ -110,7 +110,7 @@ impl CertificateAuthority {
         }
     }
 
-    /// The cluster to which the authority belongs.
+    /// The cluster to which the CA belongs.
     pub fn cluster_id(&self) -> Guid {
         self.cluster_id
     }
@@ -120,7 +120,7 @@ impl CertificateAuthority {
         self.directory.join("trusted.pem")
     }
 
-    /// Creates a new key and certificate for a node. Writes them and the trusted authorities to the
+    /// Creates a new key and certificate for a node. Writes them and the trusted CAs to the
     /// node's directory, in place of earlier ones.
     pub fn issue(
         &self,
@@ -130,7 +130,7 @@ impl CertificateAuthority {
         clock: &dyn Clock,
     ) -> Result<(), CertificateError> {
         let identity = self.generate_identity(node, days, clock)?;
-        // The authorities come first, because the node may read the directory in between.
+        // The CAs come first, because the node may read the directory in between.
         self.install_trust_bundle(destination)?;
         destination.write_identity(&identity)
     }
@@ -166,7 +166,7 @@ impl CertificateAuthority {
         Ok(Zeroizing::new(key.serialize_pem() + &certificate.pem()))
     }
 
-    /// Writes the trusted authorities to a node's directory.
+    /// Writes the trusted CAs to a node's directory.
     pub fn install_trust_bundle(
         &self,
         destination: &CertificateDirectory,
@@ -175,7 +175,7 @@ impl CertificateAuthority {
         destination.write_trust_bundle(trusted.as_bytes())
     }
 
-    /// Begins to replace this authority by a new one, which issues certificates from now on. Nodes must trust both.
+    /// Starts a rotation: replaces this CA by a new one, which issues certificates from now on. Nodes must trust both.
     pub fn begin_rotation(
         self,
         days: u32,
@@ -183,13 +183,13 @@ impl CertificateAuthority {
     ) -> Result<CertificateAuthority, CertificateError> {
         let trusted = super::directory::read_public(&self.trust_bundle_path())?;
         let new = CertificateAuthority::generate(&self.directory, self.cluster_id, days, clock)?;
-        // If the key cannot be written, nodes trust an authority that issues nothing, which does no harm.
+        // If the key cannot be written, nodes trust a CA that issues nothing, which does no harm.
         new.write_trust_bundle(&(new.certificate.clone() + &trusted))?;
         new.write()?;
         Ok(new)
     }
 
-    /// Ends a replacement: from now on, nodes must trust this authority alone.
+    /// Ends a rotation: from now on, nodes must trust this CA alone.
     pub fn finish_rotation(&self) -> Result<(), CertificateError> {
         self.write_trust_bundle(&self.certificate)
     }
@@ -242,7 +242,7 @@ fn parse(directory: &Path, text: &str) -> Result<CertificateAuthority, CaFileDef
     })
 }
 
-/// Parameters of an authority's certificate, except its validity.
+/// Parameters of a CA's certificate, except its validity.
 fn ca_params(cluster_id: Guid) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(format!("Holdfast cluster {cluster_id}"));

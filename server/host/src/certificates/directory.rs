@@ -35,12 +35,12 @@ impl CertificateDirectory {
         self.path.join("node.pem")
     }
 
-    /// Path of the file with the certificates of the authorities that the node trusts.
+    /// Path of the file with the certificates of the CAs that the node trusts.
     pub fn trust_bundle_path(&self) -> PathBuf {
         self.path.join("authorities.pem")
     }
 
-    /// Reads both files: the key with its certificate, and the authorities.
+    /// Reads both files: the key with its certificate, and the CAs.
     pub fn read(&self) -> Result<(String, Vec<u8>), CertificateError> {
         let identity = read_private(&self.identity_path())?;
         Ok((identity, read_public(&self.trust_bundle_path())?.into_bytes()))
@@ -77,7 +77,7 @@ impl CertificateDirectory {
         self.write(&self.identity_path(), pem.as_bytes(), 0o600)
     }
 
-    /// Replaces the trusted authorities.
+    /// Replaces the trusted CAs.
     pub(super) fn write_trust_bundle(&self, pem: &[u8]) -> Result<(), CertificateError> {
         self.write(&self.trust_bundle_path(), pem, 0o644)
     }

@@ -23,9 +23,9 @@ pub enum InvalidCertificate {
 /// Fields of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateInfo {
-    /// Serial number in hexadecimal. It distinguishes the authorities of one cluster.
+    /// Serial number in hexadecimal. It distinguishes the CAs of one cluster.
     pub serial: String,
-    /// DNS names. An authority has none.
+    /// DNS names. A CA has none.
     pub dns_names: Vec<String>,
     /// Beginning of the validity. This and the end are times since 1970.
     pub not_before: Duration,

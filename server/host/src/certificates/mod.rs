@@ -1,11 +1,11 @@
 //! Certificates by which the nodes of a cluster authenticate each other.
 //!
-//! A cluster has an authority ([`CertificateAuthority`]). Its key is in a directory of the operator, and on no
+//! A cluster has a CA ([`CertificateAuthority`]). Its key is in a directory of the operator, and on no
 //! node. Each node has a directory ([`CertificateDirectory`]) with two files:
 //!
 //! - The node's own key and certificate. They are in one file so that they are replaced together.
-//! - The certificates of the authorities that the node trusts. There are several while the
-//!   authority is being replaced.
+//! - The certificates of the CAs that the node trusts. There are several while the
+//!   CA is being replaced.
 //!
 //! A running node reads its directory again when it changes ([`reload_on_change`]). A new node may fetch
 //! its first certificate from a running one by a [`JoinToken`]. The running node stores it as a

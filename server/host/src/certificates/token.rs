@@ -42,7 +42,7 @@ pub struct JoinToken {
 pub struct CertificateParcel {
     /// The node's key and certificate.
     pub identity: Zeroizing<String>,
-    /// The authorities that the node must trust.
+    /// The CAs that the node must trust.
     pub trust_bundle: Vec<u8>,
 }
 

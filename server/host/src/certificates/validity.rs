@@ -11,7 +11,7 @@ use super::info::parse_der_certificate;
 pub struct CertificateExpiry {
     /// End of the node's own certificate.
     pub node: Duration,
-    /// End of the trusted authority that expires first.
+    /// End of the trusted CA that expires first.
     pub ca: Duration,
 }
 

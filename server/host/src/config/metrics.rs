@@ -1,4 +1,4 @@
-//! The section `[metrics]`: where monitoring systems ask this node.
+//! The section `[metrics]`: where monitoring systems scrape this node.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -50,7 +50,7 @@ pub const NODES_MAX: usize = 9;
 pub struct NodeConfig {
     /// The node's number in the cluster.
     pub id: NodeId,
-    /// Name of the node for people.
+    /// The display name of the node.
     pub name: String,
     /// Data directory: identity, log, snapshots, locks, the admin socket.
     pub data_directory: PathBuf,
@@ -58,14 +58,14 @@ pub struct NodeConfig {
     pub smb_listen: Vec<SocketAddr>,
     /// Address at which other nodes connect.
     pub peer_listen: SocketAddr,
-    /// Every node of the cluster when it was founded, including this one.
+    /// Every node of the cluster at its bootstrap, including this one.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// Peers that vote and store the log, but serve no clients.
     pub arbiters: BTreeSet<NodeId>,
-    /// Directory of this node's certificate and of the authorities that it trusts. `None`: the nodes
-    /// communicate in plain text, which is allowed only over loopback.
+    /// Directory of this node's certificate and of the CAs that it trusts. `None`: the nodes communicate in plain text,
+    /// which is allowed only over loopback.
     pub certificates: Option<PathBuf>,
-    /// The node may decide alone in directories that no other node uses.
+    /// The node may take delegations of directories that no other node uses.
     pub delegation: bool,
     /// Paths of the volumes of the shared storage on this host.
     pub volumes: BTreeMap<VolumeId, PathBuf>,
@@ -77,11 +77,11 @@ pub struct NodeConfig {
     pub fence: FenceSettings,
     /// The network interface that carries the cluster's floating addresses. `None`: this node takes none.
     pub address_interface: Option<String>,
-    /// Where monitoring systems ask this node. `None`: nowhere.
+    /// The metrics endpoint. `None`: there is none.
     pub metrics: Option<MetricsSettings>,
-    /// Where clients are told that other nodes are lost. `None`: nowhere.
+    /// The witness service. `None`: there is none.
     pub witness: Option<WitnessSettings>,
-    /// Administrators may let faults happen to this node, to test other programs.
+    /// Administrators may inject faults into this node, to test other programs.
     pub allow_faults: bool,
 }
 

@@ -35,13 +35,13 @@ pub struct NodeTimers {
 /// How long nodes wait for slow storage, and for each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StorageTimers {
-    /// A volume whose probe has no answer for this long is stalled.
+    /// A volume whose probe gets no reply for this long is stalled.
     pub stall: Duration,
-    /// How long another node must reach the storage before a node that does not gives its clients up.
+    /// How long another node must have reached the storage before a node that cannot reach it disconnects its clients.
     pub failover: Duration,
-    /// A single call that takes this long on storage that answers probes is hung.
+    /// A single call that takes this long on storage that replies to probes is hung.
     pub call: Duration,
-    /// A node that does not answer a request for this long is reported to the leader.
+    /// A node that does not reply to a request for this long is reported to the leader.
     pub peer_silence: Duration,
 }
 
@@ -56,7 +56,8 @@ impl Default for StorageTimers {
     }
 }
 
-/// How much later than `stall` a node's report may be known to the others: it has to notice a reason for a probe first.
+/// How much later than `stall` a node's report may reach the other nodes. The node first has to notice a reason for a
+/// probe.
 const STALL_REPORT_DELAY: Duration = Duration::from_secs(4);
 
 impl StorageTimers {

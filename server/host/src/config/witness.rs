@@ -1,4 +1,4 @@
-//! The section `[witness]`: where clients are told that other nodes are lost.
+//! The section `[witness]`: where the service listens that notifies clients of the loss of other nodes.
 
 use std::net::SocketAddr;
 

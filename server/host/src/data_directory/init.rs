@@ -75,7 +75,7 @@ pub enum DataDirectoryError {
 /// How the node gets into its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InitMode {
-    /// The node is one of the founders of the cluster.
+    /// The node is one of the initial members, which bootstrap the cluster.
     Bootstrap,
     /// The cluster exists already. It makes the node a member once the node runs.
     Join,
@@ -216,8 +216,8 @@ impl DataDirectory {
     }
 }
 
-/// ServerGuid, by which clients recognise the cluster as one server. All founders must compute the
-/// same one. The cluster's id is all that they have in common before they connect.
+/// ServerGuid, by which clients recognise the cluster as one server. All initial members must compute the same one, and
+/// the cluster's id is all that they have in common before they connect.
 fn server_guid_of(cluster_id: Guid) -> Guid {
     Guid(cluster_id.0.map(|byte| !byte))
 }

@@ -1,4 +1,4 @@
-//! The exclusive lock of the data directory. It prevents that two processes serve one directory.
+//! The exclusive lock of the data directory, which prevents two processes from using one directory.
 
 use std::fs::{File, OpenOptions};
 use std::io;

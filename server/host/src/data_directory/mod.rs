@@ -43,7 +43,7 @@ impl DataDirectory {
         &self.path
     }
 
-    /// Owner of the directory, as text for people. Only this user and root may read it.
+    /// Owner of the directory, as a message for the administrator. Only this user and root may read it.
     pub fn owner(&self) -> String {
         match fs::metadata(&self.path) {
             Ok(metadata) => format!("user id {}", metadata.uid()),

@@ -1,4 +1,4 @@
-//! Checks that a directory is the expected volume, by its mark and by notes in the node's data directory.
+//! Checks that a directory is the expected volume, by its volume id file and by records in the node's data directory.
 //!
 //! If storage is not mounted, there is an empty directory of the host, which could pass as a
 //! volume. Every file would seem to be gone, and new ones would be written to the wrong place.
@@ -15,7 +15,7 @@ use super::write_atomically;
 /// How certain it is that a directory is the expected volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VolumeRecognition {
-    /// This node has served the directory before, or the cluster has accepted its mark.
+    /// This node has served the directory before, or the cluster has accepted its volume id file.
     Known,
     /// Nothing is wrong with the directory. Only the cluster can decide whether it is the volume.
     New,
@@ -71,20 +71,20 @@ impl VolumeRecordError {
     }
 }
 
-/// Notes about one volume in a node's data directory.
+/// The records about one volume in a node's data directory.
 #[derive(Clone, Debug)]
 pub struct VolumeRecords {
     cluster_id: Guid,
     volume: VolumeId,
     path: PathBuf,
-    /// Path of the note about the root of a volume without a mark: its inode and its path.
+    /// Path of the record with the inode and the path of the volume's root. Used while the volume has no id file.
     root_record: PathBuf,
-    /// Path of the note about the last mark on which the cluster has decided: whether it is the volume's.
+    /// Path of the record of the cluster's latest decision: whether a volume id file is this volume's.
     id_record: PathBuf,
 }
 
 impl VolumeRecords {
-    /// The notes in `directory` about the volume that is expected at `path`.
+    /// The records in the data directory `directory` about the volume that is expected at `path`.
     pub fn of(directory: &Path, cluster_id: Guid, volume: VolumeId, path: &Path) -> VolumeRecords {
         VolumeRecords {
             cluster_id,
@@ -98,7 +98,7 @@ impl VolumeRecords {
     /// Checks the directory, and changes nothing there.
     ///
     /// # Errors
-    /// The reason why this is not the expected volume, as text for people.
+    /// The reason why this is not the expected volume, as a message for the administrator.
     pub fn recognise(&self) -> Result<VolumeRecognition, VolumeRecordError> {
         let recorded = read_record(&self.id_record)?;
         let root = self.describe_root();
@@ -132,7 +132,7 @@ impl VolumeRecords {
         })
     }
 
-    /// Compares the root of a volume without a mark with the one that was served before.
+    /// Compares the root of a volume without an id file with the one that was served before.
     fn recognise_root(&self, root: &str) -> Result<VolumeRecognition, VolumeRecordError> {
         let recorded = read_record(&self.root_record)?;
         let path = |record: &str| record.split_once(' ').map(|(_, path)| path.to_owned());
@@ -150,7 +150,7 @@ impl VolumeRecords {
         Ok(format!("{} {}\n", root.ino(), self.path.display()))
     }
 
-    /// Records which directory is served, as long as the volume has no mark.
+    /// Records which directory is served, as long as the volume has no id file.
     ///
     /// # Errors
     /// The data directory cannot be used.
@@ -161,7 +161,7 @@ impl VolumeRecords {
         self.write(&self.root_record, &self.describe_root()?)
     }
 
-    /// True if the cluster has accepted this mark for the volume.
+    /// True if the cluster has accepted the id file with this random id for the volume.
     ///
     /// # Errors
     /// The data directory cannot be used.
@@ -169,7 +169,7 @@ impl VolumeRecords {
         Ok(read_record(&self.id_record)? == accepted_record(random_id))
     }
 
-    /// Records that the cluster has accepted this mark for the volume.
+    /// Records that the cluster has accepted the id file with this random id for the volume.
     ///
     /// # Errors
     /// The data directory cannot be used.
@@ -178,7 +178,7 @@ impl VolumeRecords {
         self.remove_root_record()
     }
 
-    /// Records that the directory, with this mark or without one, is not the cluster's volume.
+    /// Records that the directory, with this random id or without an id file, is not the cluster's volume.
     ///
     /// # Errors
     /// The data directory cannot be used.
@@ -205,7 +205,7 @@ impl VolumeRecords {
     }
 }
 
-/// True if the notes in `directory` show that the volume has a mark, but the directory at `path` has none.
+/// True if the records in `directory` show that the volume has an id file, but the directory at `path` has none.
 pub fn is_id_file_missing(directory: &Path, volume: VolumeId, path: &Path) -> bool {
     let notes = VolumeRecords::of(directory, Guid::ZERO, volume, path);
     let has_record = read_record(&notes.id_record).is_ok_and(|record| !record.is_empty());
@@ -223,7 +223,7 @@ fn refused_record(random_id: Option<Guid>) -> String {
     )
 }
 
-/// Content of a note. Empty if there is none.
+/// The content of a record. Empty if there is none.
 fn read_record(record: &Path) -> Result<String, VolumeRecordError> {
     match std::fs::read_to_string(record) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),

@@ -8,12 +8,12 @@ use holdfast_cluster::command::NodeIncarnation;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
-/// Beginning of a node's trouble report about a fence that cannot work.
+/// Prefix of a node's trouble report about a fence that cannot work.
 pub const FENCE_TROUBLE_PREFIX: &str = "fence: ";
 /// The most proofs that are kept, and also the most failures.
 const RECORDS_MAX: usize = 64;
 
-/// A fencing that brought a proof. Times are wall-clock times.
+/// A fencing that produced a proof. Times are wall-clock times.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceRecord {
     /// The incarnation that was fenced.
@@ -29,17 +29,17 @@ pub struct FenceRecord {
 /// Source of a proof.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FenceEvidence {
-    /// The process has ended, and its lock was released.
+    /// The process has exited, and its incarnation lock was released.
     Process(ProcessExitTimes),
     /// The host of the incarnation has rebooted since.
     HostRebooted,
-    /// The site's fence command has succeeded.
+    /// A fence method has succeeded: a command, an agent or a CephFS eviction.
     Command(FenceCommandRun),
-    /// By the time `ended`, the watchdog device must have reset the host.
+    /// The watchdog device must have reset the host by the time `reset_by`.
     Watchdog { reset_by: Duration },
 }
 
-/// Times of the end of a process.
+/// When the steps of terminating a process were completed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ProcessExitTimes {
     /// When SIGKILL was sent. `None` if the process had ended before.
@@ -50,10 +50,10 @@ pub struct ProcessExitTimes {
     pub lock_released_at: Option<Duration>,
 }
 
-/// A run of the site's command that brought a proof.
+/// A run of a fence method that produced a proof.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceCommandRun {
-    /// The program, without its arguments.
+    /// The program without its arguments, or a description of the CephFS eviction.
     pub program: String,
     /// The only volume that the command concerned. `None`: all volumes without a command of their own.
     pub volume: Option<VolumeId>,
@@ -61,11 +61,11 @@ pub struct FenceCommandRun {
     pub ended_at: Duration,
     /// Always 0, because any other status proves nothing.
     pub exit_status: i32,
-    /// Number of this run. Earlier runs brought no proof.
+    /// Number of this run, from 1. Earlier runs produced no proof.
     pub attempt: u32,
 }
 
-/// Attempts that brought no proof.
+/// The failed attempts to fence one incarnation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceFailure {
     /// The incarnation that was to be fenced.
@@ -101,7 +101,7 @@ impl FenceHistory {
         }
     }
 
-    /// Why this node could not fence another one now. Each entry begins with [`FENCE_TROUBLE_PREFIX`].
+    /// The reasons why this node could not fence another one now. Each entry starts with [`FENCE_TROUBLE_PREFIX`].
     pub fn troubles(&self) -> Vec<String> {
         self.problems
             .lock()
@@ -110,6 +110,7 @@ impl FenceHistory {
             .collect()
     }
 
+    /// Records a proof, and removes the failures that it makes obsolete.
     pub(super) fn record_proof(&self, record: FenceRecord) {
         match &record.evidence {
             FenceEvidence::Command(proof) => {
@@ -130,7 +131,7 @@ impl FenceHistory {
         records.push_back(record);
     }
 
-    /// Records an attempt that brought no proof.
+    /// Records an attempt that produced no proof.
     pub(super) fn record_failure(
         &self,
         incarnation: NodeIncarnation,

@@ -1,4 +1,4 @@
-//! What all fence methods have in common, and the choice between them.
+//! The interface of the fence methods, and the construction of the configured one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,13 +40,14 @@ pub trait MethodFencer: Send + Sync {
     /// The cause and its remedy.
     async fn check(&self) -> Result<(), FenceMethodError>;
 
-    /// The CephFS fence also identifies this node's own mounts.
+    /// Downcasts to the CephFS fencer, which [`FenceRecovery`](super::FenceRecovery) needs to identify this node's
+    /// mounts.
     fn as_cephfs(self: Arc<Self>) -> Option<Arc<CephFsFencer>> {
         None
     }
 }
 
-/// The node for which a method fences.
+/// What a fence method needs to know about the node on which it runs.
 #[derive(Clone)]
 pub struct FenceContext {
     pub own_node: NodeId,
@@ -65,7 +66,7 @@ pub struct FenceContext {
 }
 
 impl FenceContext {
-    /// The context of a command that checks the methods, and fences no node. The cluster need not exist yet.
+    /// The context for a command-line tool that checks the methods and fences no node. The cluster need not exist yet.
     ///
     /// # Errors
     /// This process cannot be identified.

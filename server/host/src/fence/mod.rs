@@ -1,4 +1,15 @@
-//! Fencing. Other nodes make sure that a node can do no more, and the node's own watchdog does, too.
+//! Fencing: obtaining the proof that an incarnation of a node can no longer write to the shared storage. The cluster
+//! takes the incarnation's opens over only after such a proof. A false proof lets two nodes write to one file.
+//!
+//! [`NodeFencer`] chooses among the sources of a proof:
+//!
+//! - `same_host` kills a process of this host and observes its exit, or proves that this host has rebooted.
+//! - `command`, `agent` and `cephfs` are the configurable methods: a program of the administrator, a Pacemaker fence
+//!   agent that turns the host off, and the eviction of a CephFS client.
+//! - `watchdog_device` waits until a watchdog device must have reset the host.
+//!
+//! Two modules run on the fenced side. [`watchdog`] terminates this process when it was fenced, and [`FenceRecovery`]
+//! restores its mounts before the next incarnation joins.
 
 #[cfg(not(madsim))]
 mod agent;

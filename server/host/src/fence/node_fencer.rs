@@ -1,4 +1,11 @@
-//! The fencer of one node. It uses the fencer of its host, the configured methods, or one after the other.
+//! The fencer of one node. For an incarnation and a group of volumes, it takes the first of these that produces a
+//! proof:
+//!
+//! - The incarnation ran on this host, and the host has rebooted since.
+//! - The incarnation is a process of this host, which is killed. This step is skipped if a method is configured and
+//!   either the policy or the incarnation's own declaration requires it.
+//! - The configured fence method of the volumes succeeds.
+//! - The incarnation declared a watchdog device, and enough time has passed for it to reset the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,20 +28,23 @@ use crate::mounts::MountTable;
 
 /// How often the fence methods are checked while they work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// How often they are checked while one of them does not.
+/// How often the fence methods are checked while one of them does not work.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The fencer port of a real node.
+/// The implementation of the [`Fencer`] port outside the simulation.
 pub struct NodeFencer {
     same_host: SameHostFencer,
+    /// Applies to all volumes without a fence method of their own.
     default_fencer: VolumeFencer,
     /// Volumes with a fence method of their own.
     per_volume: BTreeMap<VolumeId, VolumeFencer>,
-    /// All volumes that this node knows.
+    /// All volumes in this node's configuration.
     volumes: BTreeSet<VolumeId>,
+    /// Waits for the watchdog devices of other hosts.
     watchdog: WatchdogFencer,
+    /// The watchdog device of this host, which is only checked here.
     own_watchdog: Option<WatchdogSettings>,
-    /// The path of each volume that has such a command.
+    /// The unfence commands, by the path of their volume. They are only checked here: the mount helper runs them.
     unfence_commands: BTreeMap<PathBuf, FenceCommand>,
     clock: Arc<dyn Clock>,
     history: Arc<FenceHistory>,
@@ -42,6 +52,7 @@ pub struct NodeFencer {
 
 /// How nodes are cut off from a volume.
 struct VolumeFencer {
+    /// `None`: no method is configured.
     method: Option<Arc<dyn MethodFencer>>,
     policy: FencePolicy,
 }
@@ -94,12 +105,12 @@ impl NodeFencer {
         }
     }
 
-    /// The built-in fence, if that is the volume's method.
+    /// The CephFS fencer, if that is the volume's method.
     pub(super) fn cephfs(&self, volume: VolumeId) -> Option<Arc<CephFsFencer>> {
         self.per_volume.get(&volume).unwrap_or(&self.default_fencer).cephfs()
     }
 
-    /// Why methods could not fence a node now, with the remedies. Empty if all of them could.
+    /// Checks the fence methods, the unfence commands and the watchdog device. Returns each problem with its remedy.
     pub async fn check(&self) -> Vec<String> {
         let per_volume = self
             .per_volume
@@ -130,7 +141,7 @@ impl NodeFencer {
         problems
     }
 
-    /// Checks the methods at intervals, and keeps the result in the fence log for the status. Never returns.
+    /// Checks the methods at intervals, and records the result in the [`FenceHistory`] for the status. Never returns.
     pub async fn check_periodically(self: Arc<Self>) {
         loop {
             let problems = self.check().await;
@@ -147,6 +158,7 @@ impl NodeFencer {
         Some((*volume, self.per_volume.get(volume)?))
     }
 
+    /// Tries every source of a proof except the watchdog device, in the order of the module's documentation.
     async fn fence_actively(
         &self,
         incarnation: NodeIncarnation,
@@ -162,8 +174,8 @@ impl NodeFencer {
                 tracing::warn!(%error, "cannot evict the client of the host's earlier boot");
             }
             let proof = self.same_host.fence(incarnation, identity).await?;
-            // For such an incarnation, the log accepts only the proof of a command. A reboot proves
-            // as much. The command would cut off, or switch off, the host that has come back.
+            // If the incarnation requires a command's proof, the log accepts no other kind. A reboot proves as much, so
+            // it is reported as one. Running the command would cut off, or turn off, the host that has just come back.
             return Ok(match requires_command_proof(identity, volumes) {
                 true => FenceProof::Command { exit_status: 0 },
                 false => proof,
@@ -177,8 +189,7 @@ impl NodeFencer {
         {
             match self.same_host.fence(incarnation, identity).await {
                 Ok(proof) => return Ok(proof),
-                // The node is another host's, or its process hangs in the kernel. The site's
-                // command may still succeed.
+                // The node runs on another host, or its process hangs in the kernel. The method may still succeed.
                 Err(error) => tracing::info!(
                     %error,
                     "cannot prove the end of the node's process: running the fence command"
@@ -190,8 +201,8 @@ impl NodeFencer {
     }
 }
 
-/// True if the incarnation declared at its join that only a command proves its end on one of the
-/// volumes. An empty list stands for all volumes. The configuration may have changed since.
+/// True if the incarnation declared at its join that only a fence method proves its end on one of the volumes. An empty
+/// list stands for all volumes. The declaration counts, because the configuration may have changed since.
 fn requires_command_proof(identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
     let is_requested = |volume: &VolumeId| volumes.is_empty() || volumes.contains(volume);
     identity.requires_fence_command || identity.fence_command_volumes.iter().any(is_requested)
@@ -215,7 +226,7 @@ impl Fencer for NodeFencer {
         if self.per_volume.is_empty() {
             return vec![Vec::new()];
         }
-        // If the node holds nothing, the proof for any volume is enough.
+        // If the node uses no volume, the proof for any volume is enough.
         let volumes = if volumes_in_use.is_empty() { &self.volumes } else { volumes_in_use };
         let (dedicated, shared): (Vec<VolumeId>, Vec<VolumeId>) =
             volumes.iter().copied().partition(|volume| self.per_volume.contains_key(volume));
@@ -257,7 +268,9 @@ impl Fencer for NodeFencer {
         else {
             return result;
         };
-        // Only then has the caller recorded the attempt in the log, which revokes the lease until this call returns.
+        // Waiting for the watchdog proves something only if the incarnation cannot renew its node lease meanwhile. The
+        // caller ensures that by recording the attempt in the log, but only if `may_leave_running` is true and the
+        // incarnation is not an earlier one of this node.
         let is_lease_revoked =
             self.may_leave_running(identity, volumes) && !self.watchdog.is_own_node(incarnation);
         let awaits_watchdog = is_lease_revoked && self.watchdog.can_rely_on_reset(identity);

@@ -1,6 +1,6 @@
-//! The second half of a fence: the host gets its storage back, and new mounts, before its node joins again.
+//! Recovery after a fence: the host regains access to its storage, and gets new mounts, before its node joins again.
 //!
-//! Invariant: all of this begins only after the log has recorded the end of the node's earlier incarnation.
+//! Invariant: recovery starts only after the log has recorded the end of the node's earlier incarnation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use super::node_fencer::NodeFencer;
 use crate::config::NodeConfig;
 use crate::mounts::RemountRequest;
 
-/// How often a mount is looked at while the node waits for it, and while it uses it.
+/// How often a mount is polled while the node waits for it, and while the node uses it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a mount of a fenced incarnation may hang before it is replaced without being identified.
 const FENCED_MOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,20 +30,21 @@ const REMOUNT_INTERVAL_MIN: Duration = Duration::from_secs(5);
 enum RecoveryMethod {
     /// A new mount is a new client, which is not evicted.
     CephFs(Arc<CephFsFencer>),
-    /// The mount helper runs the site's command between unmounting and mounting.
+    /// The mount helper runs the unfence command between unmounting and mounting.
     UnfenceCommand,
 }
 
-/// The volumes of this node that come back by themselves after a fence.
+/// Restores the mounts of those volumes of this node that recover from a fence without an administrator.
 pub struct FenceRecovery {
     data_directory: PathBuf,
+    /// The mount point and the recovery method of each such volume.
     volumes: BTreeMap<VolumeId, (PathBuf, RecoveryMethod)>,
-    /// What each volume waits for.
+    /// Why each volume is not usable yet, for the status.
     wait_reasons: Mutex<BTreeMap<VolumeId, String>>,
 }
 
 impl FenceRecovery {
-    /// `None` if no volume comes back by itself.
+    /// `None` if no volume recovers without an administrator.
     pub fn new(config: &NodeConfig, fencer: &NodeFencer) -> Option<FenceRecovery> {
         let recovery = |volume: VolumeId| {
             let unfence =
@@ -66,8 +67,9 @@ impl FenceRecovery {
         self.wait_reasons.lock().iter().map(|(volume, reason)| (*volume, reason.clone())).collect()
     }
 
-    /// Waits until every volume has a mount that a new incarnation may use, and returns the clients among them. `fenced_predecessor`
-    /// is the earlier incarnation, unless there was none or it has left in order.
+    /// Waits until every volume has a mount that a new incarnation may use, and returns the CephFS clients of these
+    /// mounts. `fenced_predecessor` is the node's previous incarnation, unless there was none or it has left the
+    /// cluster in an orderly way.
     pub async fn restore_mounts(
         &self,
         fenced_predecessor: Option<&NodeIdentity>,
@@ -97,7 +99,7 @@ impl FenceRecovery {
         self.volumes.values().any(|(_, recovery)| matches!(recovery, RecoveryMethod::CephFs(_)))
     }
 
-    /// Fails unless each client that [`FenceRecovery::restore_mounts`] has returned is still mounted, and answers.
+    /// Fails unless each client that [`FenceRecovery::restore_mounts`] has returned is still mounted, and responds.
     pub async fn check_mounts_unchanged(&self) -> Result<(), FenceMethodError> {
         let confirm =
             async |volume: VolumeId, path: &Path, recovery: &RecoveryMethod| match recovery {
@@ -119,6 +121,7 @@ impl FenceRecovery {
         }
     }
 
+    /// Requests a remount if `was_fenced`, and waits until no request is pending, not even one of an earlier process.
     async fn await_unfence(
         &self,
         request: &RemountRequest,
@@ -143,6 +146,8 @@ impl FenceRecovery {
         }
     }
 
+    /// Waits until the mount at `path` has a client that was never fenced and no remount request is pending, and
+    /// registers the client. Requests a remount where that may help.
     async fn await_usable_client(
         &self,
         fencer: &CephFsFencer,
@@ -183,14 +188,14 @@ impl FenceRecovery {
             };
             let may_request_again =
                 last_request_at.is_none_or(|at| at.elapsed() >= REMOUNT_INTERVAL_MIN);
-            // What was found during a remount says nothing about its result.
+            // A failure that was observed during a remount says nothing about the new mount.
             let submitted = match needs_remount && may_request_again && !was_pending {
                 true => request.submit().map(|()| last_request_at = Some(Instant::now())),
                 false => Ok(()),
             };
             let reason = submitted.err().map_or(reason, |error| error.to_string());
             self.report_remount_wait(&request, volume, &reason);
-            // Each look at a mount that answers asks the monitors, and enters Ceph's audit log.
+            // Each check of a responsive mount sends requests to the monitors, which Ceph records in its audit log.
             sleep(if request.is_pending() { POLL_INTERVAL } else { POLL_INTERVAL * 5 }).await;
         }
     }
@@ -211,8 +216,11 @@ impl FenceRecovery {
     }
 }
 
-/// The client at `path`, unless a fenced incarnation has used it: an eviction of that one may still be on its way.
-/// `may_be_fenced_mount`: this process has not asked for a new mount yet.
+/// The client of the mount at `path`. Fails if the `fenced` incarnation has used it, because an eviction of that client
+/// may still be in flight.
+///
+/// `may_be_fenced_mount` is true until this process has requested a remount. A mount that hangs is then assumed to be
+/// the fenced one.
 async fn unfenced_client(
     fencer: &CephFsFencer,
     volume: VolumeId,

@@ -1,4 +1,5 @@
-//! Ends the process when it was fenced, or may still be using storage that other nodes take over by time alone.
+//! Terminates this process when it was fenced, or when it may still be using a volume with timed fencing, which other
+//! nodes take over after a timeout and without a proof.
 //!
 //! Where a takeover needs a proof, operations may outlast the lease: an outage of the network stops renewals and storage
 //! alike, and must not end every node.
@@ -18,8 +19,8 @@ pub use thread::{TERMINATION_MESSAGE, start_watchdog, terminate_process};
 pub const DRAIN_TIMEOUT: Duration = NODE_LEASE_DRAIN;
 /// How often the watchdog checks.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often it checks while no storage operation is in flight. One that begins just after a check may go on longer by as
-/// much, which timed fencing allows for.
+/// How often the watchdog checks while no storage operation is in flight. An operation that starts just after a check
+/// may overrun by this much, which timed fencing allows for.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
     DRAIN_TIMEOUT.as_millis() + IDLE_POLL_INTERVAL.as_millis() < NODE_LEASE_TIMED.as_millis(),
@@ -37,7 +38,8 @@ pub enum TerminationReason {
     NotDrained,
 }
 
-/// Checks once. Pure, so that the simulation's watchdog decides in the same way.
+/// The reason to terminate the process now, if there is one. `in_flight` counts storage operations. The function is
+/// pure, so that the simulation's watchdog decides in the same way.
 pub fn termination_reason(
     lease: &NodeLease,
     in_flight: usize,
@@ -69,8 +71,8 @@ mod thread {
     /// Last log message of a process before its watchdog ends it.
     pub const TERMINATION_MESSAGE: &str = "the watchdog ends this process";
 
-    /// Ends this process without a core dump. Clients wait until the process is gone. A dump of its
-    /// memory would take time and contain keys.
+    /// Kills this process without a core dump. Clients wait until the process is gone, and a dump would take time and
+    /// contain keys.
     #[allow(clippy::disallowed_methods, reason = "it must not depend on the runtime")]
     pub fn terminate_process(reason: String) -> ! {
         // The message is logged by another thread, so that a blocked log does not delay the end.

@@ -1,4 +1,4 @@
-//! The mounts of this host, and how a node without root's rights gets a new one.
+//! The mounts of this host, and how an unprivileged node gets a new one.
 
 mod remount;
 mod request;

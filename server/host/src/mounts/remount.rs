@@ -14,10 +14,10 @@ use crate::process::{ProcessHandle, process_start_time};
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How thoroughly a mount has to go. Either way, what it has not written yet is dropped.
+/// How thoroughly a mount is removed. In both modes, data that it has not written yet is dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnmountMode {
-    /// Programs may keep the old mount open: the storage refuses its client for good.
+    /// Programs may keep the old mount open, because the storage refuses its client permanently.
     Detach,
     /// Nothing of the old client may be left, because the storage is about to accept the host again.
     Complete,
@@ -87,7 +87,8 @@ fn is_mounted(path: &Path) -> Result<bool, MountError> {
     Ok(MountTable::mounted()?.entry_at(path).is_some())
 }
 
-/// Runs a program for as long as it takes: a mount waits until the storage answers. A daemon that it starts stays.
+/// Runs a program without a timeout, because `mount` waits until the storage responds. A daemon that it starts is left
+/// running.
 async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), MountError> {
     let mut command = Command::new(program);
     command

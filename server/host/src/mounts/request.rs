@@ -16,6 +16,7 @@ use super::MountError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The request for a new mount of one volume. Its state is in the file system, not in this value.
 pub struct RemountRequest {
     requested_path: PathBuf,
     in_progress_path: PathBuf,
@@ -27,7 +28,7 @@ impl RemountRequest {
         RemountRequest { in_progress_path: requested_path.with_extension("begun"), requested_path }
     }
 
-    /// Asks for a new mount, unless the helper is making one.
+    /// Requests a new mount, unless a request is pending.
     pub fn submit(&self) -> Result<(), MountError> {
         if self.is_pending() {
             return Ok(());
@@ -55,7 +56,7 @@ impl RemountRequest {
         exists(&self.in_progress_path)
     }
 
-    /// Takes the request back, if there is one. False if the helper is at work.
+    /// Withdraws the request, if there is one. False if the helper has claimed it already.
     pub fn withdraw(&self) -> Result<bool, MountError> {
         ignore_absent(fs::remove_file(&self.requested_path))
             .map_err(|error| MountError::io(&self.requested_path, error))?;

@@ -1,4 +1,4 @@
-//! Searches the network of an interface for the host that has an address, by raw sockets.
+//! Probes the network of an interface for the host that has an address, by raw sockets.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ const TYPE_ARP: u16 = 0x0806;
 /// The longest frame with a reply, in bytes.
 const FRAME_MAX: usize = 2_048;
 
-/// A search for one address.
+/// A probe for one address: ARP for IPv4, neighbour discovery for IPv6.
 pub struct RawSocketProbe {
     address: IpAddr,
     probe_frame: Vec<u8>,

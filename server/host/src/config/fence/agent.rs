@@ -37,7 +37,7 @@ pub struct FenceAgent {
     pub hosts: BTreeMap<IpAddr, AgentParameters>,
 }
 
-/// What an agent gets for one host. No name is in both maps.
+/// The parameters of an agent for one host. No name is in both maps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AgentParameters {
     pub values: BTreeMap<String, String>,

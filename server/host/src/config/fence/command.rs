@@ -1,4 +1,4 @@
-//! A program of the site in the fence settings, and the checks that make it trustworthy.
+//! An external program in the fence settings, and the checks that make it trustworthy.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::ConfigSection;
 
-/// A program of the site that cuts a node off.
+/// An external program that fences a node, or undoes a fence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceCommand {
     /// Absolute path. The program is run without a shell.
@@ -24,7 +24,7 @@ impl FenceCommand {
     /// A command with the default timeout: the program, then its arguments.
     ///
     /// # Errors
-    /// What is wrong with the words or the program, and what would be right.
+    /// `argv` is empty, or the program fails [`FenceCommand::check_program`].
     pub fn from_argv(mut argv: Vec<String>) -> Result<FenceCommand, InvalidSetting> {
         if argv.is_empty() {
             return Err(invalid_setting!(

@@ -22,7 +22,8 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<u64> = 1..=600;
 /// The settings and subsections that select a method. A section has at most one of them.
 const METHOD_KEYS: &[&str] = &["command", "agent", "cephfs"];
-/// The longest delay of a node that flaps, if none is configured. With the time to mount and to join, it serves within 30 s.
+/// The longest rejoin delay of a node that is fenced repeatedly, if none is configured. Including the time to mount and
+/// to join, the node serves again within 30 s.
 const REJOIN_DELAY_DEFAULT: Duration = Duration::from_secs(20);
 const REJOIN_DELAY_SECONDS: std::ops::RangeInclusive<u64> = 0..=3600;
 
@@ -76,13 +77,13 @@ impl FenceMethod {
     }
 }
 
-/// How a node is ended if this host can observe its process.
+/// Whether killing a node's process counts as a proof, where this host can observe the process. The setting `use`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum FencePolicy {
-    /// SIGKILL to processes of this host; the method for nodes of other hosts.
+    /// Nodes of this host are killed. The method is used for other hosts, and if the kill produces no proof.
     #[default]
     KillLocalProcess,
-    /// The method for every node.
+    /// The method is used for every node, because the storage may still carry out writes of a process that has exited.
     AlwaysUseMethod,
 }
 
@@ -110,9 +111,9 @@ pub struct FenceSettings {
     pub policy: FencePolicy,
     /// Volumes with a fence method of their own.
     pub per_volume: BTreeMap<VolumeId, VolumeFence>,
-    /// Resets this host when the node has lost its lease. Other nodes rely on it where no method brings a proof.
+    /// Resets this host when the node has lost its lease. Other nodes rely on it where no method produces a proof.
     pub watchdog: Option<WatchdogSettings>,
-    /// The commands that give this host its storage back. The key `None` stands for `[fence]`.
+    /// The commands that restore this host's access to the storage after a fence. The key `None` stands for `[fence]`.
     pub unfence_commands: BTreeMap<Option<VolumeId>, FenceCommand>,
     /// `None`: the default. See [`FenceSettings::max_rejoin_delay`].
     pub rejoin_delay_limit: Option<Duration>,
@@ -137,7 +138,7 @@ impl FenceSettings {
         self.unfence_commands.get(&self.per_volume.contains_key(&volume).then_some(volume))
     }
 
-    /// The longest time for which a node that is fenced repeatedly waits before it gets its storage back.
+    /// The longest time that a repeatedly fenced node waits before it restores its mounts.
     pub fn max_rejoin_delay(&self) -> Duration {
         self.rejoin_delay_limit.unwrap_or(REJOIN_DELAY_DEFAULT)
     }

@@ -1,4 +1,4 @@
-//! What a fence agent says about itself with `-o metadata`, and whether a configuration fits it.
+//! The metadata that a fence agent prints for `-o metadata`, and the check of a configuration against them.
 //!
 //! An agent ignores a parameter that it does not know. Without this check, a typing error would show at the first
 //! failure of a host.
@@ -75,7 +75,7 @@ impl AgentMetadata {
         REQUIRED_ACTIONS.into_iter().find(|action| !self.actions.contains(*action))
     }
 
-    /// What is wrong with the parameters for one host.
+    /// Returns a message for each parameter of one host that is unknown, invalid, missing or unsafe.
     pub(super) fn parameter_problems(&self, configured: &AgentParameters) -> Vec<String> {
         let unknown = configured.names().filter(|name| !self.parameters.contains_key(*name));
         let mut problems: Vec<String> = unknown.map(|name| self.explain_unknown(name)).collect();
@@ -164,7 +164,7 @@ impl ParameterType {
     }
 }
 
-/// The raw value of an attribute. Those that are read here have no entities.
+/// The raw value of an attribute. The attributes that this module reads contain no XML entities.
 fn attribute(element: &BytesStart<'_>, name: &str) -> Result<Option<String>, quick_xml::Error> {
     Ok(element.try_get_attribute(name)?.map(|attribute| attribute.value.into_owned()))
 }

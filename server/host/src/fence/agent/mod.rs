@@ -1,7 +1,7 @@
 //! Fencing by an agent of Pacemaker, such as `fence_ipmilan`, which switches the power of a host.
 //!
-//! The proof is that the agent's action `off` has succeeded, and that its action `status` reports afterwards that the
-//! host is off. Whatever ran there before is then gone, so that the host may be turned on again.
+//! The proof is that the agent's action `off` has succeeded, and that its action `status` then reports the host as off.
+//! No process of the host survives that, so the host may be turned on again.
 
 mod metadata;
 mod power_switch;
@@ -30,17 +30,21 @@ use program::{AgentProgram, read_metadata};
 /// Fences nodes by turning their hosts off.
 pub(super) struct AgentFencer {
     command: FenceCommand,
+    /// The power switch of each configured host, by the address at which other nodes reach the host.
     switches: BTreeMap<IpAddr, Arc<PowerSwitch>>,
     context: FenceContext,
     /// The latest incarnation of each other node.
     peers: Mutex<BTreeMap<NodeId, PeerFenceState>>,
 }
 
+/// Progress of fencing one incarnation, in this process.
 struct PeerFenceState {
     incarnation: NodeIncarnation,
+    /// The address of the incarnation's host. `None` if the address that it declared cannot be parsed.
     address: Option<IpAddr>,
+    /// Number of calls of `fence` for the incarnation.
     attempts: u32,
-    /// The host was seen to be off. A second cycle would hit the next incarnation.
+    /// The host was confirmed to be off. It must not be turned off again, which would hit the node's next incarnation.
     is_fenced: bool,
 }
 
@@ -63,7 +67,7 @@ impl AgentFencer {
         self.command.program.to_string_lossy().into_owned()
     }
 
-    /// Changes the record of an incarnation, which replaces that of its node's previous one.
+    /// Updates the state of an incarnation. The state of another incarnation of the same node is discarded first.
     fn update_peer<T>(
         &self,
         incarnation: NodeIncarnation,
@@ -84,9 +88,10 @@ impl AgentFencer {
         update(record)
     }
 
+    /// Turns the incarnation's host off, and succeeds once the agent has confirmed that.
     async fn turn_off(&self, identity: &NodeIdentity) -> Result<(), FenceMethodError> {
         let address = host_address(identity);
-        // Nobody would see the host to be off, or turn it on again.
+        // This process could neither confirm that its own host is off nor turn it on again.
         if identity.boot_id == self.context.process.boot_id || address == Some(self.own_address()) {
             return Err(method_error!("a node does not turn its own host off"));
         }
@@ -100,7 +105,7 @@ impl AgentFencer {
         self.context.own_address.to_canonical()
     }
 
-    /// What is wrong with the settings, as far as that shows without asking a power controller.
+    /// The problems of the settings that can be found without a request to a power controller.
     async fn settings_problems(&self) -> Result<Vec<String>, FenceMethodError> {
         self.command.check_program()?;
         let metadata = read_metadata(&self.command).await?;
@@ -124,7 +129,7 @@ impl AgentFencer {
         Ok(problems)
     }
 
-    /// Asks for the power state of every other host. A host often cannot reach its own controller, and never needs to.
+    /// Queries the power state of every other host. A host often cannot reach its own controller, and never needs to.
     async fn controller_problems(&self) -> Vec<String> {
         let others = self.switches.iter().filter(|(address, _)| **address != self.own_address());
         let checks = others.map(|(address, switch)| async move {

@@ -1,7 +1,7 @@
 //! Turns one host off, confirms that, and turns it on again.
 //!
-//! The caller stops waiting as soon as any node has brought a proof. Each cycle therefore runs in a task of its own:
-//! one that was interrupted would leave the host off.
+//! The caller stops waiting as soon as any node has obtained a proof. Each power cycle therefore runs in a task of its
+//! own: a cancelled cycle would leave the host off.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use crate::fence::error::{FenceMethodError, method_error};
 
 const POWER_ON_ATTEMPTS: u32 = 5;
 
-/// When a host is turned on again.
+/// The delays before a fenced host is turned on again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PowerOnDelays {
-    /// Lets the proof reach the log first. Until then other nodes begin cycles, which would hit the host as it boots.
+    /// Time for the proof to reach the log. Until then other nodes start power cycles, which would hit the host as it
+    /// boots.
     pub after_proof: Duration,
-    /// A failed attempt may have turned the host off all the same. A further attempt within this time takes over.
+    /// A failed attempt may still have turned the host off. A new cycle within this time takes over turning it on.
     pub after_failure: Duration,
     pub between_attempts: Duration,
 }
@@ -32,12 +33,13 @@ impl PowerOnDelays {
     };
 }
 
-/// The power of one host.
+/// Switches the power of one host, one cycle at a time.
 pub(super) struct PowerSwitch {
     pub program: AgentProgram,
     /// `None`: the host stays off.
     power_on_delays: Option<PowerOnDelays>,
-    /// The number of cycles that have begun. Locked while the agent switches the power.
+    /// The number of cycles started so far, which is also the number of the latest one. Locked while the agent switches
+    /// the power.
     cycles_started: Mutex<u64>,
 }
 
@@ -49,7 +51,7 @@ impl PowerSwitch {
         PowerSwitch { program, power_on_delays, cycles_started: Mutex::new(0) }
     }
 
-    /// Succeeds once the host was seen to be off.
+    /// Starts a power cycle, and succeeds once the host is confirmed to be off.
     pub(super) async fn turn_off(self: &Arc<Self>) -> Result<(), FenceMethodError> {
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(Arc::clone(self).run_power_cycle(sender));
@@ -88,7 +90,8 @@ impl PowerSwitch {
         }
     }
 
-    /// Turns the host on, unless a cycle after `run_power_cycle` has begun. That one does it then.
+    /// Turns the host on after the cycle with the number `cycle`. If a later cycle has started, the host is left to
+    /// that one.
     async fn turn_on(&self, cycle: u64, retry_interval: Duration) {
         for attempt in 1..=POWER_ON_ATTEMPTS {
             let cycles_started = self.cycles_started.lock().await;

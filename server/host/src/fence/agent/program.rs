@@ -1,6 +1,7 @@
 //! Runs a fence agent: one action for one host, with `key=value` lines on standard input.
 //!
-//! Secrets are read from their files for each run. They are removed from the agent's output before anybody sees it.
+//! Secrets are read from their files for each run, and are redacted from the agent's output before it is logged or
+//! shown.
 
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -19,7 +20,7 @@ use crate::fence::error::{FenceMethodError, method_error};
 const OUTPUT_MAX: usize = 256 << 10;
 /// How many of the last characters of the output are shown. Agents print the reason of a failure last.
 const OUTPUT_TAIL_MAX: usize = 500;
-/// Shorter parts of a secret occur in any text.
+/// The shortest fragment of a secret that is redacted. Shorter ones occur in any text.
 const SECRET_PART_MIN: usize = 3;
 /// Exit status of the action `status` for a host that is off.
 const EXIT_STATUS_OFF: i32 = 2;
@@ -36,11 +37,11 @@ pub(super) struct AgentProgram {
     pub parameters: AgentParameters,
 }
 
-/// How one action has ended.
+/// The result of one run of the agent.
 struct ActionResult {
     action: &'static str,
     termination: Termination,
-    /// Without secrets.
+    /// The end of the agent's output, with secrets redacted.
     output: String,
 }
 
@@ -102,14 +103,14 @@ impl AgentProgram {
             run_with_input(&self.command, lines.as_bytes(), OUTPUT_MAX).await;
         let output = match output.complete_text() {
             Some(text) => output_tail(&redact(&text, &secrets)),
-            // The cut may have left a part of a secret.
+            // The truncation may have left a part of a secret, which `redact` would not find.
             None => "its output is too long to be shown".to_owned(),
         };
         Ok(ActionResult { action, termination, output })
     }
 }
 
-/// Asks an agent for its actions and parameters.
+/// Runs an agent with `-o metadata`, and parses the actions and parameters that it lists.
 pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, FenceMethodError> {
     let arguments = vec!["-o".to_owned(), "metadata".to_owned()];
     let command = FenceCommand { arguments, ..agent.clone() };

@@ -9,7 +9,8 @@ use crate::fence::error::{FenceMethodError, method_error};
 /// The most calls of one kind that may hang at a time. Further ones wait for their turn.
 const CALLS_MAX: usize = 4;
 
-/// Gives each call a thread of its own. A runtime would wait for a call in its blocking pool before it ends.
+/// Runs each call on a thread of its own. Tokio's blocking pool is unsuitable, because a runtime waits for it at
+/// shutdown.
 pub(super) struct BlockingCalls {
     permits: Arc<Semaphore>,
 }
@@ -21,7 +22,7 @@ impl Default for BlockingCalls {
 }
 
 impl BlockingCalls {
-    /// If the caller stops waiting, a call that has begun goes on.
+    /// Runs a call. Dropping the future does not cancel a call that has started.
     pub async fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> T + Send + 'static,

@@ -32,14 +32,14 @@ impl From<CephRequestError> for FenceMethodError {
     }
 }
 
-/// The requests that fencing sends to a Ceph cluster. Any of them may wait without end.
+/// The requests that fencing sends to a Ceph cluster. Any of them may block indefinitely.
 #[async_trait]
 pub(super) trait CephCluster: Send + Sync {
     /// Returns the output of a command of the monitors.
     async fn monitor_command(&self, command: Value) -> Result<String, CephRequestError>;
     /// Returns the output of a command of the metadata server with that global id.
     async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError>;
-    /// Returns when the placement group of each object has answered with the newest OSD map, or a later one.
+    /// Returns when the placement group of each object has replied under the newest OSD map, or a later one.
     async fn probe_objects(&self, pool: i64, names: Vec<String>) -> Result<(), CephRequestError>;
     /// The value that `ceph.conf` and the monitors give an option of clients.
     async fn client_option(&self, name: &'static str) -> Result<String, CephRequestError>;
@@ -50,7 +50,7 @@ pub(super) struct LibraryConnection {
     settings: CephClientSettings,
     clients: Mutex<Option<Arc<CephClients>>>,
     calls: BlockingCalls,
-    /// Apart from the others, so that metadata servers which hang do not keep a client off the blocklist.
+    /// Separate from `calls`, so that metadata servers that hang cannot prevent a client from being blocklisted.
     mds_calls: BlockingCalls,
 }
 
@@ -93,7 +93,7 @@ impl LibraryConnection {
         };
         let mut message = format!("{description}: {error}");
         if error.kind() == ErrorKind::PermissionDenied {
-            // A session keeps the capabilities that its user had when it began.
+            // A session keeps the capabilities that its user had when it was opened. Reconnecting picks up new ones.
             *self.clients.lock().await = None;
             let user = &self.settings.user;
             message += &format!(

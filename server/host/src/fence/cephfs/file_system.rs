@@ -1,4 +1,4 @@
-//! One CephFS file system, as its administrator sees it: the sessions of clients, and their eviction.
+//! Administrative operations on one CephFS file system: listing the sessions of clients, and evicting clients.
 //!
 //! A client is evicted when three things hold, each of which is read back from Ceph:
 //!
@@ -25,7 +25,7 @@ use super::connection::CephCluster;
 use super::placement::{RJENKINS, object_names_for_all_groups};
 use crate::fence::error::{FenceMethodError, method_error};
 
-/// The first and the longest pause before a metadata server is asked again for a session that it still has.
+/// The first and the longest interval at which a metadata server is polled until it has closed a session.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// Four times the number that Ceph allows by default. Bounds the search for object names.
@@ -140,7 +140,7 @@ impl CephFileSystem {
         Ok(None)
     }
 
-    /// What another node needs to evict the client, even after its session is gone.
+    /// Describes a client so that another node can evict it, even after its session is gone.
     pub async fn storage_client(
         &self,
         volume: VolumeId,
@@ -150,8 +150,10 @@ impl CephFileSystem {
         Ok(StorageClient { volume, file_system, id: session.id, address: session.address()? })
     }
 
-    /// Evicts a client. Returns when its blocklist entry ends, in RFC 3339. That is earlier than after `lifetime` if the
-    /// entry existed before: Ceph does not extend one.
+    /// Evicts a client, and succeeds only if all three conditions in the module's documentation hold.
+    ///
+    /// Returns the expiry time of the client's blocklist entry, in RFC 3339. If the entry existed before, it may expire
+    /// earlier than after `lifetime`: Ceph does not extend entries.
     pub async fn evict(
         &self,
         client: &StorageClient,
@@ -205,6 +207,7 @@ impl CephFileSystem {
         Ok(())
     }
 
+    /// Waits until a metadata server has the OSD map `epoch`, or a later one, and no open session of the client.
     async fn await_session_closed(
         &self,
         mds_gid: u64,
@@ -224,6 +227,7 @@ impl CephFileSystem {
         }
     }
 
+    /// Waits until every placement group of the data pools has the newest OSD map, by probing one object in each.
     async fn await_osd_map_on_placement_groups(
         &self,
         map: &MdsMap,
@@ -235,6 +239,7 @@ impl CephFileSystem {
         Ok(())
     }
 
+    /// The data pools of the file system. Fails unless the placement of objects can be computed for all of them.
     async fn data_pools(&self, map: &MdsMap) -> Result<Vec<OsdPool>, FenceMethodError> {
         let mut pools: Vec<OsdPool> =
             self.query_monitors(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
@@ -250,6 +255,7 @@ impl CephFileSystem {
         }
     }
 
+    /// The expiry time of the address's blocklist entry. `None` if there is no entry.
     async fn blocklisted_until(&self, address: &str) -> Result<Option<String>, FenceMethodError> {
         let entries: Vec<BlocklistEntry> =
             self.query_monitors(json!({"prefix": "osd blocklist ls"})).await?;
@@ -271,6 +277,7 @@ impl CephFileSystem {
         }
     }
 
+    /// The session of the client `id` with one metadata server, in whatever state.
     async fn session_at(
         &self,
         mds_gid: u64,

@@ -1,7 +1,8 @@
 //! The built-in fence for CephFS: evicts the one client instance through which an incarnation reaches a volume.
 //!
-//! A node finds its mount's client before it joins, and the join records it. An incarnation uses no other mount, and the
-//! successor of a fenced incarnation uses a new one. A late eviction therefore does not hit the successor.
+//! A node identifies the client of each of its mounts before it joins, and the join records these clients in the log.
+//! An incarnation uses no other mount, and the successor of a fenced incarnation uses a new one. A late eviction
+//! therefore does not hit the successor.
 
 mod blocking_calls;
 mod connection;
@@ -36,7 +37,7 @@ pub use trial::fence_trial_client;
 
 /// The RADOS namespace in which the fence's Ceph user may read and write. No file of a volume has data there.
 const NAMESPACE: &str = "holdfast-fence";
-/// A host that stood still may continue at any later time, so its entry must outlast the host.
+/// A frozen host may resume at any later time, so its blocklist entry must outlast the host.
 const BLOCKLIST_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Why a volume's mount cannot be used.
@@ -59,12 +60,15 @@ impl From<UnusableMount> for FenceMethodError {
     }
 }
 
+/// Fences an incarnation by evicting the CephFS clients that it recorded when it joined.
 pub struct CephFsFencer {
     file_system: CephFileSystem,
+    /// The time limit of one attempt to fence, and of one check.
     timeout: Duration,
     context: FenceContext,
+    /// Runs system calls on mounts, which hang while Ceph is unreachable.
     mount_calls: BlockingCalls,
-    /// The clients of this incarnation, as far as they are known.
+    /// The clients that this incarnation has registered as its own.
     own_clients: Mutex<BTreeMap<VolumeId, StorageClient>>,
     /// The latest incarnation of each other node.
     peers: Mutex<BTreeMap<NodeId, NodeIdentity>>,
@@ -93,7 +97,7 @@ impl CephFsFencer {
         }
     }
 
-    /// The client of the mount at `path`. May wait as long as the mount or Ceph does not answer.
+    /// Identifies the client of the mount at `path`. Blocks for as long as the mount or Ceph does not respond.
     pub(super) async fn client_of_mount(
         &self,
         volume: VolumeId,
@@ -108,7 +112,7 @@ impl CephFsFencer {
         self.own_clients.lock().insert(client.volume, client);
     }
 
-    /// Fails unless `path` still leads to the client that was adopted for the volume.
+    /// Fails unless the mount at `path` still belongs to the client that was registered for the volume.
     pub(super) async fn check_mount_unchanged(
         &self,
         volume: VolumeId,
@@ -123,6 +127,8 @@ impl CephFsFencer {
         }
     }
 
+    /// The session of the mount at `path`. Fails unless the mount is of the configured file system, and an eviction of
+    /// its client would be permanent.
     async fn session_of_mount(&self, path: &Path) -> Result<MdsSession, UnusableMount> {
         check_mount_entry(&MountTable::mounted().map_err(FenceMethodError::from)?, path)?;
         let reconnects = self.file_system.cluster.client_option("client_reconnect_stale").await;
@@ -155,7 +161,8 @@ impl CephFsFencer {
         self.mount_calls.run(move || read_mount_identity(&path)).await?
     }
 
-    /// The clients that have to be evicted. Fails if the incarnation has not recorded one for each volume.
+    /// The clients of an incarnation that must be evicted. Fails if it has not recorded one for each volume, or shares
+    /// one with this node.
     fn clients_to_evict<'i>(
         &self,
         identity: &'i NodeIdentity,
@@ -185,6 +192,7 @@ impl CephFsFencer {
         self.context.volumes.keys().map(client_for).collect()
     }
 
+    /// Evicts one client, and succeeds only if the client can never write again.
     async fn evict(
         &self,
         incarnation: NodeIncarnation,
@@ -195,7 +203,8 @@ impl CephFsFencer {
         if is_far_in_future(&until, self.context.clock.wall()) {
             return Ok(());
         }
-        // Ceph or an administrator has evicted the client before. Only its own host can tell that it is gone for good.
+        // Ceph or an administrator has evicted the client before, with an entry that expires. The client could write
+        // after that, unless it is destroyed, which only its own host can do.
         let path = self.context.volumes.get(&client.volume);
         match path
             .filter(|_| incarnation.node == self.context.own_node && self.is_own_host(identity))
@@ -213,7 +222,7 @@ impl CephFsFencer {
         identity.boot_id == self.context.process.boot_id
     }
 
-    /// Has the mount helper replace the mount, which ends its client.
+    /// Destroys the client by requesting a new mount from the mount helper, unless the mount was replaced already.
     async fn replace_mount(
         &self,
         client: &StorageClient,
@@ -229,6 +238,7 @@ impl CephFsFencer {
         Ok(())
     }
 
+    /// Checks the Ceph user's permissions, the recorded clients of other nodes, /etc/fstab and this node's mounts.
     async fn check_all(&self) -> Result<(), FenceMethodError> {
         self.file_system.check_permissions().await?;
         for (node, identity) in self.peers.lock().iter() {
@@ -242,7 +252,7 @@ impl CephFsFencer {
                 other => method_error!("/etc/fstab: {other}"),
             })?;
             match self.session_of_mount(path).await {
-                // The node has such a volume mounted before it joins.
+                // A broken mount is no problem of the fence: the node requests a new one before it joins.
                 Ok(_) | Err(UnusableMount::Broken(_)) => {}
                 Err(problem) => return Err(problem.into()),
             }
@@ -305,7 +315,7 @@ impl MethodFencer for CephFsFencer {
     }
 }
 
-/// Fails unless the table has CephFS at `path`, with options under which an eviction lasts.
+/// Fails unless the table has CephFS at `path`, and no option lets an evicted client reconnect.
 fn check_mount_entry(table: &MountTable, path: &Path) -> Result<(), UnusableMount> {
     let shown = path.display();
     let mount = table

@@ -13,11 +13,11 @@ use crate::config::CephFsFenceSettings;
 use crate::fence::error::{FenceMethodError, method_error};
 use crate::fence::method::{FenceContext, MethodFencer};
 
-/// The trial client ends with this process, so that its entry need not last.
+/// The trial client does not outlive this process, so its blocklist entry may expire.
 const BLOCKLIST_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Lets a new client write to the file system of a volume, evicts it as a node would be evicted, and lets it write
-/// again. Returns how long the eviction took.
+/// Creates a client that writes to the file system of a volume, evicts it as a node would be evicted, and checks that a
+/// second write fails. Returns how long the eviction took.
 ///
 /// # Errors
 /// A step failed, or the evicted client could write.

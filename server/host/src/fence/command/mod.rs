@@ -1,12 +1,11 @@
-//! The fence command of a site: a program that cuts a node off from the storage, or switches off its machine.
+//! The fence command: a program of the administrator that cuts a node off from the storage, or turns its host off.
 //!
 //! Exit status 0 is the proof that the node cannot write any more. Holdfast has no means to check that. If the
 //! program returns 0 for a node that can still write, data is lost, as if there were no fencing. Any other
 //! result, and a timeout, proves nothing. The node's opens then keep waiting, and the program is run again.
 //!
-//! Several nodes may run the program for the same incarnation, at the same time and repeatedly, so
-//! that it must be idempotent. Within this process, only one run at a time concerns an incarnation,
-//! and none follows after a proof.
+//! Several nodes may run the program for the same incarnation, concurrently and repeatedly, so it must be idempotent.
+//! This process runs it at most once at a time for an incarnation, and never again after a proof.
 
 pub(super) mod run;
 #[cfg(test)]
@@ -31,7 +30,7 @@ use crate::config::FenceCommand;
 use run::{Termination, run};
 pub use unfence::unfence;
 
-/// Runs the site's fence command.
+/// Fences nodes by running the configured command.
 pub struct CommandFencer {
     command: FenceCommand,
     context: FenceContext,
@@ -41,6 +40,7 @@ pub struct CommandFencer {
 /// State of the fencing of one incarnation, in this process.
 #[derive(Default)]
 struct FenceProgress {
+    /// Set when the command has exited with 0. Initialising the cell also serialises the runs.
     proof: OnceCell<()>,
     attempts: AtomicU32,
 }

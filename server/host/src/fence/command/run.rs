@@ -1,4 +1,4 @@
-//! Runs one program of the site with limits on its time and its output. None of its processes is left behind.
+//! Runs an external program with limits on its time and its output. None of its processes is left behind.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -23,7 +23,7 @@ use crate::process::{ProcessHandle, Signal};
 pub(super) const OUTPUT_MAX: usize = 4096;
 /// Value of PATH for the program. No other variable of this process's environment is passed on.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How long the rest of an ended program's output is awaited.
+/// How long the remaining output is read after the program has terminated.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How a program ended.
@@ -32,7 +32,7 @@ pub(in crate::fence) enum Termination {
     Exited(i32),
     /// Ended by a signal that Holdfast did not send.
     Killed(i32),
-    /// Killed when its time was over.
+    /// Killed because it exceeded this timeout.
     TimedOut(Duration),
     /// The program did not run, or could not be watched.
     NotRun(String),
@@ -109,6 +109,7 @@ fn memory_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
+/// Captures the output of a spawned program until it terminates or times out, and kills what is left of its group.
 async fn wait_for_termination(
     command: &FenceCommand,
     spawned: io::Result<(ProcessGroup, Receiver)>,
@@ -128,7 +129,7 @@ async fn wait_for_termination(
         () = sleep(command.timeout) => Termination::TimedOut(command.timeout),
         never = capture_output(&mut output_pipe, &mut output) => match never {},
     };
-    // None of the program's processes is left, so that none holds the pipe, and the rest of it can be read.
+    // Killing the group closes the writing ends of the pipe, so that the remaining output can be read to its end.
     drop(group);
     let drained = timeout(OUTPUT_DRAIN_TIMEOUT, read_to_end(&mut output_pipe, &mut output)).await;
     if drained.is_err() {

@@ -1,4 +1,4 @@
-//! The site's command that gives a fenced host its storage back.
+//! The unfence command: a program of the administrator that restores a fenced host's access to the storage.
 
 use holdfast_proto::types::VolumeId;
 
@@ -9,7 +9,7 @@ use crate::fence::error::{FenceMethodError, method_error};
 /// Runs the command for the node of `config`, on its own host.
 ///
 /// # Errors
-/// The command did not exit with 0, or another user than root could have changed it.
+/// The command did not exit with 0, or a user other than root could have changed it.
 pub async fn unfence(
     command: &FenceCommand,
     config: &NodeConfig,

@@ -19,8 +19,8 @@ pub(super) struct ProcessEvidence {
 }
 
 impl ProcessEvidence {
-    /// Opens process and lock. A process that was found `previous` is reused, because a thread
-    /// watches each one until it ends. Errors are returned when the evidence is used.
+    /// Opens the process and the lock. A process handle in `previous` is reused, because each handle has a thread that
+    /// runs until the process exits. Errors are returned when the evidence is used.
     pub(super) fn open(
         identity: &NodeIdentity,
         previous: Option<&ProcessEvidence>,
@@ -39,8 +39,8 @@ impl ProcessEvidence {
         self.lock.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
     }
 
-    /// True if both could be opened. Otherwise the caller must try again. A process without a free
-    /// file descriptor can open neither, although both exist.
+    /// True if opening neither the process nor the lock has failed. Otherwise the caller must try again: without a free
+    /// file descriptor, neither can be opened although both exist.
     pub(super) fn is_complete(&self) -> bool {
         self.process.is_ok() && self.lock.is_ok()
     }

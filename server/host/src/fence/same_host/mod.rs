@@ -8,8 +8,8 @@
 //!
 //! Both are required. If the process had ended before it could be opened, the lock alone is enough.
 //!
-//! Processes on another host or in another pid namespace, and missing lock files, bring no proof.
-//! The cluster then waits. A new join of the node is a proof, too.
+//! Processes on another host or in another pid namespace, and missing lock files, produce no proof. The cluster then
+//! waits. A new join of the node is a proof, too.
 
 mod evidence;
 
@@ -38,11 +38,12 @@ const EVIDENCE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the lock of a live node is checked.
 const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ends nodes on the same host.
+/// Fences nodes on the same host by killing their processes.
 pub struct SameHostFencer {
     boot_id: String,
     clock: Arc<dyn Clock>,
     history: Arc<FenceHistory>,
+    /// The process and the lock of the latest incarnation of each node, opened at its join.
     evidence_cache: Mutex<BTreeMap<NodeIncarnation, Arc<ProcessEvidence>>>,
 }
 
@@ -66,7 +67,7 @@ impl SameHostFencer {
         !self.is_on_this_host(identity) && evidence::prove_earlier_boot(identity).is_ok()
     }
 
-    /// True if the end of the node can be observed here.
+    /// True if this process can observe the exit of the incarnation's process.
     pub fn can_observe_exit(&self, identity: &NodeIdentity) -> bool {
         self.is_on_this_host(identity) && evidence::open_lock(identity).is_ok()
     }
@@ -149,6 +150,7 @@ impl SameHostFencer {
         Ok(record)
     }
 
+    /// Waits until the incarnation lock is free, for at most [`LOCK_RELEASE_TIMEOUT`].
     async fn confirm_lock_release(
         &self,
         evidence: &ProcessEvidence,
@@ -234,7 +236,8 @@ impl SameHostFencer {
         );
     }
 
-    /// Ends the incarnation and returns the proof, which applies to all of its volumes.
+    /// Kills the incarnation's process, or proves that this host has rebooted since it ran. The proof applies to all
+    /// volumes.
     ///
     /// # Errors
     /// The incarnation did not end, or this host cannot observe it. The caller may try again.

@@ -1,4 +1,4 @@
-//! Feeds the watchdog device while the node lease holds, and at no other time.
+//! Feeds the watchdog device while the node lease is valid, and at no other time.
 
 use std::io;
 use std::sync::Arc;

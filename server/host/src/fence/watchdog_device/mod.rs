@@ -1,7 +1,7 @@
 //! Fencing by a watchdog device: a node feeds the device only while it holds its lease, and other nodes wait until the
 //! device must have reset the host.
 //!
-//! Unlike a fence method, this observes nothing. Unlike timed fencing, it holds when the process stands still.
+//! Unlike a fence method, this observes nothing. Unlike timed fencing, it is safe when the process is frozen.
 
 mod device;
 mod feeder;
@@ -21,11 +21,11 @@ use super::method::FenceContext;
 use crate::config::WatchdogSettings;
 pub use feeder::WatchdogFeeder;
 
-/// Within so many timeouts after the end of its lease, a host is reset. The timer can be restarted twice, each time just
-/// before it expires: by a thread that stood still between its check of the lease and its write, and by the kernel,
-/// which does so when the process dies.
+/// A host is reset within this many timeouts after its lease has ended. The timer can be restarted twice, each time
+/// just before it expires: by a feeder thread that was paused between its check of the lease and its write, and by the
+/// kernel, when the process dies.
 const TIMEOUTS_UNTIL_RESET: u32 = 3;
-/// For timers that run slow, and for the reset itself.
+/// Allowance for timers that run slow, and for the reset itself.
 const RESET_MARGIN: Duration = Duration::from_secs(1);
 
 /// Waits for the watchdog devices of other hosts. It relies on what their nodes declared when they joined, and not on
@@ -39,18 +39,19 @@ impl WatchdogFencer {
         WatchdogFencer { context }
     }
 
-    /// True if the incarnation has a watchdog device. One that shares this host's boot has evidently not been reset.
+    /// True if the incarnation declared a watchdog device and does not share this host's boot. If it does, its host has
+    /// evidently not been reset.
     pub(super) fn can_rely_on_reset(&self, identity: &NodeIdentity) -> bool {
         identity.watchdog_seconds > 0 && identity.boot_id != self.context.process.boot_id
     }
 
-    /// A node that fences its own earlier incarnation does so before it joins, without a record in the log.
+    /// True for an earlier incarnation of this node. A node fences that before it joins, without a record in the log.
     pub(super) fn is_own_node(&self, incarnation: NodeIncarnation) -> bool {
         incarnation.node == self.context.own_node
     }
 
-    /// Returns when the host must have been reset. Since `lease_revoked_at`, the incarnation has had no lease, and the log
-    /// has kept it from getting one.
+    /// Waits until the host must have been reset, and records the proof. The caller guarantees that the incarnation has
+    /// had no lease since `lease_revoked_at`, and that the log keeps it from getting one.
     pub(super) async fn await_reset(
         &self,
         incarnation: NodeIncarnation,
