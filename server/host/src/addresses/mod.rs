@@ -137,7 +137,7 @@ impl NodeAddresses {
 
     /// Sets the interface that carries floating addresses. Must be called only once.
     pub fn set_port(&self, port: Arc<dyn FloatingAddressPort>) {
-        assert!(self.port.set(port).is_ok(), "a node has one keeper");
+        assert!(self.port.set(port).is_ok(), "a node has one interface for floating addresses");
     }
 
     /// Reason why this node should not hold a floating address, as a message for the administrator. `None` if there is none.

@@ -51,11 +51,11 @@ pub enum CertificateError {
     KeyReadableByOthers { path: PathBuf, mode: u32 },
     #[error("{}: {error}", directory.display())]
     Unusable { directory: PathBuf, error: CredentialsError },
-    #[error("{}: this is not the file of an authority: {defect}", path.display())]
+    #[error("{}: this is not the file of a CA: {defect}", path.display())]
     InvalidCaFile { path: PathBuf, defect: CaFileDefect },
-    #[error("{}: there is an authority already: issue certificates with it", .0.display())]
+    #[error("{}: there is a CA already: issue certificates with it", .0.display())]
     CaExists(PathBuf),
-    #[error("{}: this is the authority of cluster {found}, not of {expected}", path.display())]
+    #[error("{}: this is the CA of cluster {found}, not of {expected}", path.display())]
     OtherCluster { path: PathBuf, found: String, expected: String },
     #[error("cannot create a certificate: {0}")]
     Generation(#[from] rcgen::Error),

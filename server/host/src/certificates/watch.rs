@@ -65,7 +65,7 @@ fn reload(directory: &CertificateDirectory, credentials: &PeerCredentials) {
         })
     });
     match reloaded {
-        Ok(()) => info!(folder = %directory.path().display(), "loaded the certificates again"),
+        Ok(()) => info!(directory = %directory.path().display(), "loaded the certificates again"),
         Err(failure) => error!(
             %failure,
             "cannot load the new certificates: the previous ones stay in use"
@@ -76,7 +76,7 @@ fn reload(directory: &CertificateDirectory, credentials: &PeerCredentials) {
 /// Warns if certificates in use expire soon. Those in the files may not have been accepted.
 fn warn_of_expiry(credentials: &PeerCredentials, clock: &dyn Clock) {
     let Some(expiry) = CertificateExpiry::of(credentials) else { return };
-    for (owner, until) in [("node's", expiry.node), ("authority's", expiry.ca)] {
+    for (owner, until) in [("node's", expiry.node), ("CA's", expiry.ca)] {
         if until < clock.wall() + EXPIRY_WARNING_PERIOD {
             warn!(
                 until = format_date(until),

@@ -114,6 +114,7 @@ pub fn lock_is_free(file: &File) -> io::Result<bool> {
 pub fn read_process_stamp(file: &mut File) -> io::Result<ProcessStamp> {
     let mut text = String::new();
     file.take(512).read_to_string(&mut text)?;
-    ProcessStamp::from_text(&text)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not the lock of a node's life"))
+    ProcessStamp::from_text(&text).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, "not the lock file of an incarnation")
+    })
 }

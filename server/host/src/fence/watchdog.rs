@@ -24,7 +24,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
     DRAIN_TIMEOUT.as_millis() + IDLE_POLL_INTERVAL.as_millis() < NODE_LEASE_TIMED.as_millis(),
-    "the process must have ended before others take over by time alone"
+    "the process must have ended before timed fencing lets others take over"
 );
 
 /// Reason why the process must end.

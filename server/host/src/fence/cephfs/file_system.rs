@@ -59,7 +59,7 @@ impl MdsSession {
         match is_single_client_address(address) {
             true => Ok(address.to_owned()),
             false => Err(method_error!(
-                "the address of \"{}\" does not tell it from other clients",
+                "the address of \"{}\" does not distinguish it from other clients",
                 self.inst
             )),
         }
@@ -249,7 +249,7 @@ impl CephFileSystem {
         match pools.len() == map.data_pools.len() && pools.iter().all(has_known_placement) {
             true => Ok(pools),
             false => Err(method_error!(
-                "cannot tell how the data pools {:?} place objects",
+                "cannot determine how the data pools {:?} place objects",
                 map.data_pools
             )),
         }

@@ -111,7 +111,7 @@ impl CommandFencer {
             incarnation = incarnation.number.0,
             attempt,
             took_ms = u64::try_from(ended_at.saturating_sub(started_at).as_millis()).unwrap_or(u64::MAX),
-            end = %termination,
+            %termination,
             %output,
             "the fence command has ended"
         );
@@ -119,7 +119,7 @@ impl CommandFencer {
             let program = self.command.program.display();
             return Err(FenceError::NoProof(
                 incarnation,
-                format!("{program}: {termination}; it said: {output}"),
+                format!("{program}: {termination}; its output:  {output}"),
             ));
         }
         let program = self.command.program.to_string_lossy().into_owned();

@@ -133,7 +133,7 @@ async fn a_fence_command_runs_until_it_succeeds_and_then_never_again() {
 async fn a_failed_fence_command_is_no_proof() {
     let here = Path::new("/");
     let failed = failure_of(script("echo no power; echo switch >&2; exit 3", here)).await;
-    assert!(failed.contains("exit status 3; it said: no power\\nswitch"), "{failed}");
+    assert!(failed.contains("exit status 3; its output:  no power\\nswitch"), "{failed}");
     let killed = failure_of(script("kill -TERM $$", here)).await;
     assert!(killed.contains("ended by signal 15"), "{killed}");
     let missing = FenceCommand { program: "/nowhere/cut-off".into(), ..script("", here) };

@@ -85,7 +85,7 @@ pub(super) fn prove_earlier_boot(identity: &NodeIdentity) -> Result<(), FenceMet
     let Ok(ProcessStamp { machine_id: Some(recorded_machine_id), .. }) =
         read_process_stamp(&mut file)
     else {
-        return no_proof("its lock file does not tell its host");
+        return no_proof("its lock file does not name its host");
     };
     if machine_id().as_ref() != Some(&recorded_machine_id) {
         return no_proof("its lock file is another host's");
@@ -99,7 +99,7 @@ pub(super) fn prove_earlier_boot(identity: &NodeIdentity) -> Result<(), FenceMet
     match lock_is_free(&file) {
         Ok(true) => Ok(()),
         Ok(false) => no_proof("its lock is held"),
-        Err(error) => no_proof(&format!("its lock cannot be tried: {error}")),
+        Err(error) => no_proof(&format!("its lock cannot be tested: {error}")),
     }
 }
 

@@ -185,7 +185,7 @@ fn log_proof(
         node = incarnation.node.0,
         incarnation = incarnation.number.0,
         pid,
-        asked_ms = unix_millis(Some(requested_at)),
+        requested_ms = unix_millis(Some(requested_at)),
         killed_ms = unix_millis(times.killed_at),
         exited_ms = unix_millis(times.exited_at),
         lock_dropped_ms = unix_millis(times.lock_released_at),
@@ -209,7 +209,7 @@ impl SameHostFencer {
             node = incarnation.node.0,
             incarnation = incarnation.number.0,
             pid = identity.pid,
-            whole = evidence.is_complete(),
+            is_complete = evidence.is_complete(),
             "watching the node's process and its lock"
         );
     }

@@ -61,7 +61,11 @@ impl WatchdogFencer {
         let timeout = Duration::from_secs(identity.watchdog_seconds.into());
         let wait = timeout * TIMEOUTS_UNTIL_RESET + RESET_MARGIN;
         let requested_at = self.context.clock.wall().saturating_sub(lease_revoked_at.elapsed());
-        tracing::warn!(life = ?incarnation, ?wait, "waiting until the watchdog device has reset a node's host");
+        tracing::warn!(
+            ?incarnation,
+            ?wait,
+            "waiting until the watchdog device has reset a node's host"
+        );
         sleep_until(lease_revoked_at + wait).await;
         let evidence = FenceEvidence::Watchdog { reset_by: self.context.clock.wall() };
         self.context.history.record_proof(FenceRecord {
