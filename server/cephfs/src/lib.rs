@@ -1,7 +1,7 @@
 //! The parts of librados and libcephfs that fencing needs.
 //!
 //! The libraries are loaded at run time, so that the program also runs on hosts without Ceph. Every call blocks, some of
-//! them for as long as a Ceph daemon does not answer. This crate decides nothing.
+//! them for as long as a Ceph daemon does not reply. This crate decides nothing.
 
 mod functions;
 mod metadata_client;

@@ -152,7 +152,7 @@ impl TrialFile {
         }
     }
 
-    /// Ends a client that was fenced. An orderly unmount would wait for servers that do not answer it any more.
+    /// Destroys a client that was fenced. An orderly unmount would wait for servers that no longer reply to it.
     pub fn abort(self) -> Result<(), CephError> {
         // SAFETY: the handle is mounted. Afterwards it is only shut down.
         check_errno(unsafe { (self.client.library.ceph_abort_conn)(self.client.handle) }).map(drop)

@@ -64,13 +64,14 @@ impl RadosClient {
         output.into_output(result, &message)
     }
 
-    /// Fetches the newest OSD map. An OSD answers later requests of this client only when it has that map, too.
+    /// Fetches the newest OSD map. An OSD replies to later requests of this client only when it has that map, too.
     pub fn wait_for_latest_osd_map(&self) -> Result<(), CephError> {
         // SAFETY: the handle is connected.
         check_errno(unsafe { (self.library.rados_wait_for_latest_osdmap)(self.handle) }).map(drop)
     }
 
-    /// Asks for each object whether it exists. Succeeds if the OSDs have answered for all, with yes or no.
+    /// Sends a stat request for each object. Succeeds if the OSDs have replied to all, whether the objects exist or
+    /// not.
     pub fn stat_objects(
         &self,
         pool: i64,

@@ -3,7 +3,7 @@
 use std::ptr::null_mut;
 use std::sync::Arc;
 
-use crate::functions::{Functions, GssBuffer, KERBEROS, MECHANISM_STATUS};
+use crate::functions::{GssBuffer, GssFunctions, KERBEROS, MECHANISM_STATUS};
 use crate::owned::OwnedBuffer;
 
 /// Reason why the library cannot be used.
@@ -40,7 +40,7 @@ impl GssError {
     }
 
     /// Describes a status. The text of the mechanism is more precise than that of GSSAPI, but may be missing.
-    pub(crate) fn from_status(functions: &Arc<Functions>, major: u32, minor: u32) -> GssError {
+    pub(crate) fn from_status(functions: &Arc<GssFunctions>, major: u32, minor: u32) -> GssError {
         let kerberos = Some(minor).filter(|minor| *minor != 0);
         let message = kerberos.and_then(|minor| display_status(functions, minor, MECHANISM_STATUS));
         let message =
@@ -70,7 +70,7 @@ impl GssError {
     }
 }
 
-fn display_status(functions: &Arc<Functions>, status: u32, kind: i32) -> Option<String> {
+fn display_status(functions: &Arc<GssFunctions>, status: u32, kind: i32) -> Option<String> {
     let mut message = OwnedBuffer::new(functions);
     let mut minor = 0;
     let mut more = 0;

@@ -157,14 +157,14 @@ macro_rules! result {
 macro_rules! functions {
     ($($(#[$doc:meta])* $field:ident = $symbol:literal: fn($($argument:ty),* $(,)?) $(-> $result:ty)?;)*) => {
         /// The functions of the library.
-        pub(crate) struct Functions {
+        pub(crate) struct GssFunctions {
             $($(#[$doc])* pub(crate) $field: unsafe extern "C" fn($($argument),*) -> result!($($result)?),)*
             /// Keeps the functions loaded.
             _library: Library,
         }
 
-        impl Functions {
-            pub(crate) fn load() -> Result<Functions, GssLoadError> {
+        impl GssFunctions {
+            pub(crate) fn load() -> Result<GssFunctions, GssLoadError> {
                 let failed = |error: libloading::Error| GssLoadError(error.to_string());
                 // SAFETY: the initializers of MIT krb5 only prepare its own data.
                 let library = unsafe { Library::new(LIBRARY_FILE) }.map_err(failed)?;
@@ -172,7 +172,7 @@ macro_rules! functions {
                     // SAFETY: the type is that of the C declaration. The pointer is only used while `_library` lives.
                     let $field = *unsafe { library.get($symbol) }.map_err(failed)?;
                 )*
-                Ok(Functions { $($field,)* _library: library })
+                Ok(GssFunctions { $($field,)* _library: library })
             }
         }
     };
@@ -233,7 +233,7 @@ functions! {
     free_context = b"krb5_free_context\0": fn(RawHandle) -> ();
 }
 
-impl fmt::Debug for Functions {
+impl fmt::Debug for GssFunctions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(LIBRARY_FILE)
     }

@@ -8,7 +8,7 @@ use std::{fmt, slice};
 use zeroize::Zeroizing;
 
 use crate::GssError;
-use crate::functions::{Functions, RawHandle};
+use crate::functions::{GssFunctions, RawHandle};
 
 /// The decrypted content of an AP-REQ, which nobody can change without its keys. `Debug` never shows the keys.
 pub struct ApRequestInfo {
@@ -23,7 +23,9 @@ pub struct ApRequestInfo {
 
 impl fmt::Debug for ApRequestInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inspection").field("client_time", &self.client_time).finish_non_exhaustive()
+        f.debug_struct("ApRequestInfo")
+            .field("client_time", &self.client_time)
+            .finish_non_exhaustive()
     }
 }
 
@@ -98,7 +100,7 @@ pub(crate) struct Krb5Authenticator {
 
 /// What the library allocates for one request. Each pointer is null until its call has succeeded.
 struct ApRequestHandles<'a> {
-    functions: &'a Functions,
+    functions: &'a GssFunctions,
     context: RawHandle,
     keytab: RawHandle,
     auth_context: RawHandle,
@@ -127,7 +129,7 @@ impl Drop for ApRequestHandles<'_> {
 
 /// Verifies an AP-REQ without GSSAPI framing, and returns its content.
 pub(crate) fn inspect(
-    functions: &Functions,
+    functions: &GssFunctions,
     keytab: &CStr,
     ap_request: &[u8],
 ) -> Result<ApRequestInfo, GssError> {

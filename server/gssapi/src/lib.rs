@@ -1,8 +1,8 @@
 //! Verifies Kerberos tickets with MIT krb5 (RFC 2743, RFC 4121), as far as a file server needs it.
 //!
-//! The library is loaded at run time, so that programs are built and run without it. An [`TicketAcceptor`] needs only a keytab:
-//! no krb5.conf, no DNS and no domain controller. All `unsafe` code of Holdfast is in this crate. The module `functions`
-//! has the C declarations, and each type here releases what the library has allocated for it.
+//! The library is loaded at run time, so that programs are built and run without it. A [`TicketAcceptor`] needs only a
+//! keytab: no krb5.conf, no DNS and no domain controller. The module `functions` has the C declarations, and each type
+//! here releases what the library has allocated for it.
 
 mod error;
 mod functions;
@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 pub use error::{GssError, GssLoadError};
 use functions::{
-    COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERROR_MASK, Functions, GssBuffer,
+    COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERROR_MASK, GssBuffer, GssFunctions,
     INDEFINITE, KERBEROS, LUCID_CONTEXT, LucidContext, MessagePart, OidSet, SESSION_KEY,
 };
 pub use inspection::ApRequestInfo;
@@ -33,12 +33,12 @@ const AP_REQ: u8 = 0x6E;
 
 /// The system's GSSAPI library.
 #[derive(Clone, Debug)]
-pub struct GssLibrary(Arc<Functions>);
+pub struct GssLibrary(Arc<GssFunctions>);
 
 impl GssLibrary {
     /// Loads the library. Fails if MIT krb5 1.13 or newer is not installed.
     pub fn load() -> Result<GssLibrary, GssLoadError> {
-        Functions::load().map(|functions| GssLibrary(Arc::new(functions)))
+        GssFunctions::load().map(|functions| GssLibrary(Arc::new(functions)))
     }
 }
 
@@ -82,7 +82,7 @@ pub struct PendingContext {
 
 impl fmt::Debug for PendingContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Unfinished")
+        f.write_str("PendingContext")
     }
 }
 
@@ -293,12 +293,12 @@ impl EstablishedContext {
 
 impl fmt::Debug for EstablishedContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Accepted").field("client", &self.client).finish_non_exhaustive()
+        f.debug_struct("EstablishedContext").field("client", &self.client).finish_non_exhaustive()
     }
 }
 
 fn session_key(
-    functions: &Arc<Functions>,
+    functions: &Arc<GssFunctions>,
     context: &OwnedContext,
 ) -> Result<Zeroizing<Vec<u8>>, GssError> {
     let mut set = OwnedBufferSet::new(functions);
@@ -319,7 +319,7 @@ fn session_key(
 }
 
 /// When the ticket of a context expires. The lifetime that other functions return includes the tolerated clock skew.
-fn end_time(functions: &Arc<Functions>, context: &OwnedContext) -> Result<Duration, GssError> {
+fn end_time(functions: &Arc<GssFunctions>, context: &OwnedContext) -> Result<Duration, GssError> {
     let mut set = OwnedBufferSet::new(functions);
     call(functions, |minor| {
         // SAFETY: the context is established, the OID is static, and the library allocates the set.

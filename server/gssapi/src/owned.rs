@@ -6,12 +6,12 @@ use std::ptr::null_mut;
 use std::slice;
 use std::sync::Arc;
 
-use crate::functions::{BufferSet, Functions, GssBuffer, RawHandle};
+use crate::functions::{BufferSet, GssBuffer, GssFunctions, RawHandle};
 use crate::{GssError, is_error};
 
 /// Calls a function with room for its second status, and describes a failure. Returns the first status.
 pub(crate) fn call(
-    functions: &Arc<Functions>,
+    functions: &Arc<GssFunctions>,
     function: impl FnOnce(*mut u32) -> u32,
 ) -> Result<u32, GssError> {
     let mut minor = 0;
@@ -24,7 +24,7 @@ macro_rules! owner {
     ($(#[$doc:meta])* $name:ident, |$functions:ident, $handle:ident, $minor:ident| $release:expr) => {
         $(#[$doc])*
         pub(crate) struct $name {
-            functions: Arc<Functions>,
+            functions: Arc<GssFunctions>,
             handle: RawHandle,
         }
 
@@ -33,8 +33,8 @@ macro_rules! owner {
 
         impl Drop for $name {
             fn drop(&mut self) {
-let $functions = &self.functions;
-let $handle = &mut self.handle;
+                let $functions = &self.functions;
+                let $handle = &mut self.handle;
                 let mut minor = 0;
                 let $minor = &mut minor;
                 // SAFETY: the handle is null or came from the library, and is released only here.
@@ -70,7 +70,7 @@ owner!(
 unsafe impl Sync for OwnedCredentials {}
 
 impl OwnedCredentials {
-    pub(crate) fn new(functions: &Arc<Functions>, handle: RawHandle) -> OwnedCredentials {
+    pub(crate) fn new(functions: &Arc<GssFunctions>, handle: RawHandle) -> OwnedCredentials {
         OwnedCredentials { functions: Arc::clone(functions), handle }
     }
 
@@ -78,13 +78,13 @@ impl OwnedCredentials {
         self.handle
     }
 
-    pub(crate) fn functions(&self) -> &Arc<Functions> {
+    pub(crate) fn functions(&self) -> &Arc<GssFunctions> {
         &self.functions
     }
 }
 
 impl OwnedContext {
-    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedContext {
+    pub(crate) fn new(functions: &Arc<GssFunctions>) -> OwnedContext {
         OwnedContext { functions: Arc::clone(functions), handle: null_mut() }
     }
 
@@ -92,7 +92,7 @@ impl OwnedContext {
         self.handle
     }
 
-    pub(crate) fn functions(&self) -> &Arc<Functions> {
+    pub(crate) fn functions(&self) -> &Arc<GssFunctions> {
         &self.functions
     }
 
@@ -103,7 +103,7 @@ impl OwnedContext {
 }
 
 impl OwnedName {
-    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedName {
+    pub(crate) fn new(functions: &Arc<GssFunctions>) -> OwnedName {
         OwnedName { functions: Arc::clone(functions), handle: null_mut() }
     }
 
@@ -128,9 +128,9 @@ impl OwnedName {
         let attribute = GssBuffer::of(attribute.to_bytes());
         let mut value = OwnedBuffer::new(&self.functions);
         let mut display = OwnedBuffer::new(&self.functions);
-        // -1: from the first value on.
         let mut authenticated = 0;
         let mut complete = 0;
+        // -1 requests the first value.
         let mut more = -1;
         let found = call(&self.functions, |minor| {
             // SAFETY: all pointers are valid for the call, and the library allocates the values.
@@ -153,12 +153,12 @@ impl OwnedName {
 
 /// Bytes that the library has allocated.
 pub(crate) struct OwnedBuffer {
-    functions: Arc<Functions>,
+    functions: Arc<GssFunctions>,
     buffer: GssBuffer,
 }
 
 impl OwnedBuffer {
-    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedBuffer {
+    pub(crate) fn new(functions: &Arc<GssFunctions>) -> OwnedBuffer {
         OwnedBuffer { functions: Arc::clone(functions), buffer: GssBuffer::EMPTY }
     }
 
@@ -189,12 +189,12 @@ pub(crate) fn copy(buffer: &GssBuffer) -> Vec<u8> {
 
 /// A list of buffers that the library has allocated. The library erases them when they are released.
 pub(crate) struct OwnedBufferSet {
-    functions: Arc<Functions>,
+    functions: Arc<GssFunctions>,
     set: *mut BufferSet,
 }
 
 impl OwnedBufferSet {
-    pub(crate) fn new(functions: &Arc<Functions>) -> OwnedBufferSet {
+    pub(crate) fn new(functions: &Arc<GssFunctions>) -> OwnedBufferSet {
         OwnedBufferSet { functions: Arc::clone(functions), set: null_mut() }
     }
 

@@ -71,7 +71,7 @@ async fn find_owner(probe: &dyn AddressProbe) -> io::Result<Option<HardwareAddre
 /// interface has no network of the same IP version.
 fn subnet_mismatch(address: IpAddr, networks: &[(IpAddr, u8)]) -> Option<String> {
     let networks: Vec<Subnet> =
-        networks.iter().filter_map(|(of, prefix)| Subnet::new(*of, *prefix)).collect();
+        networks.iter().filter_map(|(address, prefix)| Subnet::new(*address, *prefix)).collect();
     let mut same_family =
         networks.iter().filter(|network| network.bits == bits_of(address)).peekable();
     same_family.peek()?;
@@ -106,10 +106,10 @@ struct Subnet {
 
 impl Subnet {
     /// The network of an address. `None` for a single host's address, and for link-local ones.
-    fn new(of: IpAddr, prefix: u8) -> Option<Subnet> {
-        let bits = bits_of(of);
-        let is_local = matches!(of, IpAddr::V6(six) if six.is_unicast_link_local());
-        let network = Subnet { base: number_of(of), prefix, bits };
+    fn new(address: IpAddr, prefix: u8) -> Option<Subnet> {
+        let bits = bits_of(address);
+        let is_local = matches!(address, IpAddr::V6(six) if six.is_unicast_link_local());
+        let network = Subnet { base: number_of(address), prefix, bits };
         let is_subnet = prefix < bits && !is_local;
         is_subnet.then(|| Subnet { base: network.base & network.mask(), ..network })
     }

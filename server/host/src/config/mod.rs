@@ -187,22 +187,22 @@ fn quoted(text: &str) -> String {
 /// Reads the whole file. Problems are recorded in the document.
 fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let node = root.section("node");
-    let id = node.required("id", |v| v.number(1..=u64::from(u16::MAX))).map(NodeId);
-    let name = node.optional("name", |v| v.text());
-    let data_directory = node.required("folder", |v| v.path(base));
+    let id = node.required("id", |value| value.number(1..=u64::from(u16::MAX))).map(NodeId);
+    let name = node.optional("name", |value| value.text());
+    let data_directory = node.required("folder", |value| value.path(base));
     node.reject_unknown_keys();
 
     let cluster = root.section("cluster");
-    let peer_listen = cluster.required("listen", |v| v.node_address());
+    let peer_listen = cluster.required("listen", |value| value.node_address());
     let is_plain_text = cluster.is_absent("certificates");
-    let certificates = cluster.optional("certificates", |v| v.path(base));
-    let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(true);
+    let certificates = cluster.optional("certificates", |value| value.path(base));
+    let delegation = cluster.optional("delegation", |value| value.flag()).unwrap_or(true);
     let (peers, arbiters) = read_peers(&cluster, is_plain_text);
     cluster.reject_unknown_keys();
     let is_arbiter = id.is_some_and(|id| arbiters.contains(&id));
 
     let smb = root.section("smb");
-    let smb_listen = smb.optional("listen", |v| v.addresses()).or_else(|| {
+    let smb_listen = smb.optional("listen", |value| value.addresses()).or_else(|| {
         smb.is_absent("listen").then(|| DEFAULT_SMB_LISTEN.parse().ok().into_iter().collect())
     });
     if is_arbiter && !smb.is_absent("listen") {
@@ -216,12 +216,12 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let timers = NodeTimers::read(&root.section("timers"));
     let addresses = root.section("addresses");
     let has_interface = !addresses.is_absent("interface");
-    let address_interface = addresses.optional("interface", |v| interface_name(v.text()?));
+    let address_interface = addresses.optional("interface", |value| interface_name(value.text()?));
     addresses.reject_unknown_keys();
     let metrics = MetricsSettings::read(&root.section("metrics"));
     let witness = WitnessSettings::read(&root.section("witness"));
     let testing = root.section("testing");
-    let allow_faults = testing.optional("allow_faults", |v| v.flag()).unwrap_or(false);
+    let allow_faults = testing.optional("allow_faults", |value| value.flag()).unwrap_or(false);
     testing.reject_unknown_keys();
     root.reject_unknown_keys();
 
@@ -314,9 +314,9 @@ fn read_peers(
     }
     let mut addresses = BTreeSet::new();
     for entry in &entries {
-        let id = entry.required("id", |v| v.number(1..=u64::from(u16::MAX))).map(NodeId);
-        let address = entry.required("address", |v| v.node_address());
-        match entry.optional("role", |v| v.text()).as_deref() {
+        let id = entry.required("id", |value| value.number(1..=u64::from(u16::MAX))).map(NodeId);
+        let address = entry.required("address", |value| value.node_address());
+        match entry.optional("role", |value| value.text()).as_deref() {
             Some("arbiter") => arbiters.extend(id),
             Some("storage") | None => {}
             Some(_) => entry.reject(
@@ -378,8 +378,8 @@ fn read_volumes(
         return None;
     }
     for entry in &entries {
-        let id = entry.required("id", |v| v.number(1..=u64::from(u32::MAX))).map(VolumeId);
-        let path = entry.required("path", |v| v.path(base));
+        let id = entry.required("id", |value| value.number(1..=u64::from(u32::MAX))).map(VolumeId);
+        let path = entry.required("path", |value| value.path(base));
         if let (Some(id), Some(path)) = (id, path)
             && volumes.insert(id, path).is_some()
         {
@@ -389,7 +389,7 @@ fn read_volumes(
             SnapshotPattern::parse(&text)
                 .map_err(|reason| invalid_setting!("{reason}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
         };
-        let pattern = entry.optional("snapshots", |v| pattern(v.text()?));
+        let pattern = entry.optional("snapshots", |value| pattern(value.text()?));
         snapshots.extend(id.zip(pattern));
         let fence_section = entry.section("fence");
         if !entry.is_absent("fence") {

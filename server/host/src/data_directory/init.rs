@@ -107,7 +107,7 @@ impl DataDirectory {
                 .map_err(|error| DataDirectoryError::Io { path: subdirectory.clone(), error })?;
         }
         let stores = self.open_stores().await?;
-        let founding = BootstrapConfig {
+        let bootstrap = BootstrapConfig {
             cluster_id,
             server_guid: server_guid_of(cluster_id),
             name: cluster_name.to_owned(),
@@ -119,10 +119,10 @@ impl DataDirectory {
         let disk = stores.disk;
         let created = match mode {
             InitMode::Bootstrap => {
-                DataDirectoryRecord::create(kv, disk, config.id, &founding).await
+                DataDirectoryRecord::create(kv, disk, config.id, &bootstrap).await
             }
             InitMode::Join => {
-                DataDirectoryRecord::create_for_join(kv, disk, config.id, &founding).await
+                DataDirectoryRecord::create_for_join(kv, disk, config.id, &bootstrap).await
             }
         };
         created.map_err(|error| DataDirectoryError::Store {
@@ -160,10 +160,10 @@ impl DataDirectory {
 
     /// True while the node waits for an existing cluster to make it a member.
     pub async fn awaits_membership(&self, stores: &DataStores) -> Result<bool, DataDirectoryError> {
-        let directory = DataDirectoryRecord::open(stores.kv.clone()).await.map_err(|error| {
+        let record = DataDirectoryRecord::open(stores.kv.clone()).await.map_err(|error| {
             DataDirectoryError::Store { directory: self.path().to_owned(), error }
         })?;
-        Ok(directory.joins_existing_cluster() && !directory.is_initialized())
+        Ok(record.joins_existing_cluster() && !record.is_initialized())
     }
 
     /// Opens the stores in the directory. The caller must hold its lock.
@@ -182,25 +182,25 @@ impl DataDirectory {
         config: &NodeConfig,
         stores: &DataStores,
     ) -> Result<Guid, DataDirectoryError> {
-        let directory = DataDirectoryRecord::open(stores.kv.clone()).await.map_err(|error| {
+        let record = DataDirectoryRecord::open(stores.kv.clone()).await.map_err(|error| {
             DataDirectoryError::Store { directory: self.path().to_owned(), error }
         })?;
-        if directory.node() != config.id {
+        if record.node() != config.id {
             return Err(DataDirectoryError::OtherNode {
                 directory: self.path().to_owned(),
-                node: directory.node().0,
+                node: record.node().0,
                 configured: config.id.0,
             });
         }
-        if directory.arbiters().contains(&config.id) != config.is_arbiter() {
+        if record.arbiters().contains(&config.id) != config.is_arbiter() {
             return Err(DataDirectoryError::OtherRole(self.path().to_owned()));
         }
-        if directory.is_initialized() || directory.joins_existing_cluster() {
-            return Ok(directory.cluster_id());
+        if record.is_initialized() || record.joins_existing_cluster() {
+            return Ok(record.cluster_id());
         }
         let listed = config.peers.iter().map(|(id, address)| (*id, address.to_string()));
-        if listed.clone().eq(directory.members().iter().map(|(id, at)| (*id, at.clone()))) {
-            return Ok(directory.cluster_id());
+        if listed.clone().eq(record.members().iter().map(|(id, at)| (*id, at.clone()))) {
+            return Ok(record.cluster_id());
         }
         let text = |members: &mut dyn Iterator<Item = (_, String)>| {
             members
@@ -210,7 +210,7 @@ impl DataDirectory {
         };
         Err(DataDirectoryError::OtherMembers {
             directory: self.path().to_owned(),
-            founded: text(&mut directory.members().iter().map(|(id, at)| (*id, at.clone()))),
+            founded: text(&mut record.members().iter().map(|(id, at)| (*id, at.clone()))),
             listed: text(&mut listed.into_iter()),
         })
     }

@@ -207,8 +207,8 @@ impl VolumeRecords {
 
 /// True if the records in `directory` show that the volume has an id file, but the directory at `path` has none.
 pub fn is_id_file_missing(directory: &Path, volume: VolumeId, path: &Path) -> bool {
-    let notes = VolumeRecords::of(directory, Guid::ZERO, volume, path);
-    let has_record = read_record(&notes.id_record).is_ok_and(|record| !record.is_empty());
+    let records = VolumeRecords::of(directory, Guid::ZERO, volume, path);
+    let has_record = read_record(&records.id_record).is_ok_and(|record| !record.is_empty());
     has_record && !matches!(VolumeIdFile::read(path), Ok(Some(_)))
 }
 
@@ -240,7 +240,7 @@ mod tests {
     const OWN: Guid = Guid([1; 16]);
     const ID: VolumeId = VolumeId(1);
 
-    fn notes(scratch: &TempDir, volume: &str) -> (VolumeRecords, PathBuf) {
+    fn records(scratch: &TempDir, volume: &str) -> (VolumeRecords, PathBuf) {
         let path = scratch.path().join(volume);
         std::fs::create_dir_all(&path).unwrap();
         (VolumeRecords::of(scratch.path(), OWN, ID, &path), path)
@@ -249,36 +249,36 @@ mod tests {
     #[test]
     fn another_directory_under_the_same_path_is_refused_before_there_are_marks() {
         let scratch = TempDir::new().unwrap();
-        let (notes, path) = notes(&scratch, "a b");
-        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::New);
-        notes.record_root().unwrap();
-        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
+        let (records, path) = records(&scratch, "a b");
+        assert_eq!(records.recognise().unwrap(), VolumeRecognition::New);
+        records.record_root().unwrap();
+        assert_eq!(records.recognise().unwrap(), VolumeRecognition::Known);
         std::fs::rename(&path, scratch.path().join("moved")).unwrap();
-        assert!(notes.recognise().unwrap_err().to_string().contains("Is it mounted?"));
+        assert!(records.recognise().unwrap_err().to_string().contains("Is it mounted?"));
         std::fs::create_dir(&path).unwrap();
-        assert!(notes.recognise().unwrap_err().to_string().contains("volume-1"));
-        let moved = VolumeRecords { path: scratch.path().join("moved"), ..notes };
+        assert!(records.recognise().unwrap_err().to_string().contains("volume-1"));
+        let moved = VolumeRecords { path: scratch.path().join("moved"), ..records };
         assert_eq!(moved.recognise().unwrap(), VolumeRecognition::New);
     }
 
     #[test]
     fn an_empty_mount_point_is_not_taken_for_the_volume() {
         let scratch = TempDir::new().unwrap();
-        let (notes, path) = notes(&scratch, "mounted");
+        let (records, path) = records(&scratch, "mounted");
         let random_id = Guid([2; 16]);
         VolumeIdFile::create(&path, OWN, ID, random_id).unwrap();
         assert_eq!(
-            notes.recognise().unwrap(),
+            records.recognise().unwrap(),
             VolumeRecognition::New,
             "the cluster may know better"
         );
-        notes.accept(random_id).unwrap();
-        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
+        records.accept(random_id).unwrap();
+        assert_eq!(records.recognise().unwrap(), VolumeRecognition::Known);
         let away = scratch.path().join("away");
         std::fs::rename(&path, &away).unwrap();
         std::fs::create_dir(&path).unwrap();
         assert!(
-            notes
+            records
                 .recognise()
                 .unwrap_err()
                 .to_string()
@@ -291,21 +291,21 @@ mod tests {
         );
         std::fs::remove_dir(&path).unwrap();
         std::fs::rename(&away, &path).unwrap();
-        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::Known);
-        // A mark that the cluster has refused stays refused until there is another one.
-        notes.refuse(Some(random_id)).unwrap();
-        assert!(notes.recognise().unwrap_err().to_string().contains("another volume id file"));
+        assert_eq!(records.recognise().unwrap(), VolumeRecognition::Known);
+        // An id file that the cluster has refused stays refused until there is another one.
+        records.refuse(Some(random_id)).unwrap();
+        assert!(records.recognise().unwrap_err().to_string().contains("another volume id file"));
         VolumeIdFile::adopt(&path, OWN, ID, Guid([3; 16])).unwrap();
-        assert_eq!(notes.recognise().unwrap(), VolumeRecognition::New);
+        assert_eq!(records.recognise().unwrap(), VolumeRecognition::New);
     }
 
     #[test]
     fn volumes_of_other_clusters_or_ids_are_refused() {
         let scratch = TempDir::new().unwrap();
-        let (notes, path) = notes(&scratch, "volume");
+        let (records, path) = records(&scratch, "volume");
         VolumeIdFile::adopt(&path, Guid([9; 16]), ID, OWN).unwrap();
-        assert!(notes.recognise().unwrap_err().to_string().contains("adopt-volume 1"));
+        assert!(records.recognise().unwrap_err().to_string().contains("adopt-volume 1"));
         VolumeIdFile::adopt(&path, OWN, VolumeId(2), OWN).unwrap();
-        assert!(notes.recognise().unwrap_err().to_string().contains("it is volume 2"));
+        assert!(records.recognise().unwrap_err().to_string().contains("it is volume 2"));
     }
 }

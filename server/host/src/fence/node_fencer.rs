@@ -72,10 +72,11 @@ impl NodeFencer {
             method::build_fencer(method, FenceContext { volume, volumes, ..context.clone() })
         };
         let volumes = context.volumes.keys().copied().collect();
-        let with_unfence_command = context.volumes.iter();
-        let with_unfence_command = with_unfence_command
-            .filter_map(|(id, path)| Some((path.clone(), settings.unfence_command(*id)?.clone())));
-        let unfence_commands = with_unfence_command.collect();
+        let unfence_commands = context
+            .volumes
+            .iter()
+            .filter_map(|(id, path)| Some((path.clone(), settings.unfence_command(*id)?.clone())))
+            .collect();
         let method = settings.method.as_ref().map(|method| build(method, None));
         let default_fencer = VolumeFencer { method, policy: settings.policy };
         let per_volume = settings.per_volume.iter().map(|(volume, volume_fence)| {
@@ -219,7 +220,7 @@ impl Fencer for NodeFencer {
     }
 
     async fn wait_for_exit(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
-        self.same_host.await_termination(incarnation, identity).await;
+        self.same_host.wait_for_exit(incarnation, identity).await;
     }
 
     fn volume_groups(&self, volumes_in_use: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {

@@ -131,7 +131,8 @@ impl FenceRecovery {
     ) {
         let mut must_submit = was_fenced;
         while must_submit || request.is_pending() {
-            match if must_submit { request.submit() } else { Ok(()) } {
+            let submitted = if must_submit { request.submit() } else { Ok(()) };
+            match submitted {
                 Ok(()) => {
                     must_submit = false;
                     self.report_remount_wait(

@@ -117,11 +117,11 @@ fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, MountError> {
         (namespace_of(&entry.path()) == own_namespace).then_some(())?;
         let mut descriptors = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
         descriptors
-            .find(|it| fs::read_link(it.path()).is_ok_and(|to| to == Path::new("/dev/fuse")))?;
+            .find(|fd| fs::read_link(fd.path()).is_ok_and(|to| to == Path::new("/dev/fuse")))?;
         let arguments = fs::read(entry.path().join("cmdline")).ok()?;
         arguments
             .split(|byte| *byte == 0)
-            .find(|it| Path::new(std::ffi::OsStr::from_bytes(it)) == path)?;
+            .find(|argument| Path::new(std::ffi::OsStr::from_bytes(argument)) == path)?;
         Some((pid, process_start_time(pid).ok()?))
     };
     let processes = fs::read_dir("/proc").map_err(|error| MountError::io("/proc", error))?;

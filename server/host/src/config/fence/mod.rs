@@ -158,9 +158,9 @@ impl FenceSettings {
     /// Reads the section `[fence]`. Missing settings have their default.
     pub(super) fn read(section: &ConfigSection<'_>) -> Option<FenceSettings> {
         let watchdog = WatchdogSettings::read(section);
-        let seconds =
-            section.optional("max_rejoin_delay_seconds", |it| it.number(REJOIN_DELAY_SECONDS));
-        let FenceSection { method, policy, unfence } = read(section)?;
+        let seconds = section
+            .optional("max_rejoin_delay_seconds", |value| value.number(REJOIN_DELAY_SECONDS));
+        let FenceSection { method, policy, unfence } = read_fence_section(section)?;
         if method.is_none() {
             let message = "there is no command that it could be about: add command = \
                          [\"/usr/local/sbin/cut-off\"], or leave it out";
@@ -184,7 +184,9 @@ impl FenceSettings {
 
     /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
     pub(super) fn read_volume(&mut self, volume: VolumeId, section: &ConfigSection<'_>) {
-        let Some(FenceSection { method, policy, unfence }) = read(section) else { return };
+        let Some(FenceSection { method, policy, unfence }) = read_fence_section(section) else {
+            return;
+        };
         let Some(method) = method else {
             return section.reject(
                 "command",
@@ -232,7 +234,7 @@ struct FenceSection {
 }
 
 /// Reads one section. `None` if something is wrong, which is recorded.
-fn read(section: &ConfigSection<'_>) -> Option<FenceSection> {
+fn read_fence_section(section: &ConfigSection<'_>) -> Option<FenceSection> {
     let seconds = section.optional("timeout_seconds", |value| value.number(TIMEOUT_SECONDS));
     let timeout = seconds.map_or(TIMEOUT_DEFAULT, Duration::from_secs);
     let policy = section.optional("use", |value| match value.text()?.as_str() {

@@ -129,10 +129,10 @@ impl CephFileSystem {
 
     /// The open session of a client, if it has one with any rank.
     pub async fn find_session(&self, id: u64) -> Result<Option<MdsSession>, FenceMethodError> {
-        for server in active_mds_gids(&self.mds_map().await?)? {
-            let session = self.session_at(server, id).await?;
+        for mds in active_mds_gids(&self.mds_map().await?)? {
+            let session = self.session_at(mds, id).await?;
             if let Some(session) =
-                session.filter(|it| matches!(it.state.as_str(), "open" | "stale"))
+                session.filter(|session| matches!(session.state.as_str(), "open" | "stale"))
             {
                 return Ok(Some(session));
             }
@@ -180,7 +180,7 @@ impl CephFileSystem {
         let map = self.mds_map().await?;
         let mds_gids = active_mds_gids(&map)?;
         let sessions_closed =
-            mds_gids.iter().map(|server| self.await_session_closed(*server, client.id, epoch));
+            mds_gids.iter().map(|mds| self.await_session_closed(*mds, client.id, epoch));
         futures::try_join!(
             self.await_osd_map_on_placement_groups(&map),
             try_join_all(sessions_closed)
@@ -196,8 +196,8 @@ impl CephFileSystem {
             Err(error) if error.kind != ErrorKind::InvalidInput => return Err(error.into()),
             Ok(_) | Err(_) => {}
         }
-        for server in active_mds_gids(&map)? {
-            self.session_at(server, 1).await?;
+        for mds in active_mds_gids(&map)? {
+            self.session_at(mds, 1).await?;
         }
         for pool in self.data_pools(&map).await? {
             self.cluster
@@ -219,7 +219,9 @@ impl CephFileSystem {
             // The map comes first: without it, the server would let the client open another session.
             let status: MdsStatus = self.query_mds(mds_gid, json!({"prefix": "status"})).await?;
             let session = self.session_at(mds_gid, client).await?;
-            if status.osdmap_epoch >= epoch && session.is_none_or(|it| it.state == "closed") {
+            if status.osdmap_epoch >= epoch
+                && session.is_none_or(|session| session.state == "closed")
+            {
                 return Ok(());
             }
             sleep(poll_interval).await;
@@ -315,11 +317,10 @@ fn active_mds_gids(map: &MdsMap) -> Result<Vec<u64>, FenceMethodError> {
             "the file system has no metadata server. See \"ceph fs status\""
         ));
     }
-    let is_active =
-        |server: &&MdsDaemon| matches!(server.state.as_str(), "up:active" | "up:stopping");
+    let is_active = |mds: &&MdsDaemon| matches!(mds.state.as_str(), "up:active" | "up:stopping");
     let gid_of_rank = |rank: &i64| {
-        let server = map.info.values().filter(is_active).find(|server| server.rank == *rank);
-        server.map(|server| server.gid).ok_or_else(|| {
+        let mds = map.info.values().filter(is_active).find(|mds| mds.rank == *rank);
+        mds.map(|mds| mds.gid).ok_or_else(|| {
             method_error!("rank {rank} of the file system has no active metadata server. See \"ceph fs status\"")
         })
     };

@@ -126,7 +126,10 @@ async fn a_fence_command_runs_until_it_succeeds_and_then_never_again() {
     assert_eq!(log.records().len(), 1);
 
     let later = NodeIncarnation { number: Incarnation(8), ..INCARNATION };
-    assert!(fencer.fence(later, &other).await.is_err(), "another life needs a proof of its own");
+    assert!(
+        fencer.fence(later, &other).await.is_err(),
+        "another incarnation needs a proof of its own"
+    );
 }
 
 #[tokio::test]

@@ -27,9 +27,8 @@ impl ProcessEvidence {
     ) -> ProcessEvidence {
         let process = match previous.map(|previous| &previous.process) {
             Some(Ok(Some(process))) => Ok(Some(Arc::clone(process))),
-            _ => {
-                ProcessHandle::open(identity.pid, identity.process_start).map(|it| it.map(Arc::new))
-            }
+            _ => ProcessHandle::open(identity.pid, identity.process_start)
+                .map(|process| process.map(Arc::new)),
         };
         ProcessEvidence { process, lock: open_lock(identity) }
     }

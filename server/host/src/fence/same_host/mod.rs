@@ -143,11 +143,9 @@ impl SameHostFencer {
             .await
             .map_err(|error| no_proof(error.to_string()))?;
         times.lock_released_at = Some(self.clock.wall());
-        let evidence_kind = FenceEvidence::Process(times);
-        let record =
-            FenceRecord { incarnation, pid: identity.pid, requested_at, evidence: evidence_kind };
         log_proof(incarnation, identity.pid, requested_at, times);
-        Ok(record)
+        let evidence = FenceEvidence::Process(times);
+        Ok(FenceRecord { incarnation, pid: identity.pid, requested_at, evidence })
     }
 
     /// Waits until the incarnation lock is free, for at most [`LOCK_RELEASE_TIMEOUT`].
@@ -215,7 +213,7 @@ impl SameHostFencer {
     }
 
     /// See [`holdfast_cluster::ports::Fencer::wait_for_exit`].
-    pub async fn await_termination(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
+    pub async fn wait_for_exit(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
         if !self.is_on_this_host(identity) || identity.pid == std::process::id() {
             return std::future::pending().await;
         }
@@ -253,12 +251,11 @@ impl SameHostFencer {
         let requested_at = self.clock.wall();
         match evidence::prove_earlier_boot(identity) {
             Ok(()) => {
-                let evidence_kind = FenceEvidence::HostRebooted;
                 self.history.record_proof(FenceRecord {
                     incarnation,
                     pid: identity.pid,
                     requested_at,
-                    evidence: evidence_kind,
+                    evidence: FenceEvidence::HostRebooted,
                 });
                 tracing::warn!(
                     node = incarnation.node.0,

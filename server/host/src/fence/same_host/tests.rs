@@ -12,7 +12,7 @@ use crate::data_directory::{DataDirectory, IncarnationLock, ProcessStamp};
 use crate::fence::{Signal, boot_id, process_start_time};
 use crate::random::HostRandom;
 
-const DATA_DIRECTORY_VARIABLE: &str = "HOLDFAST_TEST_LIFE_FOLDER";
+const DATA_DIRECTORY_VARIABLE: &str = "HOLDFAST_TEST_DATA_DIRECTORY";
 
 /// Not a test of its own: the other tests start this function as their victim.
 #[test]
@@ -121,14 +121,14 @@ async fn the_lock_alone_shows_and_proves_the_end_of_a_process() {
     watching.prepare(INCARNATION, &victim.identity);
     let alive = tokio::time::timeout(
         Duration::from_millis(120),
-        watching.await_termination(INCARNATION, &victim.identity),
+        watching.wait_for_exit(INCARNATION, &victim.identity),
     );
-    assert!(alive.await.is_err(), "it lives");
+    assert!(alive.await.is_err(), "the process is still running");
     victim.child.kill().unwrap();
     victim.child.wait().unwrap();
     tokio::time::timeout(
         Duration::from_secs(5),
-        watching.await_termination(INCARNATION, &victim.identity),
+        watching.wait_for_exit(INCARNATION, &victim.identity),
     )
     .await
     .expect("its end is noticed");
