@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::TestCluster;
@@ -14,13 +15,13 @@ use crate::cluster::TestCluster;
 const SAMPLE_DURATION: Duration = Duration::from_secs(10);
 
 /// Watches all nodes. Returns a sentence with the share of a core that each one has used.
-pub async fn measure(cluster: &TestCluster, leader: u64) -> Result<String, String> {
+pub async fn measure(cluster: &TestCluster, leader: u64) -> anyhow::Result<String> {
     let times = || {
         let of_node = |node| {
             let pid = cluster.process(node)?.pid;
-            thread_times(pid).map_err(|error| format!("process {pid}: {error}"))
+            thread_times(pid).map_err(|error| anyhow!("process {pid}: {error}"))
         };
-        cluster.nodes().map(of_node).collect::<Result<Vec<_>, String>>()
+        cluster.nodes().map(of_node).collect::<anyhow::Result<Vec<_>>>()
     };
     let before = times()?;
     let started_at = Instant::now();

@@ -12,6 +12,7 @@ use std::io::Write;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 
 use crate::client::TestAccount;
@@ -86,7 +87,7 @@ pub fn main(arguments: ComparisonArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let compared = match runtime {
         Ok(runtime) => runtime.block_on(compare(&arguments)),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     };
     match compared {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,7 +105,7 @@ struct BenchmarkTarget {
     account: TestAccount,
 }
 
-async fn compare(arguments: &ComparisonArguments) -> Result<(), String> {
+async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     let account = TestAccount::standard();
     let settings =
         ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
@@ -142,14 +143,14 @@ async fn compare(arguments: &ComparisonArguments) -> Result<(), String> {
     }
     drop(samba);
     cluster.stop().await?;
-    if failed > 0 { Err(format!("measurements that failed: {failed}")) } else { Ok(()) }
+    if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
 }
 
-async fn add_shares(cluster: &TestCluster) -> Result<(), String> {
+async fn add_shares(cluster: &TestCluster) -> anyhow::Result<()> {
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
         let directory = cluster.volume().join(share);
         std::fs::create_dir(&directory)
-            .map_err(|error| format!("{}: {error}", directory.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", directory.display()))?;
         cluster
             .run_admin_command(1, &[&["share", "add", share, "--path", share], options].concat())
             .await?;
@@ -161,17 +162,17 @@ fn measure_in_turn<'c>(
     arguments: &ComparisonArguments,
     [samba, holdfast]: &[BenchmarkTarget; 2],
     case: &'c BenchmarkCase,
-) -> Result<TableRow<'c>, String> {
+) -> anyhow::Result<TableRow<'c>> {
     let round = |clients| {
         let samba = measure(arguments, samba, case, clients)?;
         let holdfast = measure(arguments, holdfast, case, clients)?;
         Ok(RoundMeasurement {
             samba,
-            holdfast: holdfast.ok_or("Holdfast does not offer it on this share")?,
+            holdfast: holdfast.context("Holdfast does not offer it on this share")?,
         })
     };
     let rounds = |clients: &u64| (0..arguments.rounds).map(|_| round(*clients)).collect();
-    Ok(TableRow { case, rounds: case.clients.iter().map(rounds).collect::<Result<_, String>>()? })
+    Ok(TableRow { case, rounds: case.clients.iter().map(rounds).collect::<anyhow::Result<_>>()? })
 }
 
 /// The figure of a case. None if the server does not offer what it measures.
@@ -180,7 +181,7 @@ fn measure(
     server: &BenchmarkTarget,
     case: &BenchmarkCase,
     clients: u64,
-) -> Result<Option<f64>, String> {
+) -> anyhow::Result<Option<f64>> {
     let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
     let target =
         format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_continuously_available)]);
@@ -193,11 +194,11 @@ fn measure(
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .map_err(|error| format!("holdfast bench: {error}"))?;
+        .map_err(|error| anyhow!("holdfast bench: {error}"))?;
     let sent = bench.stdin.take().map(|mut input| writeln!(input, "{}", server.account.password));
-    let output = bench.wait_with_output().map_err(|error| format!("holdfast bench: {error}"))?;
+    let output = bench.wait_with_output().map_err(|error| anyhow!("holdfast bench: {error}"))?;
     if let Some(Err(error)) = sent {
-        return Err(format!("holdfast bench does not read the password: {error}"));
+        bail!("holdfast bench does not read the password: {error}");
     }
     let json = String::from_utf8_lossy(&output.stdout);
     if field(&json, "state") == Some("not offered") {
@@ -210,6 +211,6 @@ fn measure(
     };
     match field(&json, name).and_then(|value| value.parse::<f64>().ok()) {
         Some(value) => Ok(Some(value / unit)),
-        None => Err(format!("{target}: {}", field(&json, "reason").unwrap_or("no figures"))),
+        None => Err(anyhow!("{target}: {}", field(&json, "reason").unwrap_or("no figures"))),
     }
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -37,8 +38,8 @@ impl SambaServer {
 
     /// Starts Samba. Everything that it writes is in `directory`. On the second of its `shares`, it confirms only what
     /// is on the disk.
-    pub async fn start(directory: &Path, shares: [&str; 2]) -> Result<SambaServer, String> {
-        let with_path = |error: std::io::Error| format!("{}: {error}", directory.display());
+    pub async fn start(directory: &Path, shares: [&str; 2]) -> anyhow::Result<SambaServer> {
+        let with_path = |error: std::io::Error| anyhow!("{}: {error}", directory.display());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(with_path)?;
         let port = listener.local_addr().map_err(with_path)?.port();
         drop(listener);
@@ -63,12 +64,12 @@ impl SambaServer {
         Ok(samba)
     }
 
-    async fn wait_until_ready(&mut self) -> Result<(), String> {
+    async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.is_err() {
-            let ended = self.child.try_wait().map_err(|error| error.to_string())?;
+            let ended = self.child.try_wait()?;
             if ended.is_some() || Instant::now() > deadline {
-                return Err("smbd does not accept connections".to_owned());
+                bail!("smbd does not accept connections");
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -112,11 +113,11 @@ fn settings(directory: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> Strin
     )
 }
 
-fn missing(program: &str, error: &std::io::Error) -> String {
-    format!("{program}: {error}; install the package \"samba\"")
+fn missing(program: &str, error: &std::io::Error) -> anyhow::Error {
+    anyhow!("{program}: {error}; install the package \"samba\"")
 }
 
-fn add_user(settings: &Path) -> Result<(), String> {
+fn add_user(settings: &Path) -> anyhow::Result<()> {
     let TestAccount { user, password, .. } = SambaServer::account();
     let mut child = Command::new("smbpasswd")
         .arg("-c")
@@ -126,13 +127,13 @@ fn add_user(settings: &Path) -> Result<(), String> {
         .stdout(Stdio::null())
         .spawn()
         .map_err(|error| missing("smbpasswd", &error))?;
-    let mut input = child.stdin.take().ok_or("smbpasswd has no input")?;
+    let mut input = child.stdin.take().context("smbpasswd has no input")?;
     let sent = writeln!(input, "{password}\n{password}");
     drop(input);
-    let status = child.wait().map_err(|error| format!("smbpasswd: {error}"))?;
-    sent.map_err(|error| format!("smbpasswd: {error}"))?;
+    let status = child.wait().map_err(|error| anyhow!("smbpasswd: {error}"))?;
+    sent.map_err(|error| anyhow!("smbpasswd: {error}"))?;
     match status.success() {
         true => Ok(()),
-        false => Err("smbpasswd cannot add a user; run this as root".to_owned()),
+        false => Err(anyhow!("smbpasswd cannot add a user; run this as root")),
     }
 }

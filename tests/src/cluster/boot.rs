@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::random::SeededRandom;
@@ -28,16 +29,16 @@ impl SimulatedBoot {
         root: &Path,
         clock_offset: Duration,
         random: &mut SeededRandom,
-    ) -> Result<SimulatedBoot, String> {
+    ) -> anyhow::Result<SimulatedBoot> {
         let boot_id = root.join("boot_id");
         fs::write(&boot_id, format!("{}\n", uuid(random)))
-            .map_err(|error| format!("{}: {error}", boot_id.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", boot_id.display()))?;
         Ok(SimulatedBoot { boot_id, faketime_library: faketime_library()?, clock_offset })
     }
 
     /// What this machine lacks to simulate a boot.
     pub fn missing_prerequisite() -> Option<String> {
-        faketime_library().err()
+        faketime_library().err().map(|error| error.to_string())
     }
 
     /// Command prefix that runs a program in the simulated boot. The boot clock begins at 0 now.
@@ -57,10 +58,10 @@ impl SimulatedBoot {
 }
 
 /// Time since the boot, as the process sees it.
-pub fn boot_clock(pid: u32) -> Result<Duration, String> {
+pub fn boot_clock(pid: u32) -> anyhow::Result<Duration> {
     let file = format!("/proc/{pid}/timens_offsets");
-    let text = fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;
-    let offset = offset_of(&text).ok_or_else(|| format!("{file} says: {text}"))?;
+    let text = fs::read_to_string(&file).map_err(|error| anyhow!("{file}: {error}"))?;
+    let offset = offset_of(&text).ok_or_else(|| anyhow!("{file} says: {text}"))?;
     let own = clock_gettime(ClockId::Boottime).tv_sec;
     Ok(Duration::from_secs(u64::try_from(own + offset).unwrap_or(0)))
 }
@@ -76,18 +77,15 @@ fn uuid(random: &mut SeededRandom) -> String {
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
-fn faketime_library() -> Result<PathBuf, String> {
+fn faketime_library() -> anyhow::Result<PathBuf> {
     let directories = ["/usr/lib", "/usr/lib64"].map(PathBuf::from);
     let below =
         directories.iter().filter_map(|directory| fs::read_dir(directory).ok()).flatten().flatten();
     let all = below.map(|entry| entry.path()).chain(directories.clone());
     let file =
         all.map(|directory| directory.join("faketime/libfaketimeMT.so.1")).find(|it| it.is_file());
-    file.ok_or_else(|| {
-        "libfaketime is missing: the wall clock of nodes cannot be set (Debian, Ubuntu: apt install \
-         faketime)"
-            .to_owned()
-    })
+    file.context("libfaketime is missing: the wall clock of nodes cannot be set (Debian, Ubuntu: apt install \
+         faketime)")
 }
 
 #[cfg(test)]

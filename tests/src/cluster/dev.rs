@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -28,17 +29,17 @@ pub struct DevProcess {
 impl DevProcess {
     /// Starts `holdfast dev`. `argv` is the whole command line and must name `ready_file` below `root` as the ready
     /// file.
-    pub fn start(argv: &[String], root: &Path) -> Result<DevProcess, String> {
+    pub fn start(argv: &[String], root: &Path) -> anyhow::Result<DevProcess> {
         let ready_file = root.join("ready");
         let output_file = root.join("screen");
         let output = File::options().create(true).append(true).open(&output_file);
-        let output = output.map_err(|error| format!("{}: {error}", output_file.display()))?;
-        let errors = output.try_clone().map_err(|error| error.to_string())?;
+        let output = output.map_err(|error| anyhow!("{}: {error}", output_file.display()))?;
+        let errors = output.try_clone()?;
         if ready_file.exists() {
             fs::remove_file(&ready_file)
-                .map_err(|error| format!("{}: {error}", ready_file.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", ready_file.display()))?;
         }
-        let (program, arguments) = argv.split_first().ok_or("no program")?;
+        let (program, arguments) = argv.split_first().context("no program")?;
         let child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::null())
@@ -47,23 +48,23 @@ impl DevProcess {
             // Ctrl-C must reach only the runner, which then ends the cluster in order.
             .process_group(0)
             .spawn()
-            .map_err(|error| format!("{program}: {error}"))?;
+            .map_err(|error| anyhow!("{program}: {error}"))?;
         let dev = DevProcess { child, ready_file, output_file };
         // Lets a later run find the process if this one is killed.
         let pid_file = root.join(PID_FILE);
         fs::write(&pid_file, dev.child.id().to_string())
-            .map_err(|error| format!("{}: {error}", pid_file.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", pid_file.display()))?;
         Ok(dev)
     }
 
     /// Waits until every node serves.
-    pub async fn wait_until_ready(&mut self) -> Result<(), String> {
+    pub async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.ready_file.exists() {
-            let ended = self.child.try_wait().map_err(|error| error.to_string())?;
+            let ended = self.child.try_wait()?;
             if ended.is_some() || Instant::now() > deadline {
                 let output = fs::read_to_string(&self.output_file).unwrap_or_default();
-                return Err(format!("`holdfast dev` did not become ready:\n{output}"));
+                bail!("`holdfast dev` did not become ready:\n{output}");
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -71,24 +72,21 @@ impl DevProcess {
     }
 
     /// Ends the cluster in order.
-    pub async fn stop(mut self) -> Result<(), String> {
-        let signalled = self.process().and_then(|dev| {
-            dev.send_signal(Signal::INT).map_err(|error| format!("`holdfast dev`: {error}"))
-        });
-        signalled?;
+    pub async fn stop(mut self) -> anyhow::Result<()> {
+        self.process()?.send_signal(Signal::INT)?;
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
-            if self.child.try_wait().map_err(|error| error.to_string())?.is_some() {
+            if self.child.try_wait()?.is_some() {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err("`holdfast dev` does not end".to_owned())
+        Err(anyhow!("`holdfast dev` does not end"))
     }
 
     /// The process of `holdfast dev`, not those of its nodes.
-    pub fn process(&self) -> Result<ProcessHandle, String> {
-        ProcessHandle::open(self.child.id()).map_err(|error| format!("`holdfast dev`: {error}"))
+    pub fn process(&self) -> anyhow::Result<ProcessHandle> {
+        ProcessHandle::open(self.child.id()).map_err(|error| anyhow!("`holdfast dev`: {error}"))
     }
 }
 

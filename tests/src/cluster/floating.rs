@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,7 +24,7 @@ impl TestCluster {
         self.nodes().filter_map(|number| self.client_address(number).ok()).collect()
     }
 
-    fn client_address(&self, number: u64) -> Result<SocketAddr, String> {
+    fn client_address(&self, number: u64) -> anyhow::Result<SocketAddr> {
         Ok(match self.is_floating() {
             true => SocketAddr::new(self.network()?.floating_address(number), self.port),
             false => self.address(number),
@@ -31,14 +32,14 @@ impl TestCluster {
     }
 
     /// Adds a floating address for each node and waits until every node holds one.
-    pub(super) async fn add_floating_addresses(&self, limit: Duration) -> Result<(), String> {
+    pub(super) async fn add_floating_addresses(&self, limit: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         for number in self.nodes() {
             let address = self.network()?.floating_address(number).to_string();
             // Refused until a node can hold addresses.
             while let Err(reason) = self.run_admin_command(1, &["address", "add", &address]).await {
                 if Instant::now() > deadline {
-                    return Err(format!("address {address}: {reason}"));
+                    bail!("address {address}: {reason}");
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -47,7 +48,7 @@ impl TestCluster {
     }
 
     /// Spreads the addresses over the nodes again and waits until all can be reached.
-    pub async fn spread_addresses(&self, limit: Duration) -> Result<(), String> {
+    pub async fn spread_addresses(&self, limit: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         loop {
             let spread = self.run_admin_command(1, &["address", "spread"]).await;
@@ -59,10 +60,10 @@ impl TestCluster {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!(
+                bail!(
                     "the addresses are not spread: {:?}",
-                    self.address_list().await
-                ));
+                    self.address_list().await.map_err(|error| error.to_string())
+                );
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -79,7 +80,7 @@ impl TestCluster {
     }
 
     /// Numbers of the floating addresses that a node holds.
-    pub async fn floating_addresses_of(&self, node: u64) -> Result<Vec<u64>, String> {
+    pub async fn floating_addresses_of(&self, node: u64) -> anyhow::Result<Vec<u64>> {
         let listed = self.address_list().await?;
         let mut held = Vec::new();
         for number in self.nodes() {
@@ -92,8 +93,8 @@ impl TestCluster {
     }
 
     /// Output of `holdfast address list` from the first node that answers.
-    async fn address_list(&self) -> Result<String, String> {
-        let mut reason = "no nodes".to_owned();
+    async fn address_list(&self) -> anyhow::Result<String> {
+        let mut reason = anyhow!("no nodes");
         for node in self.nodes() {
             match self.run_admin_command(node, &["address", "list"]).await {
                 Ok(listed) => return Ok(listed),

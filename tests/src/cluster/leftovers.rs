@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use rustix::process::Signal;
 
 use super::process::{ProcessHandle, is_runner};
@@ -18,9 +19,9 @@ pub const HISTORY_EXTENSION: &str = "history";
 
 /// Ends clusters whose runner has ended. Removes their directories, unless they contain a history. Returns the
 /// removed directories.
-pub fn remove_leftovers() -> Result<Vec<PathBuf>, String> {
+pub fn remove_leftovers() -> anyhow::Result<Vec<PathBuf>> {
     let directory = std::env::temp_dir();
-    let with_path = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
+    let with_path = |path: &Path, error: io::Error| anyhow!("{}: {error}", path.display());
     let mut removed = Vec::new();
     for entry in fs::read_dir(&directory).map_err(|error| with_path(&directory, error))? {
         let path = entry.map_err(|error| with_path(&directory, error))?.path();
@@ -43,7 +44,7 @@ pub fn remove_leftovers() -> Result<Vec<PathBuf>, String> {
 }
 
 /// Ends the process that keeps the nodes of the cluster in `directory` running. The nodes end with it.
-fn kill_supervisor(directory: &Path) -> Result<(), String> {
+fn kill_supervisor(directory: &Path) -> anyhow::Result<()> {
     let Ok(text) = fs::read_to_string(directory.join(PID_FILE)) else { return Ok(()) };
     let Ok(pid) = text.trim().parse::<u32>() else { return Ok(()) };
     let Ok(process) = ProcessHandle::open(pid) else { return Ok(()) };
@@ -52,12 +53,10 @@ fn kill_supervisor(directory: &Path) -> Result<(), String> {
     let path = directory.join("cluster");
     let names_directory =
         cmdline.split(|byte| *byte == 0).any(|word| word == path.as_os_str().as_encoded_bytes());
-    match names_directory {
-        true => {
-            process.send_signal(Signal::KILL).map_err(|error| format!("process {pid}: {error}"))
-        }
-        false => Ok(()),
+    if names_directory {
+        process.send_signal(Signal::KILL)?;
     }
+    Ok(())
 }
 
 fn is_owned_by_this_user(directory: &Path) -> io::Result<bool> {

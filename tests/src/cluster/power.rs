@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use rustix::process::Signal;
 
 use super::process::ProcessHandle;
@@ -38,7 +39,7 @@ impl CrashableStorages {
         root: &Path,
         volume: &Path,
         directories: impl Iterator<Item = &'a Path>,
-    ) -> Result<CrashableStorages, String> {
+    ) -> anyhow::Result<CrashableStorages> {
         let share = Arc::new(LayeredStorage::crashable(volume, root)?);
         let directories = directories
             .map(|directory| LayeredStorage::crashable_in_place(directory, root).map(Arc::new));
@@ -46,11 +47,11 @@ impl CrashableStorages {
     }
 
     /// The storages that a node uses: the share's and its own.
-    pub fn of_node(&self, node: u64) -> Result<[&Arc<LayeredStorage>; 2], String> {
+    pub fn of_node(&self, node: u64) -> anyhow::Result<[&Arc<LayeredStorage>; 2]> {
         let directory = usize::try_from(node)
             .ok()
             .and_then(|node| self.data_directories.get(node.checked_sub(1)?));
-        Ok([&self.share, directory.ok_or_else(|| format!("there is no node {node}"))?])
+        Ok([&self.share, directory.ok_or_else(|| anyhow!("there is no node {node}"))?])
     }
 
     /// The storage of the share.
@@ -81,7 +82,7 @@ impl TestCluster {
         cut: &PowerCut,
         random: &mut SeededRandom,
         limit: Duration,
-    ) -> Result<LostChanges, String> {
+    ) -> anyhow::Result<LostChanges> {
         let processes = self.with_supervisor(|supervisor| {
             kill_simultaneously(supervisor, self.crashable_storages()?, cut)
         })?;
@@ -106,11 +107,11 @@ impl TestCluster {
 
     fn with_supervisor<T>(
         &self,
-        action: impl FnOnce(&NodeSupervisor) -> Result<T, String>,
-    ) -> Result<T, String> {
+        action: impl FnOnce(&NodeSupervisor) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         match &*self.supervision.lock() {
             Supervision::Runner(supervisor) => action(supervisor),
-            _ => Err("not a cluster whose nodes are kept one by one".to_owned()),
+            _ => Err(anyhow!("not a cluster whose nodes are kept one by one")),
         }
     }
 }
@@ -121,7 +122,7 @@ fn kill_simultaneously(
     supervisor: &NodeSupervisor,
     storages: &CrashableStorages,
     cut: &PowerCut,
-) -> Result<Vec<ProcessHandle>, String> {
+) -> anyhow::Result<Vec<ProcessHandle>> {
     let mut process_ios: Vec<Arc<ProcessIo>> = Vec::new();
     for node in &cut.nodes {
         supervisor.set_power(*node, false)?;
@@ -130,15 +131,15 @@ fn kill_simultaneously(
         }
     }
     let processes = cut.nodes.iter().map(|node| supervisor.process(*node));
-    let processes = processes.collect::<Result<Vec<ProcessHandle>, String>>()?;
+    let processes = processes.collect::<anyhow::Result<Vec<ProcessHandle>>>()?;
     let frozen: Vec<_> = process_ios.iter().map(|process_io| process_io.freeze()).collect();
     let mut killed = Ok(());
     for process in &processes {
-        let sent = process.send_signal(Signal::KILL);
-        killed = killed.and(sent.map_err(|error| format!("process {}: {error}", process.pid)));
+        killed = killed.and(process.send_signal(Signal::KILL));
     }
     for process_io in frozen {
         process_io.cut_off();
     }
-    killed.map(|()| processes)
+    killed?;
+    Ok(processes)
 }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -60,11 +61,11 @@ enum RoundFailure {
     /// The node did not start, or lost something that it had acknowledged.
     Broken(String),
     /// The runner could not do its work.
-    NotRun(String),
+    NotRun(anyhow::Error),
 }
 
-impl From<String> for RoundFailure {
-    fn from(reason: String) -> RoundFailure {
+impl From<anyhow::Error> for RoundFailure {
+    fn from(reason: anyhow::Error) -> RoundFailure {
         RoundFailure::NotRun(reason)
     }
 }
@@ -75,7 +76,7 @@ pub fn main(arguments: PowerCutArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let run = match runtime {
         Ok(runtime) => runtime.block_on(run(&arguments)),
-        Err(error) => Err(RoundFailure::NotRun(error.to_string())),
+        Err(error) => Err(RoundFailure::NotRun(error.into())),
     };
     match run {
         Ok(()) => ExitCode::SUCCESS,
@@ -148,10 +149,10 @@ impl Drop for ChildGuard {
 
 impl SingleNodeHost {
     /// Creates the data directory of a node, but does not start the node.
-    fn new(program: &Path) -> Result<SingleNodeHost, String> {
-        let (root, number) = scratch_directory().map_err(|error| format!("no folder: {error}"))?;
+    fn new(program: &Path) -> anyhow::Result<SingleNodeHost> {
+        let (root, number) = scratch_directory().map_err(|error| anyhow!("no folder: {error}"))?;
         let port = free_port(1, number)?;
-        let with_path = |error: std::io::Error| format!("{}: {error}", root.display());
+        let with_path = |error: std::io::Error| anyhow!("{}: {error}", root.display());
         fs::create_dir(root.join("volume")).map_err(with_path)?;
         let smb = loopback(NODE, port);
         let peer = loopback(NODE, port + 10_000);
@@ -165,7 +166,7 @@ impl SingleNodeHost {
         init.args(["cluster", "init", "--config"]).arg(root.join("node.toml"));
         let initialized = init.output().map_err(with_path)?;
         if !initialized.status.success() {
-            return Err(String::from_utf8_lossy(&initialized.stderr).into_owned());
+            bail!("{}", String::from_utf8_lossy(&initialized.stderr));
         }
         let storage = LayeredStorage::crashable_in_place(&root.join("node"), &root)?;
         let program = program.to_owned();
@@ -205,9 +206,9 @@ impl SingleNodeHost {
         Ok(lost)
     }
 
-    fn start(&self, makes_snapshots: bool) -> Result<ChildGuard, String> {
+    fn start(&self, makes_snapshots: bool) -> anyhow::Result<ChildGuard> {
         let path = self.root.join("node.log");
-        let with_path = |error: std::io::Error| format!("{}: {error}", path.display());
+        let with_path = |error: std::io::Error| anyhow!("{}: {error}", path.display());
         let log = File::options().append(true).create(true).open(&path).map_err(with_path)?;
         let errors = log.try_clone().map_err(with_path)?;
         let mut serve = Command::new(&self.program);
@@ -217,7 +218,7 @@ impl SingleNodeHost {
             serve.args(["--snapshot-every", ENTRIES_PER_SNAPSHOT]);
         }
         let child = serve.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
-        Ok(ChildGuard(child.map_err(|error| format!("{}: {error}", self.program.display()))?))
+        Ok(ChildGuard(child.map_err(|error| anyhow!("{}: {error}", self.program.display()))?))
     }
 
     /// Adds users until the power has failed or the node writes nothing more.
@@ -243,7 +244,7 @@ impl SingleNodeHost {
         node: ChildGuard,
         process_io: &Arc<ProcessIo>,
         random: &mut SeededRandom,
-    ) -> Result<LostChanges, String> {
+    ) -> anyhow::Result<LostChanges> {
         process_io.freeze().cut_off();
         drop(node);
         let survival_percent = random.pick(&[0, 20, 50, 80, 100]).unwrap_or(0);
@@ -253,7 +254,7 @@ impl SingleNodeHost {
     async fn wait_until_serving(&self, node: &mut ChildGuard) -> Result<(), RoundFailure> {
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.is_serving().await {
-            let ended = node.0.try_wait().map_err(|error| error.to_string())?;
+            let ended = node.0.try_wait().map_err(anyhow::Error::from)?;
             if ended.is_some() || Instant::now() > deadline {
                 let log = fs::read_to_string(self.root.join("node.log")).unwrap_or_default();
                 let lines: Vec<&str> = log.lines().collect();
@@ -296,18 +297,18 @@ impl SingleNodeHost {
         &self,
         arguments: &[&str],
         input: &str,
-    ) -> Result<Option<String>, String> {
+    ) -> anyhow::Result<Option<String>> {
         let mut command = Command::new(&self.program);
         command.args(arguments).arg("--config").arg(self.root.join("node.toml"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = ChildGuard(command.spawn().map_err(|error| error.to_string())?);
+        let mut child = ChildGuard(command.spawn()?);
         if let Some(mut stdin) = child.0.stdin.take() {
             // A command that has ended already needs no input.
             let _ = stdin.write_all(input.as_bytes());
         }
         let deadline = Instant::now() + IDLE_TIMEOUT * 5;
         let status = loop {
-            match child.0.try_wait().map_err(|error| error.to_string())? {
+            match child.0.try_wait()? {
                 Some(status) => break status,
                 None if Instant::now() > deadline => return Ok(None),
                 None => sleep(POLL_INTERVAL).await,
@@ -315,8 +316,7 @@ impl SingleNodeHost {
         };
         let mut output = String::new();
         if let Some(mut stdout) = child.0.stdout.take() {
-            let read = std::io::Read::read_to_string(&mut stdout, &mut output);
-            read.map_err(|error| error.to_string())?;
+            std::io::Read::read_to_string(&mut stdout, &mut output)?;
         }
         Ok(status.success().then_some(output))
     }

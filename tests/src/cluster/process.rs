@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::time::{Instant, sleep};
@@ -28,11 +29,13 @@ impl ProcessHandle {
         Ok(ProcessHandle { pid, fd: pidfd_open(number, PidfdFlags::empty())? })
     }
 
-    /// Sends a signal. Does nothing if the process has ended.
+    /// Sends a signal. Does nothing if the process has ended. An error names the process.
     pub fn send_signal(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.fd, signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-            Err(error) => Err(error.into()),
+            Err(error) => {
+                Err(io::Error::new(error.kind(), format!("process {}: {error}", self.pid)))
+            }
         }
     }
 
@@ -43,14 +46,14 @@ impl ProcessHandle {
     }
 
     /// Waits until the process has ended.
-    pub async fn wait_for_exit(&self, limit: Duration) -> Result<(), String> {
+    pub async fn wait_for_exit(&self, limit: Duration) -> anyhow::Result<()> {
         self.poll_until(limit, "does not end", ProcessHandle::has_exited).await
     }
 
     /// Waits until every thread has stopped after SIGSTOP. Before that, a node may still release something in
     /// order. A thread that waits for the storage in the kernel counts as stopped, because it stops before it
     /// returns to the program.
-    pub async fn wait_until_stopped(&self, limit: Duration) -> Result<(), String> {
+    pub async fn wait_until_stopped(&self, limit: Duration) -> anyhow::Result<()> {
         self.poll_until(limit, "does not stand still", |process| {
             Ok(process.has_exited()? || every_thread_is_stopped(process.pid)?)
         })
@@ -62,14 +65,14 @@ impl ProcessHandle {
         limit: Duration,
         failure: &str,
         condition: impl Fn(&ProcessHandle) -> io::Result<bool>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         loop {
-            if condition(self).map_err(|error| format!("process {}: {error}", self.pid))? {
+            if condition(self).map_err(|error| anyhow!("process {}: {error}", self.pid))? {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!("process {} {failure}", self.pid));
+                bail!("process {} {failure}", self.pid);
             }
             sleep(POLL_INTERVAL).await;
         }

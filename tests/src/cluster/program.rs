@@ -4,13 +4,15 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::{anyhow, bail};
+
 /// Path of the program. Builds this clone's release build if it is missing.
-pub fn program_under_test() -> Result<PathBuf, String> {
+pub fn program_under_test() -> anyhow::Result<PathBuf> {
     if let Some(named) = env::var_os("HOLDFAST_BIN") {
         let named = PathBuf::from(named);
         return match named.is_file() {
             true => Ok(named),
-            false => Err(format!("HOLDFAST_BIN names {}, which is not there", named.display())),
+            false => Err(anyhow!("HOLDFAST_BIN names {}, which is not there", named.display())),
         };
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."));
@@ -23,12 +25,9 @@ pub fn program_under_test() -> Result<PathBuf, String> {
             .args(["build", "--release", "-p", "holdfast-server"])
             .current_dir(root)
             .status()
-            .map_err(|error| format!("cargo cannot be run: {error}"))?;
+            .map_err(|error| anyhow!("cargo cannot be run: {error}"))?;
         if !built.success() || !found.is_file() {
-            return Err(format!(
-                "{} cannot be built; or name one by HOLDFAST_BIN",
-                found.display()
-            ));
+            bail!("{} cannot be built; or name one by HOLDFAST_BIN", found.display());
         }
     }
     Ok(found)

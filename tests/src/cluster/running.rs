@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
@@ -79,8 +80,8 @@ impl TestCluster {
     pub async fn start(
         settings: ClusterSettings,
         kind: ClusterKind,
-    ) -> Result<TestCluster, String> {
-        let (root, number) = scratch_directory().map_err(|error| format!("no folder: {error}"))?;
+    ) -> anyhow::Result<TestCluster> {
+        let (root, number) = scratch_directory().map_err(|error| anyhow!("no folder: {error}"))?;
         let port = free_port(settings.nodes, number)?;
         let mut cluster = TestCluster {
             settings,
@@ -99,14 +100,14 @@ impl TestCluster {
                 // The output of the nodes may show the reason.
                 cluster.keeps_directory = true;
                 let error_file = cluster.root.join(format!("start.{HISTORY_EXTENSION}"));
-                fs::write(&error_file, &reason)
-                    .map_err(|error| format!("{}: {error}", error_file.display()))?;
-                Err(format!("{reason}; what there is of it is kept in {}", cluster.root.display()))
+                fs::write(&error_file, reason.to_string())
+                    .map_err(|error| anyhow!("{}: {error}", error_file.display()))?;
+                Err(anyhow!("{reason}; what there is of it is kept in {}", cluster.root.display()))
             }
         }
     }
 
-    async fn start_as(&mut self, kind: ClusterKind) -> Result<(), String> {
+    async fn start_as(&mut self, kind: ClusterKind) -> anyhow::Result<()> {
         let mut argv = self.dev_argv();
         let account = &self.settings.account;
         argv.extend(["--user", &account.user, "--password", &account.password].map(str::to_owned));
@@ -162,15 +163,15 @@ impl TestCluster {
     }
 
     /// Command line of the fence command, which is this program.
-    fn fence_command(&self) -> Result<Vec<String>, String> {
-        let own = std::env::current_exe().map_err(|error| error.to_string())?;
+    fn fence_command(&self) -> anyhow::Result<Vec<String>> {
+        let own = std::env::current_exe()?;
         let argv = [own, "cut-off".into(), LayeredStorage::socket(&self.root)];
         Ok(argv.iter().map(|word| word.display().to_string()).collect())
     }
 
     /// Changes the configuration file of a node, so that it uses its layers and its network. Returns how to
     /// start it.
-    fn configure_node(&self, node: u64) -> Result<NodeCommand, String> {
+    fn configure_node(&self, node: u64) -> anyhow::Result<NodeCommand> {
         let directory = self.data_directory(node);
         let config = directory.join("node.toml");
         let mut storages: Vec<Arc<LayeredStorage>> =
@@ -181,14 +182,14 @@ impl TestCluster {
             // another mount.
             powered.of_node(node)?[1].mount_for_new_process(node)?;
         }
-        let with_path = |error: io::Error| format!("{}: {error}", config.display());
+        let with_path = |error: io::Error| anyhow!("{}: {error}", config.display());
         let mut text = fs::read_to_string(&config).map_err(with_path)?;
         let mut replace = |old: String, new: String| match text.matches(&old).count() {
             1 => {
                 text = text.replace(&old, &new);
                 Ok(())
             }
-            count => Err(format!("{}: {old} stands there {count} times", config.display())),
+            count => Err(anyhow!("{}: {old} stands there {count} times", config.display())),
         };
         let mut argv = Vec::new();
         if let Some(storage) = self
@@ -218,37 +219,32 @@ impl TestCluster {
     }
 
     /// The recording layer under the share, if there is one.
-    pub fn recording_storage(&self) -> Result<&LayeredStorage, String> {
-        self.recording_storage
-            .as_deref()
-            .ok_or_else(|| "a cluster without a recording layer".to_owned())
+    pub fn recording_storage(&self) -> anyhow::Result<&LayeredStorage> {
+        self.recording_storage.as_deref().context("a cluster without a recording layer")
     }
 
     /// The storages that track unsynced changes, if there are any.
-    pub(super) fn crashable_storages(&self) -> Result<&CrashableStorages, String> {
-        self.crashable_storages
-            .as_ref()
-            .ok_or_else(|| "a cluster whose power cannot fail".to_owned())
+    pub(super) fn crashable_storages(&self) -> anyhow::Result<&CrashableStorages> {
+        self.crashable_storages.as_ref().context("a cluster whose power cannot fail")
     }
 
     /// The nodes' own network, if there is one.
-    pub fn network(&self) -> Result<&TestNetwork, String> {
-        self.network.as_ref().ok_or_else(|| "a cluster without a network of its own".to_owned())
+    pub fn network(&self) -> anyhow::Result<&TestNetwork> {
+        self.network.as_ref().context("a cluster without a network of its own")
     }
 
     /// Kills all processes at once, as if the power failed, and waits until they have ended.
-    pub async fn power_off(&self, limit: Duration) -> Result<(), String> {
+    pub async fn power_off(&self, limit: Duration) -> anyhow::Result<()> {
         let supervision = std::mem::replace(&mut *self.supervision.lock(), Supervision::None);
         let Supervision::Dev(dev) = supervision else {
-            return Err("not a cluster of `holdfast dev`".to_owned());
+            bail!("not a cluster of `holdfast dev`");
         };
         let mut processes = vec![dev.process()?];
         for node in self.nodes() {
             processes.push(self.process(node)?);
         }
         for process in &processes {
-            let killed = process.send_signal(Signal::KILL);
-            killed.map_err(|error| format!("process {}: {error}", process.pid))?;
+            process.send_signal(Signal::KILL)?;
         }
         for process in &processes {
             process.wait_for_exit(limit).await?;
@@ -257,7 +253,7 @@ impl TestCluster {
     }
 
     /// Starts every node again in a simulated boot. Does not wait until they serve.
-    pub fn power_on(&self, boot: &SimulatedBoot) -> Result<(), String> {
+    pub fn power_on(&self, boot: &SimulatedBoot) -> anyhow::Result<()> {
         let argv: Vec<String> = boot.command_prefix().into_iter().chain(self.dev_argv()).collect();
         *self.supervision.lock() = Supervision::Dev(DevProcess::start(&argv, &self.root)?);
         Ok(())
@@ -296,15 +292,15 @@ impl TestCluster {
     }
 
     /// The present process of a node.
-    pub fn process(&self, node: u64) -> Result<ProcessHandle, String> {
+    pub fn process(&self, node: u64) -> anyhow::Result<ProcessHandle> {
         if let Supervision::Runner(supervisor) = &*self.supervision.lock() {
             return supervisor.process(node);
         }
         let file = self.data_directory(node).join("pid");
-        let pid = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()));
-        let pid = pid?;
-        let pid = pid.trim().parse().map_err(|_| format!("{}: no number", file.display()))?;
-        ProcessHandle::open(pid).map_err(|error| format!("node {node}, process {pid}: {error}"))
+        let pid =
+            fs::read_to_string(&file).map_err(|error| anyhow!("{}: {error}", file.display()))?;
+        let pid = pid.trim().parse().map_err(|_| anyhow!("{}: no number", file.display()))?;
+        ProcessHandle::open(pid).map_err(|error| anyhow!("node {node}, process {pid}: {error}"))
     }
 
     /// The cluster's status as one node reports it. None if the node does not answer.
@@ -313,7 +309,7 @@ impl TestCluster {
     }
 
     /// Waits until a node reports a leader, and returns the leader.
-    pub async fn wait_for_leader(&self, limit: Duration) -> Result<u64, String> {
+    pub async fn wait_for_leader(&self, limit: Duration) -> anyhow::Result<u64> {
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
             for node in self.nodes() {
@@ -323,7 +319,7 @@ impl TestCluster {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err("no node knows a leader".to_owned())
+        Err(anyhow!("no node knows a leader"))
     }
 
     /// True if a node accepts connections of clients.
@@ -337,7 +333,7 @@ impl TestCluster {
         &self,
         required: usize,
         limit: Duration,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         loop {
             let mut listening = 0;
@@ -348,19 +344,19 @@ impl TestCluster {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!("only {listening} of {required} nodes serve"));
+                bail!("only {listening} of {required} nodes serve");
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until all nodes accept connections of clients.
-    pub async fn wait_until_all_listen(&self, limit: Duration) -> Result<(), String> {
+    pub async fn wait_until_all_listen(&self, limit: Duration) -> anyhow::Result<()> {
         self.wait_until_listening(self.settings.nodes as usize, limit).await
     }
 
     /// Ends the cluster in order.
-    pub async fn stop(self) -> Result<(), String> {
+    pub async fn stop(self) -> anyhow::Result<()> {
         let supervision = std::mem::replace(&mut *self.supervision.lock(), Supervision::None);
         match supervision {
             Supervision::None => Ok(()),
@@ -411,7 +407,7 @@ pub(super) fn scratch_directory() -> io::Result<(PathBuf, u64)> {
 }
 
 /// A port that is free on the addresses of all nodes.
-pub(super) fn free_port(nodes: u64, seed: u64) -> Result<u16, String> {
+pub(super) fn free_port(nodes: u64, seed: u64) -> anyhow::Result<u16> {
     let mut random = SeededRandom::from_parts(&[seed]);
     for _ in 0..200 {
         let port = (PORTS.start + random.below(PORTS.end - PORTS.start)) as u16;
@@ -419,5 +415,5 @@ pub(super) fn free_port(nodes: u64, seed: u64) -> Result<u16, String> {
             return Ok(port);
         }
     }
-    Err("no port is free on every node's address".to_owned())
+    Err(anyhow!("no port is free on every node's address"))
 }

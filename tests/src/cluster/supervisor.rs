@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use parking_lot::{Condvar, Mutex};
 use rustix::process::Signal;
 
@@ -49,7 +50,7 @@ struct SlotState {
 
 impl NodeSupervisor {
     /// Starts all nodes.
-    pub fn start(nodes: Vec<NodeCommand>) -> Result<NodeSupervisor, String> {
+    pub fn start(nodes: Vec<NodeCommand>) -> anyhow::Result<NodeSupervisor> {
         let mut supervisor = NodeSupervisor(Vec::new());
         for node in nodes {
             let slot = Arc::new(NodeSlot { state: Mutex::default(), changed: Condvar::new() });
@@ -57,34 +58,34 @@ impl NodeSupervisor {
             // The thread stays, because a node ends with the thread that started it.
             let thread = thread::Builder::new().name(format!("node{}", node.node));
             let thread = thread.spawn(move || supervise(&node, &thread_slot));
-            supervisor.0.push((slot, Some(thread.map_err(|error| error.to_string())?)));
+            supervisor.0.push((slot, Some(thread?)));
         }
         Ok(supervisor)
     }
 
     /// The present process of a node.
-    pub fn process(&self, node: u64) -> Result<ProcessHandle, String> {
+    pub fn process(&self, node: u64) -> anyhow::Result<ProcessHandle> {
         let state = self.slot(node)?.state.lock();
-        let process = state.process.as_ref().ok_or_else(|| format!("node {node} does not run"))?;
+        let process = state.process.as_ref().ok_or_else(|| anyhow!("node {node} does not run"))?;
         ProcessHandle::open(process.pid)
-            .map_err(|error| format!("process {}: {error}", process.pid))
+            .map_err(|error| anyhow!("process {}: {error}", process.pid))
     }
 
     /// Turns a node's power on or off. While it is off, a node that ends is not started again.
-    pub fn set_power(&self, node: u64, on: bool) -> Result<(), String> {
+    pub fn set_power(&self, node: u64, on: bool) -> anyhow::Result<()> {
         let slot = self.slot(node)?;
         slot.state.lock().is_powered_off = !on;
         slot.changed.notify_all();
         Ok(())
     }
 
-    fn slot(&self, node: u64) -> Result<&NodeSlot, String> {
+    fn slot(&self, node: u64) -> anyhow::Result<&NodeSlot> {
         let slot = usize::try_from(node).ok().and_then(|node| self.0.get(node.checked_sub(1)?));
-        slot.map(|(slot, _)| &**slot).ok_or_else(|| format!("there is no node {node}"))
+        slot.map(|(slot, _)| &**slot).ok_or_else(|| anyhow!("there is no node {node}"))
     }
 
     /// Ends all nodes in order.
-    pub fn stop(mut self) -> Result<(), String> {
+    pub fn stop(mut self) -> anyhow::Result<()> {
         self.signal_all(Signal::TERM)?;
         let mut timed_out = false;
         for (slot, _) in &self.0 {
@@ -94,20 +95,18 @@ impl NodeSupervisor {
             }
         }
         match timed_out {
-            true => Err("a node does not end".to_owned()),
+            true => Err(anyhow!("a node does not end")),
             false => Ok(()),
         }
     }
 
-    fn signal_all(&mut self, signal: Signal) -> Result<(), String> {
+    fn signal_all(&mut self, signal: Signal) -> std::io::Result<()> {
         let mut result = Ok(());
         for (slot, _) in &self.0 {
             let mut state = slot.state.lock();
             state.is_stopping = true;
             if let Some(process) = &state.process {
-                let sent = process.send_signal(signal);
-                result =
-                    result.and(sent.map_err(|error| format!("process {}: {error}", process.pid)));
+                result = result.and(process.send_signal(signal));
             }
             drop(state);
             slot.changed.notify_all();
@@ -153,17 +152,17 @@ fn supervise(node: &NodeCommand, slot: &NodeSlot) {
 }
 
 /// Starts a process of the node. None if the node must not be started any more.
-fn spawn_node(node: &NodeCommand, slot: &NodeSlot) -> Result<Option<Child>, String> {
+fn spawn_node(node: &NodeCommand, slot: &NodeSlot) -> anyhow::Result<Option<Child>> {
     let mut state = slot.state.lock();
     if state.is_stopping {
         return Ok(None);
     }
     let process_ios = node.storages.iter().map(|storage| storage.mount_for_new_process(node.node));
-    let process_ios = process_ios.collect::<Result<Vec<_>, String>>()?;
+    let process_ios = process_ios.collect::<anyhow::Result<Vec<_>>>()?;
     let log = OpenOptions::new().append(true).create(true).open(&node.log);
-    let log = log.map_err(|error| format!("{}: {error}", node.log.display()))?;
-    let errors = log.try_clone().map_err(|error| error.to_string())?;
-    let (program, arguments) = node.argv.split_first().ok_or("no program")?;
+    let log = log.map_err(|error| anyhow!("{}: {error}", node.log.display()))?;
+    let errors = log.try_clone()?;
+    let (program, arguments) = node.argv.split_first().context("no program")?;
     let child = Command::new(program)
         .args(arguments)
         .arg("--parent")
@@ -173,12 +172,12 @@ fn spawn_node(node: &NodeCommand, slot: &NodeSlot) -> Result<Option<Child>, Stri
         .stderr(errors)
         .process_group(0)
         .spawn()
-        .map_err(|error| format!("{program}: {error}"))?;
+        .map_err(|error| anyhow!("{program}: {error}"))?;
     for process_io in process_ios {
         process_io.set_pid(child.id());
     }
     // The id stays reserved for the child until it is waited for.
-    let process = ProcessHandle::open(child.id()).map_err(|error| error.to_string())?;
+    let process = ProcessHandle::open(child.id())?;
     state.process = Some(process);
     Ok(Some(child))
 }

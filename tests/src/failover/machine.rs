@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use tokio::time::Instant;
 
 use super::measure::percentile;
@@ -29,9 +30,9 @@ pub struct MachineInfo {
 
 impl MachineInfo {
     /// Reads the machine's properties and measures syncs in `directory`.
-    pub fn measure(directory: &Path) -> Result<MachineInfo, String> {
+    pub fn measure(directory: &Path) -> anyhow::Result<MachineInfo> {
         let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
-        let syncs = measure_syncs(directory).map_err(|error| format!("a sync: {error}"))?;
+        let syncs = measure_syncs(directory).map_err(|error| anyhow!("a sync: {error}"))?;
         let memory = field(&read("/proc/meminfo"), "MemTotal").unwrap_or_default();
         let kib = memory.split_whitespace().next().and_then(|kib| kib.parse::<u64>().ok());
         Ok(MachineInfo {

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -30,21 +31,21 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const DESCRIPTORS: u64 = 4_096;
 
 /// Limits the file descriptors of this process and of nodes that it starts from now on.
-pub fn limit_descriptors() -> Result<(), String> {
+pub fn limit_descriptors() -> anyhow::Result<()> {
     let limit = Rlimit { current: Some(DESCRIPTORS), maximum: Some(DESCRIPTORS) };
     if getrlimit(Resource::Nofile).maximum.is_some_and(|maximum| maximum <= DESCRIPTORS) {
         return Ok(());
     }
-    setrlimit(Resource::Nofile, limit).map_err(|error| format!("ulimit -n {DESCRIPTORS}: {error}"))
+    setrlimit(Resource::Nofile, limit).map_err(|error| anyhow!("ulimit -n {DESCRIPTORS}: {error}"))
 }
 
 /// Plays the round.
-pub async fn play(round: &mut RoundState<'_>) -> Result<(), String> {
+pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
     let mut random = round.plan.random(u64::MAX);
     let leader = round.cluster.wait_for_leader(RECOVERY_TIMEOUT).await?;
     let followers: Vec<u64> = round.cluster.nodes().filter(|node| *node != leader).collect();
-    let victim = random.pick(&followers).ok_or("a cluster of one node has no follower")?;
+    let victim = random.pick(&followers).context("a cluster of one node has no follower")?;
     create_files(round)?;
     let holders = open_all_files(round, victim).await?;
     let bystanders = start_bystanders(round, victim).await?;
@@ -52,9 +53,7 @@ pub async fn play(round: &mut RoundState<'_>) -> Result<(), String> {
 
     let process = round.cluster.process(victim)?;
     let at = round.workload.history.now();
-    process
-        .send_signal(Signal::KILL)
-        .map_err(|error| format!("process {}: {error}", process.pid))?;
+    process.send_signal(Signal::KILL)?;
     round.description.push(format!("node {victim} killed with {} handles", round.plan.opens));
     let mut reclaiming = JoinSet::new();
     for mut holder in holders {
@@ -87,11 +86,11 @@ fn shares(opens: u64) -> impl Iterator<Item = (u64, u64)> {
 }
 
 /// Creates all files beforehand: the round does not measure their creation.
-fn create_files(round: &RoundState<'_>) -> Result<(), String> {
+fn create_files(round: &RoundState<'_>) -> anyhow::Result<()> {
     for (holder, files) in shares(round.plan.opens) {
         for number in 0..files {
             let path = round.cluster.volume().join(round.workload.held_file(holder, number));
-            File::create_new(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+            File::create_new(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         }
     }
     Ok(())
@@ -101,7 +100,7 @@ fn create_files(round: &RoundState<'_>) -> Result<(), String> {
 async fn open_all_files(
     round: &mut RoundState<'_>,
     victim: u64,
-) -> Result<Vec<WorkloadClient>, String> {
+) -> anyhow::Result<Vec<WorkloadClient>> {
     let mut opening = JoinSet::new();
     for (id, share) in shares(round.plan.opens) {
         let choices = round.plan.random(id);
@@ -117,7 +116,7 @@ async fn open_all_files(
 async fn start_bystanders(
     round: &mut RoundState<'_>,
     victim: u64,
-) -> Result<JoinSet<WorkloadClient>, String> {
+) -> anyhow::Result<JoinSet<WorkloadClient>> {
     let other_nodes: Vec<u64> = round.cluster.nodes().filter(|node| *node != victim).collect();
     let mut ready = Vec::new();
     for (id, node) in (0..BYSTANDERS).zip(other_nodes.into_iter().cycle()) {

@@ -8,6 +8,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::anyhow;
+
 use super::checkers::ViolationKind;
 use super::faults::Fault;
 
@@ -157,9 +159,9 @@ pub struct ResultsFile {
 
 impl ResultsFile {
     /// Reads the results in the file `path` and opens it for further ones. Without a path, no results are kept.
-    pub fn open(path: Option<&Path>) -> Result<ResultsFile, String> {
+    pub fn open(path: Option<&Path>) -> anyhow::Result<ResultsFile> {
         let Some(path) = path else { return Ok(ResultsFile { rounds: Vec::new(), file: None }) };
-        let with_path = |error: io::Error| format!("{}: {error}", path.display());
+        let with_path = |error: io::Error| anyhow!("{}: {error}", path.display());
         let text = match fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.map_err(with_path)?,
@@ -169,7 +171,7 @@ impl ResultsFile {
         let mut rounds = Vec::new();
         for (index, line) in text[..complete_length].lines().enumerate() {
             let round = RoundResult::parse(line).ok_or_else(|| {
-                format!("{}, line {}: not a result of this runner", path.display(), index + 1)
+                anyhow!("{}, line {}: not a result of this runner", path.display(), index + 1)
             })?;
             rounds.push(round);
         }
@@ -188,10 +190,10 @@ impl ResultsFile {
     }
 
     /// Adds a finished round and syncs it to the file.
-    pub fn add(&mut self, round: RoundResult) -> Result<(), String> {
+    pub fn add(&mut self, round: RoundResult) -> anyhow::Result<()> {
         if let Some(file) = &mut self.file {
             let written = writeln!(file, "{round}").and_then(|()| file.sync_data());
-            written.map_err(|error| format!("the result cannot be kept: {error}"))?;
+            written.map_err(|error| anyhow!("the result cannot be kept: {error}"))?;
         }
         self.rounds.push(round);
         Ok(())

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +28,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Plays the round.
-pub async fn play(round: &mut RoundState<'_>) -> Result<(), String> {
+pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
     let mut random = round.plan.random(u64::MAX);
     let workers = round.start_clients(&mut random).await?;
@@ -64,7 +65,7 @@ impl RoundState<'_> {
     async fn start_clients(
         &mut self,
         random: &mut SeededRandom,
-    ) -> Result<Vec<WorkloadClient>, String> {
+    ) -> anyhow::Result<Vec<WorkloadClient>> {
         let nodes = self.workload.addresses.len() as u64;
         let first = random.below(nodes);
         let mut starting = JoinSet::new();
@@ -116,7 +117,7 @@ impl RoundState<'_> {
         &mut self,
         workers: Vec<WorkloadClient>,
         random: &mut SeededRandom,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let mut verifying = JoinSet::new();
         for mut worker in workers {
             verifying.spawn(async move {
@@ -152,7 +153,7 @@ impl RoundState<'_> {
 
     /// Checks on the volume, without any cache, that every acknowledged file exists and holds the acknowledged
     /// data. Named streams were read by a client.
-    fn verify_volume(&self) -> Result<(), String> {
+    fn verify_volume(&self) -> anyhow::Result<()> {
         let history = &self.workload.history;
         let directory = self.cluster.volume();
         for file in history.opened_files().into_iter().filter(|file| !is_stream(file)) {
@@ -164,7 +165,7 @@ impl RoundState<'_> {
                     history.record(self.verifier_id(), ClientEvent::Missing { what });
                     continue;
                 }
-                read => read.map_err(|error| format!("{}: {error}", path.display()))?,
+                read => read.map_err(|error| anyhow!("{}: {error}", path.display()))?,
             };
             for event in blocks_of(&file, &data, invoked) {
                 history.record(self.verifier_id(), event);

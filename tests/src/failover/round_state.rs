@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -71,7 +72,7 @@ impl RoundPlan {
             _ => round::play(&mut state).await,
         };
         if let Err(reason) = result {
-            state.violations.push(Violation::new(ViolationKind::Stuck, reason));
+            state.violations.push(Violation::new(ViolationKind::Stuck, reason.to_string()));
         }
         state.outcome()
     }
@@ -104,7 +105,7 @@ impl RoundState<'_> {
         mut tasks: JoinSet<T>,
         limit: Duration,
         what: &str,
-    ) -> Result<Vec<T>, String> {
+    ) -> anyhow::Result<Vec<T>> {
         let mut done = Vec::new();
         let deadline = Instant::now() + limit;
         loop {
@@ -112,9 +113,9 @@ impl RoundState<'_> {
             match timeout(remaining, tasks.join_next()).await {
                 Ok(None) => return Ok(done),
                 Ok(Some(Ok(one))) => done.push(one),
-                Ok(Some(Err(error))) => return Err(format!("a client failed: {error}")),
+                Ok(Some(Err(error))) => bail!("a client failed: {error}"),
                 Err(_) => {
-                    return Err(format!("{} clients do not {what}: {}", tasks.len(), self.steps()));
+                    bail!("{} clients do not {what}: {}", tasks.len(), self.steps());
                 }
             }
         }
@@ -136,10 +137,10 @@ impl RoundState<'_> {
         limit: Duration,
         what: &str,
         action: impl AsyncFnOnce(&mut WorkloadClient),
-    ) -> Result<WorkloadClient, String> {
+    ) -> anyhow::Result<WorkloadClient> {
         match timeout(limit, action(&mut worker)).await {
             Ok(()) => Ok(worker),
-            Err(_) => Err(format!("the third client cannot {what}: {}", self.steps())),
+            Err(_) => Err(anyhow!("the third client cannot {what}: {}", self.steps())),
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
@@ -37,7 +38,7 @@ pub fn main(arguments: FailoverArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let code = match runtime {
         Ok(runtime) => runtime.block_on(run_and_report(arguments)),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     };
     match code {
         Ok(code) => ExitCode::from(code),
@@ -49,9 +50,9 @@ pub fn main(arguments: FailoverArguments) -> ExitCode {
 }
 
 /// The seed of the run: the one asked for, that of the results that the run continues, or 1.
-fn seed(requested: Option<u64>, resumed: Option<u64>) -> Result<u64, String> {
+fn seed(requested: Option<u64>, resumed: Option<u64>) -> anyhow::Result<u64> {
     match (requested, resumed) {
-        (Some(requested), Some(resumed)) if requested != resumed => Err(format!(
+        (Some(requested), Some(resumed)) if requested != resumed => Err(anyhow!(
             "the results are those of seed {resumed}, not {requested}: leave --seed out, or begin \
              another file"
         )),
@@ -60,7 +61,7 @@ fn seed(requested: Option<u64>, resumed: Option<u64>) -> Result<u64, String> {
 }
 
 /// The faults asked for, or all that can be run here.
-fn faults(requested: &[Fault]) -> Result<Vec<Fault>, String> {
+fn faults(requested: &[Fault]) -> anyhow::Result<Vec<Fault>> {
     if requested.is_empty() {
         return Ok(runnable(Fault::defaults()));
     }
@@ -68,12 +69,12 @@ fn faults(requested: &[Fault]) -> Result<Vec<Fault>, String> {
     faults.sort_unstable();
     faults.dedup();
     match faults.iter().find_map(|fault| Some((fault, fault.missing_prerequisite()?))) {
-        Some((fault, reason)) => Err(format!("{} cannot be run here: {reason}", fault.name())),
+        Some((fault, reason)) => Err(anyhow!("{} cannot be run here: {reason}", fault.name())),
         None => Ok(faults),
     }
 }
 
-async fn run_and_report(arguments: FailoverArguments) -> Result<u8, String> {
+async fn run_and_report(arguments: FailoverArguments) -> anyhow::Result<u8> {
     let mut results = ResultsFile::open(arguments.resume.as_deref())?;
     let seed = seed(arguments.seed, results.seed())?;
     let faults = faults(&arguments.faults)?;
@@ -136,7 +137,7 @@ struct FailoverRun<'a> {
 }
 
 impl FailoverRun<'_> {
-    async fn run_faults(&self, faults: &[Fault], results: &mut ResultsFile) -> Result<(), String> {
+    async fn run_faults(&self, faults: &[Fault], results: &mut ResultsFile) -> anyhow::Result<()> {
         let mut faults = faults.to_vec();
         // Faults that can share a cluster run together. Those that use up their cluster run last.
         faults.sort_by_key(|fault| (fault.needs_fresh_cluster_afterwards(), fault.cluster_kind()));
@@ -154,7 +155,7 @@ impl FailoverRun<'_> {
         fault: Fault,
         reusable: &mut Option<(ClusterKind, TestCluster)>,
         results: &mut ResultsFile,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let is_suitable =
             |kind: ClusterKind| kind == fault.cluster_kind() && fault != Fault::ManyOpens;
         if reusable.as_ref().is_some_and(|(kind, _)| !is_suitable(*kind)) {
@@ -234,7 +235,7 @@ impl FailoverRun<'_> {
 }
 
 /// Stops the cluster, if there is one.
-async fn stop(cluster: &mut Option<(ClusterKind, TestCluster)>) -> Result<(), String> {
+async fn stop(cluster: &mut Option<(ClusterKind, TestCluster)>) -> anyhow::Result<()> {
     match cluster.take() {
         Some((_, cluster)) => cluster.stop().await,
         None => Ok(()),
@@ -254,7 +255,7 @@ fn runnable(faults: impl Iterator<Item = Fault>) -> Vec<Fault> {
 }
 
 /// Removes what killed runs left behind: mounts, network namespaces and directories.
-fn remove_leftovers() -> Result<(), String> {
+fn remove_leftovers() -> anyhow::Result<()> {
     if rustix::process::geteuid().is_root() {
         // Mounts go first: a directory with a mount that no process serves cannot be removed.
         for point in layer::remove_leftovers(is_runner)? {
@@ -271,8 +272,8 @@ fn remove_leftovers() -> Result<(), String> {
 }
 
 /// Waits for SIGINT or SIGTERM.
-async fn interrupted() -> Result<(), String> {
-    let at = |error: std::io::Error| format!("Ctrl-C cannot be heard: {error}");
+async fn interrupted() -> anyhow::Result<()> {
+    let at = |error: std::io::Error| anyhow!("Ctrl-C cannot be heard: {error}");
     let mut terminate = signal(SignalKind::terminate()).map_err(at)?;
     tokio::select! {
         biased;
@@ -285,7 +286,7 @@ async fn interrupted() -> Result<(), String> {
 async fn keep_failed_cluster(
     mut cluster: TestCluster,
     outcome: &RoundOutcome,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     cluster.keep_directory();
     println!("  kept for a look: {}", write_history(&cluster, outcome)?.display());
     if let Err(reason) = cluster.stop().await {
@@ -295,13 +296,13 @@ async fn keep_failed_cluster(
 }
 
 /// Writes the violations and the history of a round to a file in the cluster's directory.
-fn write_history(cluster: &TestCluster, outcome: &RoundOutcome) -> Result<PathBuf, String> {
+fn write_history(cluster: &TestCluster, outcome: &RoundOutcome) -> anyhow::Result<PathBuf> {
     let fault = outcome.result.fault.name();
     let number = outcome.result.number;
     let file = cluster.directory().join(format!("{fault}-{number}.{HISTORY_EXTENSION}"));
     let mut text = format!("{}\n{}\n", outcome.result, outcome.description);
     text.extend(outcome.violations.iter().map(|violation| format!("{violation}\n")));
     text.push_str(&outcome.history);
-    fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display()))?;
+    fs::write(&file, text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
     Ok(file)
 }

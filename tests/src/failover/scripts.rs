@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::Args;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::checkers::{Violation, ViolationKind as Broken, check_history};
+use super::checkers::{Violation, ViolationKind, check_history};
 use super::workload::{Script, ScriptClients, WorkloadClient, WorkloadState};
 use crate::client::TestAccount;
 use crate::cluster::{
@@ -59,7 +60,7 @@ pub fn main(arguments: ScriptArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(run_rounds(&arguments)),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     };
     match result {
         Ok(failed_rounds) => ExitCode::from(u8::from(failed_rounds > 0)),
@@ -71,7 +72,7 @@ pub fn main(arguments: ScriptArguments) -> ExitCode {
 }
 
 /// Plays all rounds and returns how many went wrong.
-async fn run_rounds(arguments: &ScriptArguments) -> Result<u64, String> {
+async fn run_rounds(arguments: &ScriptArguments) -> anyhow::Result<u64> {
     let account = TestAccount::standard();
     let settings = ClusterSettings { program: program_under_test()?, nodes: 3, account };
     let scripts = match arguments.scripts.is_empty() {
@@ -129,7 +130,7 @@ impl ScriptRound {
         &self,
         cluster: &TestCluster,
         account: &TestAccount,
-    ) -> Result<ScriptOutcome, String> {
+    ) -> anyhow::Result<ScriptOutcome> {
         cluster.wait_until_all_listen(START_TIMEOUT).await?;
         let choices =
             |of| SeededRandom::from_parts(&[self.seed, self.script as u64, self.number, of]);
@@ -164,11 +165,10 @@ impl ScriptRound {
         let killing = async {
             sleep(kill_delay).await;
             let process = cluster.process(victim)?;
-            let killed = process.send_signal(Signal::KILL);
-            killed.map_err(|error| format!("process {}: {error}", process.pid))?;
+            process.send_signal(Signal::KILL)?;
             process.wait_for_exit(START_TIMEOUT).await?;
             died.store(true, Ordering::SeqCst);
-            Ok::<(), String>(())
+            anyhow::Ok(())
         };
         let (result, killed) = tokio::join!(timeout(ROUND_TIMEOUT, playing), killing);
         killed?;
@@ -178,13 +178,16 @@ impl ScriptRound {
         match result {
             Ok((turns, ended)) => {
                 description.push_str(&format!(", {turns} turns"));
-                violations
-                    .extend(ended.err().map(|reason| Violation::new(Broken::BadAnswer, reason)));
+                violations.extend(
+                    ended
+                        .err()
+                        .map(|reason| Violation::new(ViolationKind::BadAnswer, reason.to_string())),
+                );
             }
             Err(_) => {
                 let steps = steps.map(|step| step.lock().clone()).join("; ");
                 let what = format!("it does not end: {steps}");
-                violations.push(Violation::new(Broken::Stuck, what));
+                violations.push(Violation::new(ViolationKind::Stuck, what));
             }
         }
         Ok(ScriptOutcome { description, violations, history: workload.history.text() })
@@ -195,7 +198,7 @@ impl ScriptRound {
         &self,
         mut cluster: TestCluster,
         outcome: &ScriptOutcome,
-    ) -> Result<PathBuf, String> {
+    ) -> anyhow::Result<PathBuf> {
         cluster.keep_directory();
         let file = cluster.directory().join(format!(
             "{}-{}.{HISTORY_EXTENSION}",
@@ -205,7 +208,7 @@ impl ScriptRound {
         let mut text = format!("{}\n", outcome.description);
         text.extend(outcome.violations.iter().map(|violation| format!("{violation}\n")));
         text.push_str(&outcome.history);
-        fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display()))?;
+        fs::write(&file, text).map_err(|error| anyhow!("{}: {error}", file.display()))?;
         cluster.stop().await?;
         Ok(file)
     }

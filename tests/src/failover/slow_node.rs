@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use clap::Args;
 use rustix::process::Signal;
 use tokio::task::JoinSet;
@@ -74,7 +75,7 @@ pub fn main(arguments: SlowNodeArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let measured = match runtime {
         Ok(runtime) => runtime.block_on(measured(&arguments)),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     };
     match measured {
         Ok([undisturbed, slowed]) => {
@@ -96,7 +97,7 @@ pub fn main(arguments: SlowNodeArguments) -> ExitCode {
     }
 }
 
-async fn measured(arguments: &SlowNodeArguments) -> Result<[LatencySamples; 2], String> {
+async fn measured(arguments: &SlowNodeArguments) -> anyhow::Result<[LatencySamples; 2]> {
     let account = TestAccount::standard();
     let settings =
         ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
@@ -105,7 +106,7 @@ async fn measured(arguments: &SlowNodeArguments) -> Result<[LatencySamples; 2], 
     let leader = cluster.wait_for_leader(STEP_TIMEOUT).await?;
     let slow = match arguments.leader {
         true => leader,
-        false => cluster.nodes().find(|node| *node != leader).ok_or("no follower")?,
+        false => cluster.nodes().find(|node| *node != leader).context("no follower")?,
     };
     println!("{}", MachineInfo::measure(cluster.directory())?);
     println!(
@@ -123,7 +124,9 @@ async fn measured(arguments: &SlowNodeArguments) -> Result<[LatencySamples; 2], 
     for (id, node) in (0..arguments.clients).zip(others.into_iter().cycle()) {
         let choices = SeededRandom::from_parts(&[arguments.seed, id]);
         let mut worker = WorkloadClient::new(id, workload.clone(), node, choices);
-        timeout(STEP_TIMEOUT, worker.start()).await.map_err(|_| "a client cannot begin")??;
+        timeout(STEP_TIMEOUT, worker.start())
+            .await
+            .map_err(|_| anyhow!("a client cannot begin"))??;
         working.spawn(async move {
             worker.work().await;
             worker
@@ -146,14 +149,14 @@ async fn measured(arguments: &SlowNodeArguments) -> Result<[LatencySamples; 2], 
     let was_not_fenced = cluster.status(slow).await.is_some_and(|status| status.fencings == 0);
     workload.request_stop();
     let finished = timeout(STEP_TIMEOUT, working.join_all()).await;
-    let workers = finished.map_err(|_| "the clients do not finish what they are about")?;
+    let workers = finished.map_err(|_| anyhow!("the clients do not finish what they are about"))?;
     for mut worker in workers {
-        timeout(STEP_TIMEOUT, worker.finish()).await.map_err(|_| "a client cannot end")?;
+        timeout(STEP_TIMEOUT, worker.finish()).await.map_err(|_| anyhow!("a client cannot end"))?;
     }
     cluster.stop().await?;
     match was_not_fenced {
         true => Ok(samples),
-        false => Err("the slow node was taken for dead; let it run for longer".to_owned()),
+        false => Err(anyhow!("the slow node was taken for dead; let it run for longer")),
     }
 }
 
@@ -162,16 +165,12 @@ async fn slow_down(
     process: &ProcessHandle,
     arguments: &SlowNodeArguments,
     duration: Duration,
-) -> Result<(), String> {
-    let send = |signal| {
-        let sent = process.send_signal(signal);
-        sent.map_err(|error| format!("process {}: {error}", process.pid))
-    };
+) -> anyhow::Result<()> {
     let until = Instant::now() + duration;
     while Instant::now() < until {
-        send(Signal::STOP)?;
+        process.send_signal(Signal::STOP)?;
         sleep(Duration::from_millis(arguments.stopped)).await;
-        send(Signal::CONT)?;
+        process.send_signal(Signal::CONT)?;
         sleep(Duration::from_millis(arguments.running)).await;
     }
     Ok(())

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use parking_lot::Mutex;
 
@@ -25,8 +26,8 @@ pub struct FenceSocket {
 }
 
 impl FenceSocket {
-    pub fn listen(path: &Path, state: Arc<Mutex<MountState>>) -> Result<FenceSocket, String> {
-        let with_path = |error: std::io::Error| format!("{}: {error}", path.display());
+    pub fn listen(path: &Path, state: Arc<Mutex<MountState>>) -> anyhow::Result<FenceSocket> {
+        let with_path = |error: std::io::Error| anyhow!("{}: {error}", path.display());
         let listener = UnixListener::bind(path).map_err(with_path)?;
         let is_closed = Arc::<AtomicBool>::default();
         let socket = FenceSocket { path: path.to_owned(), is_closed: is_closed.clone() };
@@ -59,11 +60,11 @@ fn handle_request(mut connection: UnixStream, state: &Mutex<MountState>) -> std:
     BufReader::new(&connection).take(256).read_line(&mut line)?;
     let result = match parse_request(&line) {
         Some((node, pid, incarnation)) => state.lock().cut_off(node, pid, incarnation),
-        None => Err(format!("\"{}\" names no life of a node", line.trim_end())),
+        None => Err(anyhow!("\"{}\" names no life of a node", line.trim_end())),
     };
     match result {
         Ok(_) => connection.write_all(DONE.as_bytes()),
-        Err(reason) => connection.write_all(reason.as_bytes()),
+        Err(reason) => connection.write_all(reason.to_string().as_bytes()),
     }
 }
 
@@ -93,16 +94,17 @@ pub fn cut_off(arguments: &CutOffArguments) -> ExitCode {
     }
 }
 
-fn try_to_cut_off(socket: &Path) -> Result<(), String> {
-    let variable = |name: &str| env::var(name).map_err(|_| format!("{name} is not set"));
+fn try_to_cut_off(socket: &Path) -> anyhow::Result<()> {
+    let variable = |name: &str| env::var(name).map_err(|_| anyhow!("{name} is not set"));
     let node = variable("HOLDFAST_NODE")?;
     let pid = variable("HOLDFAST_PID")?;
     let incarnation = variable("HOLDFAST_INCARNATION")?;
-    let with_path = |error: std::io::Error| format!("{}: {error}", socket.display());
+    let with_path = |error: std::io::Error| anyhow!("{}: {error}", socket.display());
     let mut stream = UnixStream::connect(socket).map_err(with_path)?;
     stream.write_all(format!("{node} {pid} {incarnation}\n").as_bytes()).map_err(with_path)?;
     stream.shutdown(Shutdown::Write).map_err(with_path)?;
     let mut reply = String::new();
     stream.read_to_string(&mut reply).map_err(with_path)?;
-    if reply == DONE { Ok(()) } else { Err(reply) }
+    ensure!(reply == DONE, "{reply}");
+    Ok(())
 }

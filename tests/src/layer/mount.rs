@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -48,12 +49,12 @@ impl LayerMount {
         point: &Path,
         life: Arc<ProcessIo>,
         unsynced: Option<Arc<UnsyncedChanges>>,
-    ) -> Result<LayerMount, String> {
-        let at = |errno: Errno| format!("{}: {errno}", directory.display());
+    ) -> anyhow::Result<LayerMount> {
+        let at = |errno: Errno| anyhow!("{}: {errno}", directory.display());
         let passing = PassthroughFs::new(directory, unsynced).map_err(at)?;
         let device = File::options().read(true).write(true).open("/dev/fuse");
-        let device = device.map_err(|error| format!("/dev/fuse: {error}"))?;
-        let given = device.try_clone().map_err(|error| format!("/dev/fuse: {error}"))?;
+        let device = device.map_err(|error| anyhow!("/dev/fuse: {error}"))?;
+        let given = device.try_clone().map_err(|error| anyhow!("/dev/fuse: {error}"))?;
         let mut mount = Command::new("mount");
         mount.args(["--internal-only", "--types", "fuse", "--options", OPTIONS]);
         mount.arg(format!("{SOURCE}{}", std::process::id())).arg(point).stdin(given);
@@ -63,7 +64,7 @@ impl LayerMount {
         for _ in 0..WORKERS {
             let served = made.served.clone();
             let started = thread::Builder::new().name("layer".to_owned());
-            started.spawn(move || served.work()).map_err(|error| error.to_string())?;
+            started.spawn(move || served.work())?;
         }
         Ok(made)
     }
@@ -88,7 +89,7 @@ impl LayerMount {
     }
 
     /// Lets the held operations continue in their order. Returns their number.
-    pub fn release(&self) -> Result<usize, String> {
+    pub fn release(&self) -> anyhow::Result<usize> {
         let held = self.served.held.lock().take().unwrap_or_default();
         let count = held.len();
         let served = self.served.clone();
@@ -98,7 +99,8 @@ impl LayerMount {
                 served.carry_out(&request);
             }
         });
-        going_on.map(|_| count).map_err(|error| error.to_string())
+        going_on?;
+        Ok(count)
     }
 }
 
@@ -209,25 +211,25 @@ fn pause() {
 }
 
 /// Unmounts `point`, even if files in it are open.
-fn unmount(point: &Path) -> Result<(), String> {
+fn unmount(point: &Path) -> anyhow::Result<()> {
     let mut umount = Command::new("umount");
     umount.arg("--lazy").arg(point).stdin(Stdio::null());
     run(umount)
 }
 
-fn run(mut command: Command) -> Result<(), String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+fn run(mut command: Command) -> anyhow::Result<()> {
+    let output = command.output().map_err(|error| anyhow!("{command:?}: {error}"))?;
     match output.status.success() {
         true => Ok(()),
-        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        false => Err(anyhow!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim())),
     }
 }
 
 /// Unmounts what killed processes left behind. Returns the mount points.
-pub fn remove_leftovers(is_alive: impl Fn(u32) -> bool) -> Result<Vec<PathBuf>, String> {
+pub fn remove_leftovers(is_alive: impl Fn(u32) -> bool) -> anyhow::Result<Vec<PathBuf>> {
     let mut removed = Vec::new();
     let mounts = std::fs::read_to_string("/proc/self/mounts");
-    for line in mounts.map_err(|error| format!("/proc/self/mounts: {error}"))?.lines() {
+    for line in mounts.map_err(|error| anyhow!("/proc/self/mounts: {error}"))?.lines() {
         let mut words = line.split(' ');
         let (Some(source), Some(point)) = (words.next(), words.next()) else { continue };
         let pid = source.strip_prefix(SOURCE).and_then(|pid| pid.parse().ok());

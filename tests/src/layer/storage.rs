@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::{Context, anyhow};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -45,9 +46,9 @@ pub struct MountState {
 impl LayeredStorage {
     /// The storage in `directory`, with a fence command. The mount points and the command's socket are below
     /// `root`.
-    pub fn with_fence_socket(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
+    pub fn with_fence_socket(directory: &Path, root: &Path) -> anyhow::Result<LayeredStorage> {
         let points = root.join("storage");
-        fs::create_dir_all(&points).map_err(|error| format!("{}: {error}", points.display()))?;
+        fs::create_dir_all(&points).map_err(|error| anyhow!("{}: {error}", points.display()))?;
         let state = Arc::<Mutex<MountState>>::default();
         let fence_socket = Some(FenceSocket::listen(&LayeredStorage::socket(root), state.clone())?);
         let points = MountPoints::Below(points);
@@ -61,7 +62,7 @@ impl LayeredStorage {
     }
 
     /// The storage in `directory`, with its unsynced changes tracked. The mount points are below `root`.
-    pub fn crashable(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
+    pub fn crashable(directory: &Path, root: &Path) -> anyhow::Result<LayeredStorage> {
         Ok(LayeredStorage {
             directory: directory.to_owned(),
             points: MountPoints::Below(root.join("storage")),
@@ -72,10 +73,10 @@ impl LayeredStorage {
     }
 
     /// Moves `directory` below `root`, to be mounted at its former path. Unsynced changes are tracked.
-    pub fn crashable_in_place(directory: &Path, root: &Path) -> Result<LayeredStorage, String> {
-        let name = directory.file_name().ok_or("a folder without a name")?;
+    pub fn crashable_in_place(directory: &Path, root: &Path) -> anyhow::Result<LayeredStorage> {
+        let name = directory.file_name().context("a folder without a name")?;
         let backing = root.join("beneath").join(name);
-        let at = |error: std::io::Error| format!("{}: {error}", backing.display());
+        let at = |error: std::io::Error| anyhow!("{}: {error}", backing.display());
         fs::create_dir_all(root.join("beneath")).map_err(at)?;
         fs::rename(directory, &backing).map_err(at)?;
         let removed = root.join("beneath").join(format!("{}-removed", name.display()));
@@ -102,11 +103,11 @@ impl LayeredStorage {
     }
 
     /// Mounts the storage for a new process of a node. It does not wait for operations of an earlier process.
-    pub fn mount_for_new_process(&self, node: u64) -> Result<Arc<ProcessIo>, String> {
+    pub fn mount_for_new_process(&self, node: u64) -> anyhow::Result<Arc<ProcessIo>> {
         let mut state = self.state.lock();
         state.mounts.remove(&node);
         let point = self.mount_point(node);
-        fs::create_dir_all(&point).map_err(|error| format!("{}: {error}", point.display()))?;
+        fs::create_dir_all(&point).map_err(|error| anyhow!("{}: {error}", point.display()))?;
         let process_io = Arc::new(ProcessIo::new(node));
         let unsynced = self.unsynced.clone();
         state
@@ -117,9 +118,9 @@ impl LayeredStorage {
     }
 
     /// The present life of a node.
-    pub fn process_io(&self, node: u64) -> Result<Arc<ProcessIo>, String> {
+    pub fn process_io(&self, node: u64) -> anyhow::Result<Arc<ProcessIo>> {
         let state = self.state.lock();
-        let mount = state.mounts.get(&node).ok_or("no such node")?;
+        let mount = state.mounts.get(&node).context("no such node")?;
         Ok(mount.process_io().clone())
     }
 
@@ -136,7 +137,7 @@ impl LayeredStorage {
     }
 
     /// Lets a node's held operations continue. Returns their number.
-    pub fn release(&self, node: u64) -> Result<usize, String> {
+    pub fn release(&self, node: u64) -> anyhow::Result<usize> {
         self.state.lock().mounts.get(&node).map_or(Ok(0), LayerMount::release)
     }
 
@@ -169,10 +170,10 @@ impl LayeredStorage {
         &self,
         random: &mut SeededRandom,
         survival_percent: u64,
-    ) -> Result<LostChanges, String> {
-        let unsynced = self.unsynced.as_ref().ok_or("a storage that forgets nothing")?;
+    ) -> anyhow::Result<LostChanges> {
+        let unsynced = self.unsynced.as_ref().context("a storage that forgets nothing")?;
         let lost = unsynced.lose(random, survival_percent);
-        lost.map_err(|reason| format!("{}: {reason}", self.directory.display()))
+        lost.map_err(|reason| anyhow!("{}: {reason}", self.directory.display()))
     }
 
     /// Unmounts everything. The nodes must have ended.
@@ -193,7 +194,7 @@ impl Drop for LayeredStorage {
 impl MountState {
     /// Cuts off the life with this process id. A process that has ended without a life here had no operations
     /// under way: the first processes of the nodes use the directory without a layer.
-    pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> Result<CutOffRecord, String> {
+    pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> anyhow::Result<CutOffRecord> {
         let matches =
             |process_io: &&Arc<ProcessIo>| process_io.node == node && process_io.pid() == Some(pid);
         let process_io = self.process_ios.iter().rev().find(matches);
@@ -208,7 +209,7 @@ impl MountState {
             None if !Path::new(&format!("/proc/{pid}")).exists() => {
                 Ok(CutOffRecord { at: Instant::now(), incarnation })
             }
-            None => Err(format!("process {pid} is no life of node {node} here")),
+            None => Err(anyhow!("process {pid} is no life of node {node} here")),
         }
     }
 }

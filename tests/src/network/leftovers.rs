@@ -3,18 +3,20 @@
 use std::fs;
 use std::io;
 
+use anyhow::anyhow;
+
 use super::{NAMESPACE_PREFIX, command::ip};
 use crate::cluster::ProcessHandle;
 
 /// Removes the networks of processes that have ended. Returns the names of their namespaces.
-pub fn remove_leftovers() -> Result<Vec<String>, String> {
+pub fn remove_leftovers() -> anyhow::Result<Vec<String>> {
     let namespaces = match fs::read_dir("/run/netns") {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        read => read.map_err(|error| format!("/run/netns: {error}"))?,
+        read => read.map_err(|error| anyhow!("/run/netns: {error}"))?,
     };
     let mut removed = Vec::new();
     for namespace in namespaces {
-        let namespace = namespace.map_err(|error| format!("/run/netns: {error}"))?;
+        let namespace = namespace.map_err(|error| anyhow!("/run/netns: {error}"))?;
         let namespace = namespace.file_name().to_string_lossy().into_owned();
         if is_leftover(&namespace) {
             ip(&["netns", "delete", &namespace])?;

@@ -14,6 +14,7 @@ mod leftovers;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use anyhow::Context;
 use command::{ip, ip_all, ip_batch, run};
 pub use leftovers::remove_leftovers;
 
@@ -42,7 +43,7 @@ impl TestNetwork {
     pub const INTERFACE: &str = "wire";
 
     /// Creates the network. Needs root.
-    pub fn new(nodes: u64) -> Result<TestNetwork, String> {
+    pub fn new(nodes: u64) -> anyhow::Result<TestNetwork> {
         remove_leftovers()?;
         let host_interface = format!("hf{}", std::process::id());
         let network = TestNetwork { nodes, range: free_range()?, host_interface };
@@ -50,7 +51,7 @@ impl TestNetwork {
         Ok(network)
     }
 
-    fn create(&self) -> Result<(), String> {
+    fn create(&self) -> anyhow::Result<()> {
         let switch = self.switch_namespace();
         ip(&["netns", "add", &switch])?;
         ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
@@ -86,7 +87,7 @@ impl TestNetwork {
         ip_batch(None, &commands)
     }
 
-    fn create_node(&self, node: u64) -> Result<(), String> {
+    fn create_node(&self, node: u64) -> anyhow::Result<()> {
         let namespace = self.namespace(node);
         let port = format!("node{node}");
         ip(&["netns", "add", &namespace])?;
@@ -124,27 +125,27 @@ impl TestNetwork {
         ip_batch(Some(&namespace), &commands)
     }
 
-    fn plug(&self, port: &str) -> Result<(), String> {
+    fn plug(&self, port: &str) -> anyhow::Result<()> {
         ip(&["-n", &self.switch_namespace(), "link", "set", port, "master", "switch", "up"])
     }
 
     /// Cuts paths at about the same time, each from its first member to its second.
-    pub fn cut(&self, paths: &[(NetworkEndpoint, NetworkEndpoint)]) -> Result<(), String> {
+    pub fn cut(&self, paths: &[(NetworkEndpoint, NetworkEndpoint)]) -> anyhow::Result<()> {
         self.set_paths(paths, false)
     }
 
     /// Disconnects a node from the switch: no packet reaches it or leaves it.
-    pub fn unplug(&self, node: u64) -> Result<(), String> {
+    pub fn unplug(&self, node: u64) -> anyhow::Result<()> {
         ip(&["-n", &self.switch_namespace(), "link", "set", &format!("node{node}"), "down"])
     }
 
     /// Connects a node to the switch again.
-    pub fn plug_in(&self, node: u64) -> Result<(), String> {
+    pub fn plug_in(&self, node: u64) -> anyhow::Result<()> {
         ip(&["-n", &self.switch_namespace(), "link", "set", &format!("node{node}"), "up"])
     }
 
     /// Restores all paths.
-    pub fn heal(&self) -> Result<(), String> {
+    pub fn heal(&self) -> anyhow::Result<()> {
         let members: Vec<NetworkEndpoint> = self.members().collect();
         let paths = members.iter().flat_map(|from| members.iter().map(move |to| (*from, *to)));
         let paths: Vec<(NetworkEndpoint, NetworkEndpoint)> =
@@ -156,7 +157,7 @@ impl TestNetwork {
         &self,
         paths: &[(NetworkEndpoint, NetworkEndpoint)],
         open: bool,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let of = |member: NetworkEndpoint| -> Vec<String> {
             let own = paths.iter().filter(|(from, _)| *from == member);
             own.map(|(from, to)| self.neighbour_command(*from, *to, open)).collect()
@@ -269,14 +270,14 @@ fn namespace_path(namespace: &str) -> String {
 }
 
 /// Third number of an address range that this host does not use.
-fn free_range() -> Result<u8, String> {
+fn free_range() -> anyhow::Result<u8> {
     let used = command::output_of("ip", &["-o", "-4", "addr", "show"])?;
     let routed = command::output_of("ip", &["-4", "route", "show"])?;
     let is_free = |range: &u8| {
         let start = format!("198.18.{range}.");
         !used.contains(&start) && !routed.contains(&start)
     };
-    (1..=250).find(is_free).ok_or_else(|| "no range in 198.18.0.0/16 is free".to_owned())
+    (1..=250).find(is_free).context("no range in 198.18.0.0/16 is free")
 }
 
 #[cfg(test)]

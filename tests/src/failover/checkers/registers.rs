@@ -26,6 +26,9 @@ struct BlockWrite {
 #[derive(Default)]
 pub struct RegisterChecker(BTreeMap<FileBlock, Vec<BlockWrite>>);
 
+/// Describes a read whose data no order of the writes explains.
+struct ImpossibleRead(String);
+
 impl RegisterChecker {
     fn on_write_ended(
         &mut self,
@@ -49,17 +52,21 @@ impl RegisterChecker {
         block: &FileBlock,
         stamp: WriteStamp,
         invoked: RoundTime,
-    ) -> Result<(), String> {
+    ) -> Result<(), ImpossibleRead> {
         let writes = self.0.entry(block.clone()).or_default();
         // Time at which the value that was read was in place at the latest.
         let in_place = if stamp == WriteStamp(0) {
             RoundTime::ZERO
         } else {
             let Some(write) = writes.iter().find(|write| write.stamp == stamp) else {
-                return Err(format!("{block:?} held {stamp:?}, which nobody wrote"));
+                return Err(ImpossibleRead(format!(
+                    "{block:?} held {stamp:?}, which nobody wrote"
+                )));
             };
             if write.refused {
-                return Err(format!("{block:?} held {stamp:?}, a write that was refused"));
+                return Err(ImpossibleRead(format!(
+                    "{block:?} held {stamp:?}, a write that was refused"
+                )));
             }
             // A write that was read is not yet settled: until it is answered, its client may send it again.
             let Some(settled) = write.settled else { return Ok(()) };
@@ -69,13 +76,13 @@ impl RegisterChecker {
             write.invoked > in_place && write.acknowledged.is_some_and(|acked| acked < invoked)
         });
         match newer {
-            Some(newer) => Err(format!(
+            Some(newer) => Err(ImpossibleRead(format!(
                 "{block:?} held {stamp:?}, in place at {in_place:?}, although {:?} was sent at \
                  {:?} and acknowledged at {:?}, before the read of {invoked:?}",
                 newer.stamp,
                 newer.invoked,
                 newer.acknowledged.unwrap_or_default()
-            )),
+            ))),
             None => Ok(()),
         }
     }
@@ -88,11 +95,12 @@ impl RegisterChecker {
         block: &FileBlock,
         invoked: RoundTime,
         torn: &TornContents,
-    ) -> Result<(), String> {
+    ) -> Result<(), ImpossibleRead> {
         let what = &torn.what;
         for stamp in &torn.stamps {
-            self.check_read(block, *stamp, invoked)
-                .map_err(|reason| format!("{reason}; it held {what}"))?;
+            self.check_read(block, *stamp, invoked).map_err(|ImpossibleRead(reason)| {
+                ImpossibleRead(format!("{reason}; it held {what}"))
+            })?;
         }
         let writes = self.0.get(block).map_or(&[][..], |writes| &writes[..]);
         let may_tear = |write: &BlockWrite| {
@@ -103,7 +111,9 @@ impl RegisterChecker {
         };
         match writes.iter().any(may_tear) {
             true => Ok(()),
-            false => Err(format!("{block:?}, which nobody was writing, held {what}")),
+            false => {
+                Err(ImpossibleRead(format!("{block:?}, which nobody was writing, held {what}")))
+            }
         }
     }
 }
@@ -140,7 +150,7 @@ impl HistoryChecker for RegisterChecker {
             }
             _ => return None,
         };
-        let reason = result.err()?;
+        let ImpossibleRead(reason) = result.err()?;
         Some(Violation::new(kind, format!("at {at:?} client {}: {reason}", client.0)))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
+use anyhow::anyhow;
 use tokio::time::{Instant, sleep};
 
 use super::super::checkers::{Violation, ViolationKind};
@@ -17,7 +17,7 @@ const NODE_LEASE_MS: u64 = 1_500;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The leader or another node, with equal probability.
-pub async fn pick_victim(context: &mut FaultContext<'_>) -> Result<(u64, &'static str), String> {
+pub async fn pick_victim(context: &mut FaultContext<'_>) -> anyhow::Result<(u64, &'static str)> {
     let leader = context.leader().await?;
     let others: Vec<u64> = context.nodes().into_iter().filter(|node| *node != leader).collect();
     match context.random.percent(50) {
@@ -34,10 +34,6 @@ pub fn pick_freeze_duration(context: &mut FaultContext<'_>) -> Duration {
     })
 }
 
-pub fn signal(process: &ProcessHandle, signal: Signal) -> Result<(), String> {
-    process.send_signal(signal).map_err(|error| format!("process {}: {error}", process.pid))
-}
-
 /// The clients that were connected to a node at the time `at`.
 pub fn clients_of(context: &FaultContext<'_>, node: u64, at: RoundTime) -> Vec<ClientId> {
     let clients = context.workload.history.client_nodes_at(at);
@@ -50,7 +46,7 @@ pub async fn watch_for_exit(
     context: &FaultContext<'_>,
     process: &ProcessHandle,
     duration: Duration,
-) -> Result<Option<RoundTime>, String> {
+) -> anyhow::Result<Option<RoundTime>> {
     let history = &context.workload.history;
     let started_at = Instant::now();
     let mut last_seen_alive = history.now();
@@ -59,7 +55,7 @@ pub async fn watch_for_exit(
         let polled_at = history.now();
         if !ended {
             let has_ended = process.has_exited();
-            ended = has_ended.map_err(|error| format!("process {}: {error}", process.pid))?;
+            ended = has_ended.map_err(|error| anyhow!("process {}: {error}", process.pid))?;
             if !ended {
                 last_seen_alive = polled_at;
             }

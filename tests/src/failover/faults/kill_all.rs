@@ -2,6 +2,6 @@
 
 use super::{FaultContext, FaultReport, kill};
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     kill(context, context.nodes()).await
 }

@@ -2,7 +2,7 @@
 
 use super::{FaultContext, FaultReport, kill};
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let leader = context.leader().await?;
     kill(context, vec![leader]).await
 }

@@ -24,6 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::ValueEnum;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -242,7 +243,7 @@ impl Fault {
     }
 
     /// Runs the fault. Returns when it is over, which may be long after clients have come back.
-    pub async fn inject(self, context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+    pub async fn inject(self, context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
         match self {
             Fault::KillFollower | Fault::ManyOpens => kill_follower::inject(context).await,
             Fault::KillLeader => kill_leader::inject(context).await,
@@ -269,20 +270,19 @@ impl FaultContext<'_> {
         self.cluster.nodes().collect()
     }
 
-    async fn leader(&self) -> Result<u64, String> {
+    async fn leader(&self) -> anyhow::Result<u64> {
         self.cluster.wait_for_leader(RECOVERY_TIMEOUT).await
     }
 }
 
 /// Sends SIGKILL to all victims at once. If no quorum is left, waits until one serves again. Blackouts then
 /// count from the start of its processes.
-async fn kill(context: &FaultContext<'_>, victims: Vec<u64>) -> Result<Vec<FaultReport>, String> {
+async fn kill(context: &FaultContext<'_>, victims: Vec<u64>) -> anyhow::Result<Vec<FaultReport>> {
     let processes = victims.iter().map(|node| context.cluster.process(*node));
-    let processes: Vec<ProcessHandle> = processes.collect::<Result<_, String>>()?;
+    let processes: Vec<ProcessHandle> = processes.collect::<anyhow::Result<_>>()?;
     let started_at = context.workload.history.now();
     for process in &processes {
-        let killed = process.send_signal(Signal::KILL);
-        killed.map_err(|error| format!("process {}: {error}", process.pid))?;
+        process.send_signal(Signal::KILL)?;
     }
     let effective_at = context.workload.history.now();
     for process in &processes {
@@ -312,7 +312,7 @@ async fn wait_for_restarts(
     context: &FaultContext<'_>,
     killed: &[ProcessHandle],
     required: usize,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let deadline = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         // A pid file may be incomplete or name a dead process. Such a node does not run.
@@ -322,7 +322,7 @@ async fn wait_for_restarts(
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(format!("{required} nodes are not started again"));
+            bail!("{required} nodes are not started again");
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use rustix::process::Signal;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -50,17 +51,20 @@ impl Drop for KernelClient {
     }
 }
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let directory = format!("mounted-{}", context.workload.history.now().as_nanos());
     let nodes = context.nodes();
-    let server = context.random.pick(&nodes).ok_or("no nodes")?;
+    let server = context.random.pick(&nodes).context("no nodes")?;
     let client = start(context, server, &directory)?;
     let (started_sender, started) = oneshot::channel();
     let reading = tokio::task::spawn_blocking(move || read(client, started_sender));
     match timeout(START_TIMEOUT, started).await {
         Ok(Ok(())) => {}
-        Ok(Err(_)) => return Err(format!("the Linux client does not write: {:?}", reading.await)),
-        Err(_) => return Err("the Linux client does not begin to write".to_owned()),
+        Ok(Err(_)) => {
+            let result = reading.await?.map_err(|error| error.to_string());
+            bail!("the Linux client does not write: {result:?}");
+        }
+        Err(_) => bail!("the Linux client does not begin to write"),
     }
     let mut reports = Vec::new();
     while !reading.is_finished() {
@@ -71,7 +75,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
         context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
         sleep(PAUSE).await;
     }
-    let report = reading.await.map_err(|error| error.to_string())??;
+    let report = reading.await??;
     if let Some(last) = reports.last_mut() {
         for report in &report {
             last.violations.extend(check_file(&context.cluster.volume().join(&directory), report)?);
@@ -81,7 +85,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     Ok(reports)
 }
 
-fn start(context: &FaultContext<'_>, server: u64, directory: &str) -> Result<KernelClient, String> {
+fn start(context: &FaultContext<'_>, server: u64, directory: &str) -> anyhow::Result<KernelClient> {
     let address = context.cluster.address(server);
     let account = &context.workload.account;
     let options = format!(
@@ -100,30 +104,30 @@ fn start(context: &FaultContext<'_>, server: u64, directory: &str) -> Result<Ker
         // Ctrl-C must reach only the runner.
         .process_group(0)
         .spawn();
-    Ok(KernelClient(child.map_err(|error| format!("python3: {error}"))?))
+    Ok(KernelClient(child.map_err(|error| anyhow!("python3: {error}"))?))
 }
 
 /// Reads the client's output until the client ends. Reports on `started_sender` when its programs have begun to write.
 fn read(
     mut client: KernelClient,
     started_sender: oneshot::Sender<()>,
-) -> Result<Vec<WriterReport>, String> {
-    let output = client.0.stdout.take().ok_or("the Linux client has no output")?;
+) -> anyhow::Result<Vec<WriterReport>> {
+    let output = client.0.stdout.take().context("the Linux client has no output")?;
     let mut started_sender = Some(started_sender);
     let mut report = Vec::new();
     for line in BufReader::new(output).lines() {
-        let line = line.map_err(|error| format!("the Linux client: {error}"))?;
+        let line = line.map_err(|error| anyhow!("the Linux client: {error}"))?;
         match (parse(&line), started_sender.take()) {
             // Fails only if the receiver has stopped waiting.
             (None, Some(started_sender)) if line == "writing" => drop(started_sender.send(())),
             (Some(one), None) => report.push(one),
-            _ => return Err(format!("the Linux client says: {line}")),
+            _ => bail!("the Linux client says: {line}"),
         }
     }
-    let ended = client.0.wait().map_err(|error| format!("the Linux client: {error}"))?;
+    let ended = client.0.wait().map_err(|error| anyhow!("the Linux client: {error}"))?;
     match ended.success() && !report.is_empty() {
         true => Ok(report),
-        false => Err(format!("the Linux client ended with {ended} after {report:?}")),
+        false => Err(anyhow!("the Linux client ended with {ended} after {report:?}")),
     }
 }
 
@@ -139,9 +143,9 @@ fn parse(line: &str) -> Option<WriterReport> {
 }
 
 /// Compares a file on the volume with the acknowledged lines.
-fn check_file(directory: &Path, report: &WriterReport) -> Result<Vec<Violation>, String> {
+fn check_file(directory: &Path, report: &WriterReport) -> anyhow::Result<Vec<Violation>> {
     let path = directory.join(&report.name);
-    let data = fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let data = fs::read(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     Ok(compare(&data, report))
 }
 

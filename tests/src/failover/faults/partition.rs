@@ -34,7 +34,7 @@ pub struct NetworkPartition {
 pub async fn inject(
     context: &mut FaultContext<'_>,
     partition: NetworkPartition,
-) -> Result<Vec<FaultReport>, String> {
+) -> anyhow::Result<Vec<FaultReport>> {
     let NetworkPartition { victim, paths, summary, is_silent, is_victim_mute } = partition;
     let shortest = if is_silent { SILENT_DURATION_MIN_MS } else { *DURATION_MS.start() };
     let duration = Duration::from_millis(context.random.between(shortest, *DURATION_MS.end()));

@@ -5,7 +5,7 @@ use super::partition::{self, NetworkPartition, both_directions, paths_to_other_n
 use super::{FaultContext, FaultReport};
 use crate::network::NetworkEndpoint;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let victim = context.leader().await?;
     let mut paths = paths_to_other_nodes(context, victim);
     paths.extend(both_directions(NetworkEndpoint::Clients, NetworkEndpoint::Node(victim)));

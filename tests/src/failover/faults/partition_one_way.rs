@@ -1,14 +1,16 @@
 //! Packets between a node and one or all of the other nodes pass in one direction only. Data on a connection
 //! then arrives, but the sender gets no acknowledgement.
 
+use anyhow::Context;
+
 use super::partition::{self, NetworkPartition};
 use super::{FaultContext, FaultReport};
 use crate::network::NetworkEndpoint;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let mut others = context.nodes();
     context.random.shuffle(&mut others);
-    let victim = others.pop().ok_or("no nodes")?;
+    let victim = others.pop().context("no nodes")?;
     let drops_incoming = context.random.percent(50);
     let affects_all = context.random.percent(50);
     if !affects_all {

@@ -2,12 +2,14 @@
 //! other nodes and reclaim handles that the node still holds. In half of the cases the node is not notified
 //! that its clients have gone.
 
+use anyhow::Context;
+
 use super::{FaultContext, FaultReport};
 use crate::client::CloseMode;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let nodes = context.nodes();
-    let node = context.random.pick(&nodes).ok_or("no nodes")?;
+    let node = context.random.pick(&nodes).context("no nodes")?;
     let (disconnect_mode, how) = match context.random.percent(50) {
         true => (CloseMode::Silent, "without a word"),
         false => (CloseMode::Normal, "and it was told"),

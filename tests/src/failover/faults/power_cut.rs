@@ -11,7 +11,7 @@ use crate::cluster::{PowerCut, ProcessHandle};
 /// How many of a hundred unsynced changes may survive, if any do.
 const SURVIVAL_PERCENTS: [u64; 4] = [5, 50, 50, 95];
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let all = context.nodes();
     let (victims, includes_share, scope) = match context.random.below(100) {
         0..40 => {
@@ -26,7 +26,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
         false => context.random.pick(&SURVIVAL_PERCENTS).unwrap_or(0),
     };
     let processes = victims.iter().map(|node| context.cluster.process(*node));
-    let processes: Vec<ProcessHandle> = processes.collect::<Result<_, String>>()?;
+    let processes: Vec<ProcessHandle> = processes.collect::<anyhow::Result<_>>()?;
     let cut = PowerCut { nodes: victims.clone(), includes_share, survival_percent };
     let started_at = context.workload.history.now();
     let mut choices = context.random.fork();

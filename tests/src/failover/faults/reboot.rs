@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use holdfast_proto::types::FileTime;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
@@ -28,7 +29,7 @@ const MARGIN_AFTER_EXPIRY: Duration = Duration::from_secs(4);
 /// Number of handles of each sleeping client.
 const HANDLES: u64 = 5;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let boot = SimulatedBoot::new(context.cluster.directory(), CLOCK_JUMP, context.random)?;
     let mut early = disconnected_client(context, 1).await?;
     let mut late = disconnected_client(context, 2).await?;
@@ -53,7 +54,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     for node in &nodes {
         let since = boot_clock(context.cluster.process(*node)?.pid)?;
         if since > history.now().saturating_sub(powered_on_at) + CLOCK_TOLERANCE {
-            return Err(format!("node {node} runs on a boot clock of {since:?}: it is not faked"));
+            bail!("node {node} runs on a boot clock of {since:?}: it is not faked");
         }
     }
 
@@ -62,15 +63,15 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
         .await;
     let (reconnected_at, clock) = early.reconnect_and_finish(false).await;
     if reconnected_at > powered_on_at + HANDLE_TIMEOUT {
-        return Err("the machine is too slow to ask for anything in time".to_owned());
+        bail!("the machine is too slow to ask for anything in time");
     }
-    let clock = clock.ok_or("a node that does not tell its clock")?;
+    let clock = clock.context("a node that does not tell its clock")?;
     let ahead = ahead(clock);
     if ahead < CLOCK_JUMP.saturating_sub(CLOCK_TOLERANCE) || ahead > CLOCK_JUMP + CLOCK_TOLERANCE {
-        return Err(format!(
+        bail!(
             "nodes' wall clocks are {ahead:?} ahead instead of {CLOCK_JUMP:?}: the program does not ask \
              the C library for it, or libfaketime does not work here"
-        ));
+        );
     }
     // The timeout has begun at the latest when every node served.
     sleep_until(history.now(), all_serving_at + HANDLE_TIMEOUT + MARGIN_AFTER_EXPIRY).await;
@@ -112,9 +113,9 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
 async fn disconnected_client(
     context: &mut FaultContext<'_>,
     number: u64,
-) -> Result<WorkloadClient, String> {
+) -> anyhow::Result<WorkloadClient> {
     let nodes = context.nodes();
-    let node = context.random.pick(&nodes).ok_or("no nodes")?;
+    let node = context.random.pick(&nodes).context("no nodes")?;
     let id = context.workload.clients + number;
     let choices = context.random.fork();
     let mut disconnected_client = WorkloadClient::new(id, context.workload.clone(), node, choices);

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -14,7 +15,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two nodes, and between draining a node and ending it.
 const PAUSE: Duration = Duration::from_millis(500);
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let mut nodes = context.nodes();
     context.random.shuffle(&mut nodes);
     let mut reports = Vec::new();
@@ -26,8 +27,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
         if let Some(admin_node) = admin_node {
             drain(context, admin_node, victim).await?;
         }
-        let sent = process.send_signal(Signal::TERM);
-        sent.map_err(|error| format!("process {}: {error}", process.pid))?;
+        process.send_signal(Signal::TERM)?;
         process.wait_for_exit(DRAIN_TIMEOUT).await?;
         context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
         sleep(PAUSE).await;
@@ -46,12 +46,12 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     Ok(reports)
 }
 
-async fn drain(context: &FaultContext<'_>, admin_node: u64, victim: u64) -> Result<(), String> {
+async fn drain(context: &FaultContext<'_>, admin_node: u64, victim: u64) -> anyhow::Result<()> {
     let arguments = ["node", "drain", &victim.to_string()];
     let drained = context.cluster.run_admin_command(admin_node, &arguments).await;
-    drained.map_err(|reason| format!("node {victim} is not drained: {reason}"))?;
+    drained.map_err(|reason| anyhow!("node {victim} is not drained: {reason}"))?;
     if context.cluster.is_listening(victim).await {
-        return Err(format!("node {victim} is drained and takes clients"));
+        bail!("node {victim} is drained and takes clients");
     }
     sleep(PAUSE).await;
     Ok(())

@@ -4,15 +4,17 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
+
 use super::freeze::watch_for_exit;
 use super::{FaultContext, FaultReport, RECOVERY_TIMEOUT};
 
 /// How long the node is unplugged, in milliseconds. No client waits for its return.
 const DURATION_MS: std::ops::RangeInclusive<u64> = 4_000..=8_000;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let nodes = context.nodes();
-    let victim = context.random.pick(&nodes).ok_or("no nodes")?;
+    let victim = context.random.pick(&nodes).context("no nodes")?;
     let duration =
         Duration::from_millis(context.random.between(*DURATION_MS.start(), *DURATION_MS.end()));
     let network = context.cluster.network()?;

@@ -4,19 +4,19 @@
 use rustix::process::Signal;
 
 use super::freeze::{
-    clients_of, pick_freeze_duration, pick_victim, premature_reclaims, signal, watch_for_exit,
+    clients_of, pick_freeze_duration, pick_victim, premature_reclaims, watch_for_exit,
 };
 use super::{EXIT_TIMEOUT, FaultContext, FaultReport};
 use crate::client::CloseMode;
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let (victim, role) = pick_victim(context).await?;
     let path_lost = context.random.percent(50);
     let duration = pick_freeze_duration(context);
     let process = context.cluster.process(victim)?;
     let history = &context.workload.history;
     let started_at = history.now();
-    signal(&process, Signal::STOP)?;
+    process.send_signal(Signal::STOP)?;
     let frozen = process.wait_until_stopped(EXIT_TIMEOUT).await;
     let effective_at = history.now();
     let clients = clients_of(context, victim, effective_at);
@@ -26,7 +26,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     let ended = watch_for_exit(context, &process, duration).await;
     // The node is thawed even after an error, so that no stopped process is left behind.
     let thawed_at = history.now();
-    signal(&process, Signal::CONT)?;
+    process.send_signal(Signal::CONT)?;
     frozen?;
     let ended = ended?;
     let early =

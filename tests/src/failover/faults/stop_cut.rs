@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::checkers::{Violation, ViolationKind};
 use super::super::history::{ClientEvent, ClientId, RoundTime};
-use super::freeze::{clients_of, pick_freeze_duration, pick_victim, premature_reclaims, signal};
+use super::freeze::{clients_of, pick_freeze_duration, pick_victim, premature_reclaims};
 use super::{EXIT_TIMEOUT, FaultContext, FaultReport, POLL_INTERVAL};
 use crate::client::CloseMode;
 use crate::layer::{OperationOutcome, ProcessIo};
@@ -25,7 +25,7 @@ const FIRST_OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a node that was cut off to end by itself after its thaw.
 const SELF_TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, String> {
+pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
     let (victim, what) = busy_victim(context).await?;
     let duration = pick_freeze_duration(context);
     let hold_ms =
@@ -43,7 +43,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     while storage.held(victim) == 0 && waited.elapsed() < FIRST_OPERATION_TIMEOUT {
         sleep(POLL_INTERVAL).await;
     }
-    let stopped = signal(&process, Signal::STOP);
+    let stopped = process.send_signal(Signal::STOP);
     let frozen = process.wait_until_stopped(EXIT_TIMEOUT).await;
     let effective_at = history.now();
     let clients = clients_of(context, victim, effective_at);
@@ -51,7 +51,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
     sleep(duration).await;
     // The node thaws and its operations are released even after an error, so that nothing waits for ever.
     let thawed_at = history.now();
-    let thawed = signal(&process, Signal::CONT);
+    let thawed = process.send_signal(Signal::CONT);
     let held = storage.release(victim)?;
     stopped.and(thawed)?;
     frozen?;
@@ -101,7 +101,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> Result<Vec<FaultReport>, 
 
 /// The leader or another node. If no client uses that node, it has no operations under way, and one with
 /// clients is taken.
-async fn busy_victim(context: &mut FaultContext<'_>) -> Result<(u64, &'static str), String> {
+async fn busy_victim(context: &mut FaultContext<'_>) -> anyhow::Result<(u64, &'static str)> {
     let (node, role) = pick_victim(context).await?;
     let history = &context.workload.history;
     let used = history.client_nodes_at(history.now());

@@ -13,7 +13,7 @@ impl WorkloadClient {
         &mut self,
         files: u64,
         timeout: Duration,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         self.durable_timeout_ms = timeout.as_millis() as u32;
         self.open_many(files).await?;
         self.disconnect();

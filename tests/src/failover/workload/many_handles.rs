@@ -1,5 +1,6 @@
 //! A client that does nothing but hold many handles.
 
+use anyhow::anyhow;
 use holdfast_proto::types::LeaseState;
 
 use super::handle::HandlePurpose;
@@ -7,11 +8,11 @@ use super::worker::WorkloadClient;
 
 impl WorkloadClient {
     /// Opens `files` files of the client's own with persistent handles.
-    pub async fn open_many(&mut self, files: u64) -> Result<(), String> {
+    pub async fn open_many(&mut self, files: u64) -> anyhow::Result<()> {
         for number in 0..files {
             let file = self.workload.held_file(self.id.0, number);
             let opened = self.open(file.clone(), HandlePurpose::Own, LeaseState::NONE).await;
-            opened.ok_or_else(|| format!("{file} cannot be opened"))?;
+            opened.ok_or_else(|| anyhow!("{file} cannot be opened"))?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use holdfast_proto::types::LeaseState;
 use tokio::time::sleep;
 
@@ -44,9 +45,9 @@ enum WorkloadAction {
 
 impl WorkloadClient {
     /// Connects, opens the client's files and locks a block of its own file.
-    pub async fn start(&mut self) -> Result<(), String> {
+    pub async fn start(&mut self) -> anyhow::Result<()> {
         let own = self.workload.own_file(self.id.0);
-        let refused = |what: &str| format!("{what} is refused before anything has failed");
+        let refused = |what: &str| anyhow!("{what} is refused before anything has failed");
         let own = self.open(own, HandlePurpose::Own, LeaseState::RWH).await;
         let own = own.ok_or_else(|| refused("a file of the client's own"))?;
         if !self.lock(own, LOCKED_BLOCK, LockAction::Lock).await {

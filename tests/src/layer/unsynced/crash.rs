@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use rustix::fs::{self, AtFlags, CWD, FileType, RenameFlags};
 use rustix::io::Errno;
 
@@ -21,12 +22,12 @@ impl UnsyncedChanges {
         &self,
         random: &mut SeededRandom,
         survival_percent: u64,
-    ) -> Result<LostChanges, String> {
+    ) -> anyhow::Result<LostChanges> {
         let mut lost = LostChanges::default();
         for (inode, contents) in std::mem::take(&mut *self.contents.lock()) {
             let lost_of_inode =
                 contents.lock().lose(random, |random| random.percent(survival_percent));
-            lost.add(lost_of_inode.map_err(|errno| format!("inode {inode}: {errno}"))?);
+            lost.add(lost_of_inode.map_err(|errno| anyhow!("inode {inode}: {errno}"))?);
         }
         let tree = &mut *self.tree.lock();
         let names = std::mem::take(&mut tree.names);
@@ -40,19 +41,19 @@ impl UnsyncedChanges {
         lost.names += lost_names.len() as u64;
         self.restore_names(tree, &lost_names).map_err(|(entry, errno)| {
             let name = String::from_utf8_lossy(&entry.name).into_owned();
-            format!("\"{name}\" in directory {}: {errno}", entry.directory)
+            anyhow!("\"{name}\" in directory {}: {errno}", entry.directory)
         })?;
         tree.retained_fds.clear();
         tree.limbo.clear();
-        let limbo = current_path(&self.limbo).map_err(|errno| format!("limbo: {errno}"))?;
-        for entry in std::fs::read_dir(&limbo).map_err(|error| error.to_string())? {
-            let path = entry.map_err(|error| error.to_string())?.path();
+        let limbo = current_path(&self.limbo).map_err(|errno| anyhow!("limbo: {errno}"))?;
+        for entry in std::fs::read_dir(&limbo)? {
+            let path = entry?.path();
             let is_directory = path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
             let removed = match is_directory {
                 true => std::fs::remove_dir_all(&path),
                 false => std::fs::remove_file(&path),
             };
-            removed.map_err(|error| format!("{}: {error}", path.display()))?;
+            removed.map_err(|error| anyhow!("{}: {error}", path.display()))?;
         }
         Ok(lost)
     }

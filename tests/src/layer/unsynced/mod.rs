@@ -23,6 +23,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
@@ -94,8 +95,8 @@ pub struct SyncInProgress {
 
 impl UnsyncedChanges {
     /// Creates `limbo`, the directory for removed files. It must be on the same file system.
-    pub fn new(limbo: &Path) -> Result<UnsyncedChanges, String> {
-        let at = |reason: &dyn fmt::Display| format!("{}: {reason}", limbo.display());
+    pub fn new(limbo: &Path) -> anyhow::Result<UnsyncedChanges> {
+        let at = |reason: &dyn fmt::Display| anyhow!("{}: {reason}", limbo.display());
         std::fs::create_dir_all(limbo).map_err(|error| at(&error))?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let limbo = fs::open(limbo, flags, Mode::empty()).map_err(|errno| at(&errno))?;

@@ -1,6 +1,7 @@
 //! [MS-SMB2] 3.3.5.9.12, 3.3.5.6: a persistent open outlives its connection and its session, and only its own
 //! client can reclaim it.
 
+use anyhow::Context;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::LogoffRequest;
 use holdfast_proto::types::LeaseState;
@@ -8,13 +9,13 @@ use holdfast_proto::types::LeaseState;
 use super::{ScriptClients, await_lease_state, expect, open};
 use crate::client::is_gone;
 
-pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<()> {
     let ScriptClients { a, b } = clients;
     let handle = open(a, b, &file, LeaseState::RWH).await?;
     await_lease_state(a, handle, LeaseState::RWH).await?;
     a.write(handle, 0).await;
 
-    let reconnect = a.reconnect_request(handle).ok_or("the handle is gone")?;
+    let reconnect = a.reconnect_request(handle).context("the handle is gone")?;
     a.disconnect();
     let status = b.retry_until_final(reconnect.clone()).await;
     expect(is_gone(status), &format!("another client asks for the open and is told {status}"))?;

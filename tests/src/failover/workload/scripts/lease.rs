@@ -5,7 +5,7 @@ use holdfast_proto::types::LeaseState;
 
 use super::{ScriptClients, act, await_lease_state, open};
 
-pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<()> {
     let ScriptClients { a, b } = clients;
     let first = open(a, b, &file, LeaseState::RWH).await?;
     await_lease_state(a, first, LeaseState::RWH).await?;

@@ -14,7 +14,7 @@ use super::{ScriptClients, act, expect, open};
 /// Longest time for which the lock is held while the other client waits, in milliseconds.
 const HOLD_MAX_MS: u64 = 30;
 
-pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<()> {
     let ScriptClients { a, b } = clients;
     let first = open(a, b, &file, LeaseState::NONE).await?;
     let second = open(b, a, &file, LeaseState::NONE).await?;

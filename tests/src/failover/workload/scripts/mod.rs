@@ -7,6 +7,7 @@ mod replay;
 
 use std::time::Duration;
 
+use anyhow::{anyhow, bail, ensure};
 use clap::ValueEnum;
 use holdfast_proto::types::LeaseState;
 use tokio::sync::Notify;
@@ -47,7 +48,7 @@ impl Script {
     }
 
     /// Plays the script once, on a new file. The error describes the first wrong response.
-    pub async fn play(self, clients: &mut ScriptClients, turn: u64) -> Result<(), String> {
+    pub async fn play(self, clients: &mut ScriptClients, turn: u64) -> anyhow::Result<()> {
         let file = clients.a.workload.scripted_file(turn);
         match self {
             Script::Durable => durable::play(clients, file).await,
@@ -93,11 +94,11 @@ async fn open(
     other: &mut WorkloadClient,
     file: &str,
     lease: LeaseState,
-) -> Result<HandleId, String> {
+) -> anyhow::Result<HandleId> {
     let opened = act(actor, other, async |actor| {
         actor.open(file.to_owned(), HandlePurpose::Shared, lease).await
     });
-    opened.await.ok_or_else(|| format!("{file} is not opened"))
+    opened.await.ok_or_else(|| anyhow!("{file} is not opened"))
 }
 
 /// Waits until the client's lease has the state `expected`.
@@ -105,7 +106,7 @@ async fn await_lease_state(
     worker: &WorkloadClient,
     handle: HandleId,
     expected: LeaseState,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let started_at = Instant::now();
     loop {
         let state = worker.lease_of(handle);
@@ -113,14 +114,15 @@ async fn await_lease_state(
             return Ok(());
         }
         if started_at.elapsed() > LEASE_BREAK_TIMEOUT {
-            return Err(format!("a lease is {state:?}, and should be {expected:?}"));
+            bail!("a lease is {state:?}, and should be {expected:?}");
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn expect(condition: bool, failure: &str) -> Result<(), String> {
-    if condition { Ok(()) } else { Err(failure.to_owned()) }
+fn expect(condition: bool, failure: &str) -> anyhow::Result<()> {
+    ensure!(condition, "{failure}");
+    Ok(())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::LeaseState;
 
@@ -13,12 +14,12 @@ use super::{ScriptClients, act, expect, open};
 /// Longest time to wait for the next response, in microseconds: short enough that some responses are lost.
 const SHORT_TIMEOUT_MAX_MICROS: u64 = 6_000;
 
-pub async fn play(clients: &mut ScriptClients, file: String) -> Result<(), String> {
+pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<()> {
     let ScriptClients { a, b } = clients;
     a.ensure_connected().await;
     shorten_next_timeout(a);
     let handle = a.open(file.clone(), HandlePurpose::Created, LeaseState::NONE).await;
-    let handle = handle.ok_or_else(|| format!("{file} is not created"))?;
+    let handle = handle.ok_or_else(|| anyhow!("{file} is not created"))?;
     shorten_next_timeout(a);
     a.write(handle, 0).await;
     shorten_next_timeout(a);
