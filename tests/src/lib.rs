@@ -10,7 +10,7 @@ pub mod beside_samba;
 pub mod client;
 pub mod cluster;
 pub mod failover;
-pub mod json;
+
 pub mod layer;
 pub mod network;
 pub mod random;

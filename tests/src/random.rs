@@ -1,10 +1,12 @@
 //! Random numbers from a seed. Every choice of a run comes from them, so equal seeds give equal choices.
 
 use holdfast_proto::types::Guid;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
-/// SplitMix64.
+/// A generator whose numbers depend on its seed alone. Results files rely on that to resume a run.
 #[derive(Clone, Debug)]
-pub struct SeededRandom(u64);
+pub struct SeededRandom(SplitMix64);
 
 impl holdfast_client::RandomSource for SeededRandom {
     fn fill(&mut self, bytes: &mut [u8]) {
@@ -18,30 +20,24 @@ impl holdfast_client::RandomSource for SeededRandom {
 
 impl SeededRandom {
     pub fn new(seed: u64) -> SeededRandom {
-        SeededRandom(seed)
+        SeededRandom(SplitMix64::seed_from_u64(seed))
     }
 
     /// Creates a generator from a list of numbers. Different lists give independent generators.
     pub fn from_parts(parts: &[u64]) -> SeededRandom {
-        let mut mixed = SeededRandom(0x486F_6C64_6661_7374);
-        for part in parts {
-            mixed.0 ^= part.wrapping_mul(0xD6E8_FEB8_6659_FD93);
-            mixed.0 = mixed.next_u64();
-        }
-        mixed
+        let mix = |seed: u64, part: &u64| {
+            SeededRandom::new(seed ^ part.wrapping_mul(0xD6E8_FEB8_6659_FD93)).next_u64()
+        };
+        SeededRandom::new(parts.iter().fold(0x486F_6C64_6661_7374, mix))
     }
 
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Creates an independent generator from this one's next number.
     pub fn fork(&mut self) -> SeededRandom {
-        SeededRandom(self.next_u64())
+        SeededRandom::new(self.next_u64())
     }
 
     /// A number less than `bound`; 0 if `bound` is 0.

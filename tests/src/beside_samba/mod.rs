@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
+use serde_json::Value;
 
 use crate::client::TestAccount;
 use crate::cluster::{ClusterKind, ClusterSettings, TestCluster, program_under_test};
 use crate::failover::machine::MachineInfo;
-use crate::json::field;
+
 use cases::{BenchmarkCase, MetricKind};
 use samba::SambaServer;
 use table::{HEADINGS, RoundMeasurement, TableRow};
@@ -200,8 +201,10 @@ fn measure(
     if let Some(Err(error)) = sent {
         bail!("holdfast bench does not read the password: {error}");
     }
-    let json = String::from_utf8_lossy(&output.stdout);
-    if field(&json, "state") == Some("not offered") {
+    // A run that fails early prints no report.
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let measurement = &report["measurements"][0];
+    if measurement["state"] == "not offered" {
         return Ok(None);
     }
     let (name, unit) = match case.metric() {
@@ -209,8 +212,10 @@ fn measure(
         MetricKind::Throughput => ("bytes_per_second", 1e6),
         MetricKind::Latency => ("median_microseconds", 1e3),
     };
-    match field(&json, name).and_then(|value| value.parse::<f64>().ok()) {
+    match measurement[name].as_f64() {
         Some(value) => Ok(Some(value / unit)),
-        None => Err(anyhow!("{target}: {}", field(&json, "reason").unwrap_or("no figures"))),
+        None => {
+            Err(anyhow!("{target}: {}", measurement["reason"].as_str().unwrap_or("no figures")))
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the output of `holdfast status --json`.
 
-use crate::json::field;
+use serde_json::Value;
 
 /// State of a cluster as one node reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,11 +15,11 @@ pub struct ClusterStatus {
 impl ClusterStatus {
     /// Reads the JSON record. None if it is something else.
     pub fn parse(json: &str) -> Option<ClusterStatus> {
-        // The records within this one use other names.
+        let status: Value = serde_json::from_str(json).ok()?;
         Some(ClusterStatus {
-            serving: field(json, "serving")? == "true",
-            leader: field(json, "leader")?.parse().ok(),
-            fencings: json.matches("\"lock_dropped\":").count() as u64,
+            serving: status["serving"].as_bool()?,
+            leader: status.get("leader")?.as_u64(),
+            fencings: status["fencings"].as_array().map_or(0, Vec::len) as u64,
         })
     }
 }
