@@ -14,7 +14,7 @@ use holdfast_tests::{beside_samba, failover, layer};
 #[command(name = "holdfast-tests", version)]
 struct CommandLine {
     #[command(subcommand)]
-    what: RunnerCommand,
+    command: RunnerCommand,
 }
 
 #[derive(Subcommand)]
@@ -40,7 +40,7 @@ enum RunnerCommand {
 }
 
 fn main() -> ExitCode {
-    match CommandLine::parse().what {
+    match CommandLine::parse().command {
         RunnerCommand::Failover(arguments) => failover::main(arguments),
         RunnerCommand::SlowNode(arguments) => failover::slow_node::main(arguments),
         RunnerCommand::Scripts(arguments) => failover::scripts::main(arguments),

@@ -3,23 +3,23 @@
 use std::fs;
 use std::path::Path;
 
-use crate::{Done, Place};
+use crate::{ShareClient, TestResult};
 
 /// Copies the contents of the local directory `from` into the new directory `to` on the share.
-pub async fn put(place: &Place, from: &Path, to: &str) -> Done {
-    place.make_directory(to).await?;
-    let mut left = vec![(from.to_owned(), to.to_owned())];
-    while let Some((here, there)) = left.pop() {
-        for entry in fs::read_dir(&here)? {
+pub async fn put(client: &ShareClient, from: &Path, to: &str) -> TestResult {
+    client.make_directory(to).await?;
+    let mut pending = vec![(from.to_owned(), to.to_owned())];
+    while let Some((local, remote)) = pending.pop() {
+        for entry in fs::read_dir(&local)? {
             let entry = entry?;
             let name =
                 entry.file_name().into_string().map_err(|name| format!("no text: {name:?}"))?;
-            let path = format!("{there}\\{name}");
+            let path = format!("{remote}\\{name}");
             if entry.file_type()?.is_dir() {
-                place.make_directory(&path).await?;
-                left.push((entry.path(), path));
+                client.make_directory(&path).await?;
+                pending.push((entry.path(), path));
             } else {
-                place.write(&path, &fs::read(entry.path())?).await?;
+                client.write(&path, &fs::read(entry.path())?).await?;
             }
         }
     }
@@ -27,16 +27,16 @@ pub async fn put(place: &Place, from: &Path, to: &str) -> Done {
 }
 
 /// Copies the contents of the directory `from` on the share into the new local directory `to`.
-pub async fn get(place: &Place, from: &str, to: &Path) -> Done {
-    let mut left = vec![(from.to_owned(), to.to_owned())];
-    while let Some((there, here)) = left.pop() {
-        fs::create_dir(&here)?;
-        for (name, found) in place.list(&there).await? {
-let path = format!("{there}\\{name}");
-let here = here.join(&name);
-            match found.directory {
-                true => left.push((path, here)),
-                false => fs::write(here, place.read(&path).await?)?,
+pub async fn get(client: &ShareClient, from: &str, to: &Path) -> TestResult {
+    let mut pending = vec![(from.to_owned(), to.to_owned())];
+    while let Some((remote, local)) = pending.pop() {
+        fs::create_dir(&local)?;
+        for (name, info) in client.list(&remote).await? {
+            let path = format!("{remote}\\{name}");
+            let local = local.join(&name);
+            match info.directory {
+                true => pending.push((path, local)),
+                false => fs::write(local, client.read(&path).await?)?,
             }
         }
     }

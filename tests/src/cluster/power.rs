@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::process::ProcessHandle;
 use super::running::{Supervision, TestCluster};
-use super::supervisor::NodeSupervisor;
+use super::supervisor::{NodePower, NodeSupervisor};
 use crate::layer::{LayeredStorage, LostChanges, ProcessIo};
 use crate::random::SeededRandom;
 
@@ -100,7 +100,7 @@ impl TestCluster {
         }
         storages.clear_operations();
         self.with_supervisor(|supervisor| {
-            cut.nodes.iter().try_for_each(|node| supervisor.set_power(*node, true))
+            cut.nodes.iter().try_for_each(|node| supervisor.set_power(*node, NodePower::On))
         })?;
         Ok(lost)
     }
@@ -125,7 +125,7 @@ fn kill_simultaneously(
 ) -> anyhow::Result<Vec<ProcessHandle>> {
     let mut process_ios: Vec<Arc<ProcessIo>> = Vec::new();
     for node in &cut.nodes {
-        supervisor.set_power(*node, false)?;
+        supervisor.set_power(*node, NodePower::Off)?;
         for storage in storages.of_node(*node)? {
             process_ios.push(storage.process_io(*node)?);
         }

@@ -176,11 +176,11 @@ impl TestCluster {
         let config = directory.join("node.toml");
         let mut storages: Vec<Arc<LayeredStorage>> =
             self.recording_storage.iter().cloned().collect();
-        if let Some(powered) = &self.crashable_storages {
-            storages.extend(powered.of_node(node)?.map(Arc::clone));
+        if let Some(crashable) = &self.crashable_storages {
+            storages.extend(crashable.of_node(node)?.map(Arc::clone));
             // Mounts the data directory, so that the configuration file can be changed. The node's process gets
             // another mount.
-            powered.of_node(node)?[1].mount_for_new_process(node)?;
+            crashable.of_node(node)?[1].mount_for_new_process(node)?;
         }
         let with_path = |error: io::Error| anyhow!("{}: {error}", config.display());
         let mut text = fs::read_to_string(&config).map_err(with_path)?;

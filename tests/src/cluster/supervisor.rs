@@ -33,6 +33,13 @@ pub struct NodeCommand {
 /// Keeps all nodes running. When dropped, it kills them.
 pub struct NodeSupervisor(Vec<(Arc<NodeSlot>, Option<JoinHandle<()>>)>);
 
+/// Whether a node may be started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodePower {
+    On,
+    Off,
+}
+
 /// State of one node across its restarts.
 struct NodeSlot {
     state: Mutex<SlotState>,
@@ -72,9 +79,9 @@ impl NodeSupervisor {
     }
 
     /// Turns a node's power on or off. While it is off, a node that ends is not started again.
-    pub fn set_power(&self, node: u64, on: bool) -> anyhow::Result<()> {
+    pub fn set_power(&self, node: u64, power: NodePower) -> anyhow::Result<()> {
         let slot = self.slot(node)?;
-        slot.state.lock().is_powered_off = !on;
+        slot.state.lock().is_powered_off = power == NodePower::Off;
         slot.changed.notify_all();
         Ok(())
     }

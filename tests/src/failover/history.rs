@@ -80,13 +80,13 @@ pub enum ClientEvent {
         node: u64,
     },
     /// The client is connected to the share on this node.
-    Linked {
+    Connected {
         node: u64,
     },
     /// The client has lost its connection to the share.
-    Unlinked,
+    Disconnected,
     /// Number of bytes that arrived from the node after the client had dropped the path to it.
-    HeardLate {
+    ReceivedAfterClose {
         bytes: usize,
     },
     /// A CREATE succeeded. `open` is FileId.Persistent.
@@ -119,7 +119,7 @@ pub enum ClientEvent {
         handle: HandleId,
     },
     /// A handle that was not reclaimed within its timeout still exists.
-    Overstayed {
+    OutlivedTimeout {
         handle: HandleId,
         file: String,
     },
@@ -248,8 +248,8 @@ impl History {
         self.read(|records| {
             for record in records.iter().take_while(|record| record.at <= at) {
                 match record.event {
-                    ClientEvent::Linked { node } => found.insert(record.client, node),
-                    ClientEvent::Unlinked => found.remove(&record.client),
+                    ClientEvent::Connected { node } => found.insert(record.client, node),
+                    ClientEvent::Disconnected => found.remove(&record.client),
                     _ => continue,
                 };
             }
@@ -274,10 +274,10 @@ mod tests {
     #[test]
     fn the_node_of_each_client_is_known_from_its_connections() {
         let history = History::default();
-        history.record(ClientId(0), ClientEvent::Linked { node: 1 });
-        history.record(ClientId(1), ClientEvent::Linked { node: 2 });
+        history.record(ClientId(0), ClientEvent::Connected { node: 1 });
+        history.record(ClientId(1), ClientEvent::Connected { node: 2 });
         let before = history.now();
-        history.record(ClientId(0), ClientEvent::Unlinked);
+        history.record(ClientId(0), ClientEvent::Disconnected);
         let after = history.now();
         assert_eq!(history.client_nodes_at(before), [(ClientId(0), 1), (ClientId(1), 2)].into());
         assert_eq!(history.client_nodes_at(after), [(ClientId(1), 2)].into());

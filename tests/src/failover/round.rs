@@ -47,8 +47,8 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     let reports = round.plan.fault.inject(&mut context).await?;
     round.description.extend(reports.iter().map(|report| report.description.clone()));
     for report in &reports {
-        round.cuts.0 += report.fenced_incarnations;
-        round.cuts.1 += report.refused_operations;
+        round.fenced_incarnations += report.fenced_incarnations;
+        round.refused_operations += report.refused_operations;
         round.lost_changes += report.lost_changes;
     }
     round.measure_recovery(&reports).await;

@@ -64,7 +64,8 @@ impl RoundPlan {
             description: Vec::new(),
             steps: Vec::new(),
             lease_breaks: 0,
-            cuts: (0, 0),
+            fenced_incarnations: 0,
+            refused_operations: 0,
             lost_changes: 0,
         };
         let result = match self.fault {
@@ -91,8 +92,10 @@ pub struct RoundState<'a> {
     pub steps: Vec<CurrentStep>,
     /// Lease breaks that clients received.
     pub lease_breaks: u64,
-    /// Incarnations that were cut off from the storage, and operations of theirs that were refused.
-    pub cuts: (u64, u64),
+    /// Incarnations that were cut off from the storage.
+    pub fenced_incarnations: u64,
+    /// Storage operations that were refused because their incarnation was cut off.
+    pub refused_operations: u64,
     /// Unsynced changes that were lost in power cuts.
     pub lost_changes: u64,
 }
@@ -152,7 +155,8 @@ impl RoundState<'_> {
         }
         let mut counts = self.counts();
         counts.breaks = self.lease_breaks;
-        (counts.cuts, counts.refused) = self.cuts;
+        counts.cuts = self.fenced_incarnations;
+        counts.refused = self.refused_operations;
         counts.lost = self.lost_changes;
         let RoundPlan { fault, number, seed, .. } = *self.plan;
         let BlackoutMeasurements { affected, others, baseline, .. } = self.measured;

@@ -73,11 +73,11 @@ pub struct SlowNodeArguments {
 /// Runs `holdfast-tests slow-node`.
 pub fn main(arguments: SlowNodeArguments) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let measured = match runtime {
-        Ok(runtime) => runtime.block_on(measured(&arguments)),
+    let samples = match runtime {
+        Ok(runtime) => runtime.block_on(measure_latencies(&arguments)),
         Err(error) => Err(error.into()),
     };
-    match measured {
+    match samples {
         Ok([undisturbed, slowed]) => {
             println!(
                 "\n{:<14} {:>9} {:>9} {:>9} {:>9}",
@@ -97,7 +97,7 @@ pub fn main(arguments: SlowNodeArguments) -> ExitCode {
     }
 }
 
-async fn measured(arguments: &SlowNodeArguments) -> anyhow::Result<[LatencySamples; 2]> {
+async fn measure_latencies(arguments: &SlowNodeArguments) -> anyhow::Result<[LatencySamples; 2]> {
     let account = TestAccount::standard();
     let settings =
         ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };

@@ -80,12 +80,12 @@ fn parse_request(line: &str) -> Option<(u64, u32, u64)> {
 pub struct CutOffArguments {
     /// Where the layer listens
     #[arg(value_name = "SOCKET")]
-    switch: PathBuf,
+    socket: PathBuf,
 }
 
 /// The fence command: cuts off the life that the environment names. Succeeds only once that is done.
 pub fn cut_off(arguments: &CutOffArguments) -> ExitCode {
-    match try_to_cut_off(&arguments.switch) {
+    match try_to_cut_off(&arguments.socket) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("{reason}");

@@ -138,8 +138,8 @@ impl ProcessIo {
     }
 
     /// All operations as text, one per line, with their times since `started_at`.
-    pub fn operations_text(&self, begun: Instant) -> String {
-        let since = |at: Instant| at.saturating_duration_since(begun).as_secs_f64();
+    pub fn operations_text(&self, started_at: Instant) -> String {
+        let since = |at: Instant| at.saturating_duration_since(started_at).as_secs_f64();
         let node = self.node;
         let pid = self.pid().unwrap_or(0);
         let mut text = format!("storage operations of node {node}, process {pid}");
@@ -148,12 +148,12 @@ impl ProcessIo {
         }
         text.push('\n');
         for recorded in self.operations.lock().iter() {
-            let begun = since(recorded.started_at);
+            let started_at = since(recorded.started_at);
             let ended = since(recorded.ended_at);
             // Writing to a string cannot fail.
             let _ = writeln!(
                 text,
-                "{begun:10.6} {ended:10.6} {} {:?}",
+                "{started_at:10.6} {ended:10.6} {} {:?}",
                 recorded.operation, recorded.outcome
             );
         }

@@ -147,11 +147,11 @@ impl LayeredStorage {
         for process_io in &state.process_ios {
             process_io.forget_before(at);
         }
-        let now: Vec<Arc<ProcessIo>> =
+        let mounted_ios: Vec<Arc<ProcessIo>> =
             state.mounts.values().map(|mount| mount.process_io().clone()).collect();
-        state
-            .process_ios
-            .retain(|process_io| now.iter().any(|state| Arc::ptr_eq(process_io, state)));
+        state.process_ios.retain(|process_io| {
+            mounted_ios.iter().any(|mounted| Arc::ptr_eq(process_io, mounted))
+        });
     }
 
     /// Every life since the round began.

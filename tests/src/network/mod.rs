@@ -29,6 +29,13 @@ pub enum NetworkEndpoint {
     Node(u64),
 }
 
+/// Whether packets pass from one member to another.
+#[derive(Clone, Copy)]
+enum PathState {
+    Open,
+    Cut,
+}
+
 /// A network for tests. It is removed when it is dropped.
 pub struct TestNetwork {
     nodes: u64,
@@ -68,10 +75,10 @@ impl TestNetwork {
             "netns",
             &switch,
         ])?;
-        let of_clients = self.hardware(NetworkEndpoint::Clients);
+        let clients_hardware = self.hardware(NetworkEndpoint::Clients);
         let address = format!("{}/24", self.client_address(NetworkEndpoint::Clients));
         let mut commands = vec![
-            format!("link set {} address {of_clients}", self.host_interface),
+            format!("link set {} address {clients_hardware}", self.host_interface),
             format!("addr add {address} dev {}", self.host_interface),
             format!("link set {} up", self.host_interface),
         ];
@@ -81,7 +88,7 @@ impl TestNetwork {
             commands.push(self.neighbour_command(
                 NetworkEndpoint::Clients,
                 NetworkEndpoint::Node(node),
-                true,
+                PathState::Open,
             ));
         }
         ip_batch(None, &commands)
@@ -112,7 +119,7 @@ impl TestNetwork {
             format!("link set wire address {}", self.hardware(own)),
             format!("addr add {}/24 dev wire", self.client_address(own)),
             "link set wire up".to_owned(),
-            self.neighbour_command(own, NetworkEndpoint::Clients, true),
+            self.neighbour_command(own, NetworkEndpoint::Clients, PathState::Open),
         ];
         for other in (1..=self.nodes).filter(|other| *other != node) {
             commands.push(format!(
@@ -120,7 +127,11 @@ impl TestNetwork {
                 loopback(other),
                 loopback(node)
             ));
-            commands.push(self.neighbour_command(own, NetworkEndpoint::Node(other), true));
+            commands.push(self.neighbour_command(
+                own,
+                NetworkEndpoint::Node(other),
+                PathState::Open,
+            ));
         }
         ip_batch(Some(&namespace), &commands)
     }
@@ -131,7 +142,7 @@ impl TestNetwork {
 
     /// Cuts paths at about the same time, each from its first member to its second.
     pub fn cut(&self, paths: &[(NetworkEndpoint, NetworkEndpoint)]) -> anyhow::Result<()> {
-        self.set_paths(paths, false)
+        self.set_paths(paths, PathState::Cut)
     }
 
     /// Disconnects a node from the switch: no packet reaches it or leaves it.
@@ -150,26 +161,26 @@ impl TestNetwork {
         let paths = members.iter().flat_map(|from| members.iter().map(move |to| (*from, *to)));
         let paths: Vec<(NetworkEndpoint, NetworkEndpoint)> =
             paths.filter(|(from, to)| from != to).collect();
-        self.set_paths(&paths, true)
+        self.set_paths(&paths, PathState::Open)
     }
 
     fn set_paths(
         &self,
         paths: &[(NetworkEndpoint, NetworkEndpoint)],
-        open: bool,
+        state: PathState,
     ) -> anyhow::Result<()> {
-        let of = |member: NetworkEndpoint| -> Vec<String> {
+        let commands_of = |member: NetworkEndpoint| -> Vec<String> {
             let own = paths.iter().filter(|(from, _)| *from == member);
-            own.map(|(from, to)| self.neighbour_command(*from, *to, open)).collect()
+            own.map(|(from, to)| self.neighbour_command(*from, *to, state)).collect()
         };
-        let each = self.members().map(|member| {
+        let batches = self.members().map(|member| {
             let namespace = match member {
                 NetworkEndpoint::Clients => None,
                 NetworkEndpoint::Node(node) => Some(self.namespace(node)),
             };
-            (namespace, of(member))
+            (namespace, commands_of(member))
         });
-        ip_all(each.filter(|(_, commands)| !commands.is_empty()).collect())
+        ip_all(batches.filter(|(_, commands)| !commands.is_empty()).collect())
     }
 
     fn members(&self) -> impl Iterator<Item = NetworkEndpoint> {
@@ -177,7 +188,12 @@ impl TestNetwork {
     }
 
     /// The command that opens or cuts the path from `from` to `to`, to be run in the namespace of `from`.
-    fn neighbour_command(&self, from: NetworkEndpoint, to: NetworkEndpoint, open: bool) -> String {
+    fn neighbour_command(
+        &self,
+        from: NetworkEndpoint,
+        to: NetworkEndpoint,
+        state: PathState,
+    ) -> String {
         /// A hardware address that no member has.
         const NOWHERE: &str = "02:48:46:ff:ff:ff";
         let (address, device): (IpAddr, &str) = match (from, to) {
@@ -191,8 +207,10 @@ impl TestNetwork {
                 (self.client_address(to), self.host_interface.as_str())
             }
         };
-        let right = self.hardware(to);
-        let hardware = if open { right.as_str() } else { NOWHERE };
+        let hardware = match state {
+            PathState::Open => self.hardware(to),
+            PathState::Cut => NOWHERE.to_owned(),
+        };
         format!("neigh replace {address} lladdr {hardware} dev {device} nud permanent")
     }
 

@@ -16,7 +16,7 @@ impl HistoryChecker for ResponseChecker {
         let (kind, what) = match event {
             ClientEvent::BadAnswer { what } => (ViolationKind::BadAnswer, what.clone()),
             ClientEvent::Missing { what } => (ViolationKind::LostWrite, what.clone()),
-            ClientEvent::Overstayed { handle, file } => {
+            ClientEvent::OutlivedTimeout { handle, file } => {
                 (ViolationKind::BadAnswer, format!("{handle:?} of {file} outlived its time"))
             }
             _ => return None,

@@ -120,7 +120,7 @@ fn read(
         match (parse(&line), started_sender.take()) {
             // Fails only if the receiver has stopped waiting.
             (None, Some(started_sender)) if line == "writing" => drop(started_sender.send(())),
-            (Some(one), None) => report.push(one),
+            (Some(writer_report), None) => report.push(writer_report),
             _ => bail!("the Linux client says: {line}"),
         }
     }

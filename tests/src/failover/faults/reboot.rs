@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::super::checkers::{Violation, ViolationKind};
 use super::super::history::{ClientEvent, RoundTime};
-use super::super::workload::WorkloadClient;
+use super::super::workload::{ExpectedHandles, WorkloadClient};
 use super::{EXIT_TIMEOUT, FaultContext, FaultReport, RECOVERY_TIMEOUT, wait_for_restarts};
 use crate::cluster::{ProcessHandle, SimulatedBoot, boot_clock};
 
@@ -50,7 +50,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
     let blackout_start = history.now();
     context.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
     let all_serving_at = history.now();
-    let mut violations = Vec::new();
+
     for node in &nodes {
         let since = boot_clock(context.cluster.process(*node)?.pid)?;
         if since > history.now().saturating_sub(powered_on_at) + CLOCK_TOLERANCE {
@@ -61,35 +61,15 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
     // The timeout cannot have begun before the power was back.
     sleep_until(history.now(), powered_on_at + HANDLE_TIMEOUT.saturating_sub(MARGIN_BEFORE_EXPIRY))
         .await;
-    let (reconnected_at, clock) = early.reconnect_and_finish(false).await;
+    let (reconnected_at, clock) = early.reconnect_and_finish(ExpectedHandles::Present).await;
     if reconnected_at > powered_on_at + HANDLE_TIMEOUT {
         bail!("the machine is too slow to ask for anything in time");
     }
-    let clock = clock.context("a node that does not tell its clock")?;
-    let ahead = ahead(clock);
-    if ahead < CLOCK_JUMP.saturating_sub(CLOCK_TOLERANCE) || ahead > CLOCK_JUMP + CLOCK_TOLERANCE {
-        bail!(
-            "nodes' wall clocks are {ahead:?} ahead instead of {CLOCK_JUMP:?}: the program does not ask \
-             the C library for it, or libfaketime does not work here"
-        );
-    }
+    let ahead = check_clock_jump(clock)?;
     // The timeout has begun at the latest when every node served.
     sleep_until(history.now(), all_serving_at + HANDLE_TIMEOUT + MARGIN_AFTER_EXPIRY).await;
-    late.reconnect_and_finish(true).await;
-    let expired = history.read(|records| {
-        records.iter().filter(|record| matches!(record.event, ClientEvent::Expired { .. })).count()
-            as u64
-    });
-    let outlived = history.read(|records| {
-        records
-            .iter()
-            .filter(|record| matches!(record.event, ClientEvent::Overstayed { .. }))
-            .count()
-    });
-    if expired + outlived as u64 != HANDLES {
-        let what = format!("of {HANDLES} handles whose time was over {expired} are gone");
-        violations.push(Violation::new(ViolationKind::BadAnswer, what));
-    }
+    late.reconnect_and_finish(ExpectedHandles::Expired).await;
+    let (expired, violations) = check_expiry(context);
     let description = format!(
         "power off, on again after {} ms with the wall clock {} h ahead and the boot clock at zero; \
          {HANDLES} handles of {} s asked for in time, {expired} of {HANDLES} expired after it",
@@ -107,6 +87,36 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
         ..FaultReport::default()
     };
     Ok(vec![report])
+}
+
+/// Returns how far a node's wall clock is ahead. Fails unless that is [`CLOCK_JUMP`].
+fn check_clock_jump(clock: Option<FileTime>) -> anyhow::Result<Duration> {
+    let ahead = clock_lead(clock.context("a node does not report its clock")?);
+    if ahead < CLOCK_JUMP.saturating_sub(CLOCK_TOLERANCE) || ahead > CLOCK_JUMP + CLOCK_TOLERANCE {
+        bail!(
+            "nodes' wall clocks are {ahead:?} ahead instead of {CLOCK_JUMP:?}: the program does not ask \
+             the C library for it, or libfaketime does not work here"
+        );
+    }
+    Ok(ahead)
+}
+
+/// Returns the number of expired handles, and a violation unless every late handle is accounted for. Handles that
+/// outlived their timeout are reported by a checker.
+fn check_expiry(context: &FaultContext<'_>) -> (u64, Vec<Violation>) {
+    let count = |is_counted: fn(&ClientEvent) -> bool| {
+        context.workload.history.read(|records| {
+            records.iter().filter(|record| is_counted(&record.event)).count() as u64
+        })
+    };
+    let expired = count(|event| matches!(event, ClientEvent::Expired { .. }));
+    let outlived = count(|event| matches!(event, ClientEvent::OutlivedTimeout { .. }));
+    let mut violations = Vec::new();
+    if expired + outlived != HANDLES {
+        let what = format!("of {HANDLES} handles whose time was over {expired} are gone");
+        violations.push(Violation::new(ViolationKind::BadAnswer, what));
+    }
+    (expired, violations)
 }
 
 /// Creates a client that opens handles with a timeout of its own and disconnects.
@@ -128,7 +138,7 @@ async fn sleep_until(now: RoundTime, then: RoundTime) {
 }
 
 /// How far a node's clock is ahead of this host's.
-fn ahead(clock: FileTime) -> Duration {
+fn clock_lead(clock: FileTime) -> Duration {
     let now = clock_gettime(ClockId::Realtime).tv_sec;
     Duration::from_secs(u64::try_from(clock.to_unix().0 - now).unwrap_or(0))
 }

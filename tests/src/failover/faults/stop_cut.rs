@@ -26,7 +26,7 @@ const FIRST_OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 const SELF_TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {
-    let (victim, what) = busy_victim(context).await?;
+    let (victim, role) = busy_victim(context).await?;
     let duration = pick_freeze_duration(context);
     let hold_ms =
         context.random.between(*HOLD_BEFORE_FREEZE_MS.start(), *HOLD_BEFORE_FREEZE_MS.end());
@@ -57,12 +57,9 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
     frozen?;
     let cut = process_io.cut();
     let cut_at = cut.map(|cut| history.round_time(cut.at));
-    let mut violations = premature_reclaims(
-        context,
-        victim,
-        &clients,
-        (effective_at, cut_at.map_or(thawed_at, |started_at| started_at.min(thawed_at))),
-    );
+    let could_act_until = cut_at.map_or(thawed_at, |cut_at| cut_at.min(thawed_at));
+    let mut violations =
+        premature_reclaims(context, victim, &clients, (effective_at, could_act_until));
     let mut fence_summary = String::new();
     let mut refused_operations = 0;
     if let (Some(cut), Some(cut_at)) = (cut, cut_at) {
@@ -72,10 +69,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
         }
         violations.extend(operations_after_fence(&process_io, context));
         violations.extend(responses_after_fence(context, victim, &clients, cut_at));
-        refused_operations = process_io.with_operations(|all| {
-            all.iter().filter(|operation| operation.outcome == OperationOutcome::Refused).count()
-                as u64
-        });
+        refused_operations = count_refused(&process_io);
         fence_summary = format!(
             ", incarnation {} cut off after {} ms: {refused_operations} operations refused",
             cut.incarnation,
@@ -83,7 +77,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
         );
     }
     let description = format!(
-        "{what} {victim} frozen for {} ms with {held} operations on their way{fence_summary}",
+        "{role} {victim} frozen for {} ms with {held} operations on their way{fence_summary}",
         duration.as_millis()
     );
     Ok(vec![FaultReport {
@@ -109,6 +103,12 @@ async fn busy_victim(context: &mut FaultContext<'_>) -> anyhow::Result<(u64, &'s
         true => Ok((node, role)),
         false => Ok(used.values().next().map_or((node, role), |used| (*used, "node"))),
     }
+}
+
+fn count_refused(process_io: &ProcessIo) -> u64 {
+    process_io.with_operations(|all| {
+        all.iter().filter(|operation| operation.outcome == OperationOutcome::Refused).count() as u64
+    })
 }
 
 /// Operations of an incarnation that took effect although it had been cut off.
@@ -141,7 +141,7 @@ fn responses_after_fence(
         let late = records.iter().filter(|record| {
             record.at > cut
                 && clients.contains(&record.client)
-                && matches!(record.event, ClientEvent::HeardLate { .. })
+                && matches!(record.event, ClientEvent::ReceivedAfterClose { .. })
         });
         late.map(|record| {
             let what = format!("node {node} was fenced at {cut:?} and still answered: {record}");

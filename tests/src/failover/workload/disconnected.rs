@@ -7,6 +7,15 @@ use holdfast_proto::types::FileTime;
 use super::super::history::RoundTime;
 use super::worker::WorkloadClient;
 
+/// What a client must find when it reconnects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExpectedHandles {
+    /// All of its handles still exist.
+    Present,
+    /// All of its handles are gone.
+    Expired,
+}
+
 impl WorkloadClient {
     /// Opens files with handles that outlive the connection by `durable_timeout_ms`, then disconnects.
     pub async fn open_and_disconnect(
@@ -25,9 +34,9 @@ impl WorkloadClient {
     /// the client began to connect, and the wall clock of its node.
     pub async fn reconnect_and_finish(
         &mut self,
-        expects_expiry: bool,
+        expected: ExpectedHandles,
     ) -> (RoundTime, Option<FileTime>) {
-        self.expects_expiry = expects_expiry;
+        self.expects_expiry = expected == ExpectedHandles::Expired;
         let reconnected_at = self.now();
         self.ensure_connected().await;
         let clock = self.link.as_ref().map(|link| link.clock);

@@ -45,7 +45,7 @@ impl WorkloadClient {
             };
             let attempt = AttemptTimes { invoked, sent: self.now() };
             let turns = lease.map(|key| self.leases.lock().invalidations(key));
-            match self.send_request(request, sent_before, self.timeouts()).await {
+            match self.send_or_replay(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, Response::Write(response))) => {
                     if response.count != size {
@@ -109,7 +109,7 @@ impl WorkloadClient {
             ..WriteRequest::default()
         };
         self.channel_sequence = self.channel_sequence.wrapping_sub(1);
-        let response = self.send_request(request, false, self.timeouts()).await;
+        let response = self.send_request(request, self.timeouts()).await;
         self.channel_sequence = self.channel_sequence.wrapping_add(1);
         let (end, status) = match response {
             Ok((NtStatus::SUCCESS, _)) => (WriteOutcome::Acknowledged, Some(NtStatus::SUCCESS)),
@@ -141,7 +141,7 @@ impl WorkloadClient {
             };
             let attempt = AttemptTimes { invoked, sent: self.now() };
             let turns = lease.map(|key| self.leases.lock().invalidations(key));
-            let data = match self.send_request(request, false, self.timeouts()).await {
+            let data = match self.send_request(request, self.timeouts()).await {
                 Err(_) => None,
                 Ok((NtStatus::SUCCESS, Response::Read(response))) => Some(response.data),
                 Ok((NtStatus::END_OF_FILE, _)) => Some(Bytes::new()),
@@ -224,7 +224,7 @@ impl WorkloadClient {
         while let Some(file_id) = self.file_id(id).await {
             let request = CloseRequest { file_id, ..CloseRequest::default() };
             let attempt = AttemptTimes { invoked, sent: self.now() };
-            match self.send_request(request, false, self.timeouts()).await {
+            match self.send_request(request, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, _)) => {
                     self.record_response(id, OperationKind::Close, attempt);
                     break;

@@ -53,7 +53,7 @@ impl WorkloadClient {
                 locks: vec![element],
             };
             let attempt = AttemptTimes { invoked, sent: self.now() };
-            match self.send_request(request, false, self.timeouts()).await {
+            match self.send_request(request, self.timeouts()).await {
                 Err(_) => {}
                 Ok((NtStatus::SUCCESS, _)) => {
                     self.record_response(id, OperationKind::Lock, attempt);

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 
 use super::history::{ClientEvent, ClientId, HandleId, History};
 use crate::client::{ClientConnection, CloseMode, ConnectionMonitor, TestAccount};
+pub use disconnected::ExpectedHandles;
 pub use files::{blocks_of, is_stream};
 pub use scripts::{Script, ScriptClients};
 pub use worker::{CurrentStep, WorkloadClient};
@@ -111,6 +112,6 @@ impl ConnectionMonitor for HistoryRecorder {
     }
 
     fn received_after_close(&self, bytes: usize) {
-        self.workload.history.record(self.client, ClientEvent::HeardLate { bytes });
+        self.workload.history.record(self.client, ClientEvent::ReceivedAfterClose { bytes });
     }
 }

@@ -70,7 +70,7 @@ impl WorkloadClient {
             let file = request.name.clone();
             let exclusive = request.create_disposition == CreateDisposition::CREATE;
             let attempt = AttemptTimes { invoked, sent: self.now() };
-            match self.send_request(request, sent_before, self.timeouts()).await {
+            match self.send_or_replay(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, Response::Create(response))) => {
                     self.on_created(id, &response, exclusive, sent_before);

@@ -36,7 +36,7 @@ impl WorkloadClient {
             let Some(request) = self.reconnect_request(id) else { return Ok(()) };
             self.set_step(format!("reclaiming {}", request.name));
             let attempt = AttemptTimes { invoked, sent: self.now() };
-            match self.send_request(request, false, self.timeouts()).await? {
+            match self.send_request(request, self.timeouts()).await? {
                 (NtStatus::SUCCESS, Response::Create(response)) => {
                     let Some(handle) = self.handles.get_mut(&id) else { return Ok(()) };
                     let after = response.file_id.persistent;
@@ -44,7 +44,9 @@ impl WorkloadClient {
                     handle.file_id = Some(response.file_id);
                     handle.attached = true;
                     let event = match self.expects_expiry {
-                        true => ClientEvent::Overstayed { handle: id, file: handle.file.clone() },
+                        true => {
+                            ClientEvent::OutlivedTimeout { handle: id, file: handle.file.clone() }
+                        }
                         false => ClientEvent::Reclaimed { handle: id, before, after },
                     };
                     self.record(event);

@@ -154,7 +154,7 @@ impl WorkloadClient {
             link.connection.close();
             self.workload.connections.lock().remove(&self.id);
             self.channel_sequence = self.channel_sequence.wrapping_add(1);
-            self.record(ClientEvent::Unlinked);
+            self.record(ClientEvent::Disconnected);
         }
         self.leases.lock().purge();
         for handle in self.handles.values_mut() {
@@ -232,16 +232,26 @@ impl WorkloadClient {
         }
         if let Ok(link) = logged_on {
             self.workload.connections.lock().insert(self.id, (node, link.connection.clone()));
-            self.record(ClientEvent::Linked { node });
+            self.record(ClientEvent::Connected { node });
             self.link = Some(link);
         }
     }
 
-    /// Sends one request over the present connection.
+    /// Sends one request over the current connection, without the replay flag.
     pub(super) async fn send_request(
         &mut self,
         request: impl Into<Request>,
-        replay: bool,
+        timeouts: ResponseTimeouts,
+    ) -> Result<(NtStatus, Response), NoResponse> {
+        let is_replay = false;
+        self.send_or_replay(request, is_replay, timeouts).await
+    }
+
+    /// Sends one request over the current connection. `is_replay` sets SMB2_FLAGS_REPLAY_OPERATION.
+    pub(super) async fn send_or_replay(
+        &mut self,
+        request: impl Into<Request>,
+        is_replay: bool,
         timeouts: ResponseTimeouts,
     ) -> Result<(NtStatus, Response), NoResponse> {
         let Some(link) = &self.link else { return Err(NoResponse) };
@@ -249,7 +259,7 @@ impl WorkloadClient {
             session: link.session,
             tree: link.tree,
             channel_sequence: self.channel_sequence,
-            replay,
+            replay: is_replay,
         };
         let connection = link.connection.clone();
         let timeouts = match self.next_request_timeout.take() {
@@ -278,7 +288,7 @@ impl WorkloadClient {
         let request = request.into();
         loop {
             self.ensure_connected().await;
-            match self.send_request(request.clone(), false, self.timeouts()).await {
+            match self.send_request(request.clone(), self.timeouts()).await {
                 Ok((status, _)) if !status.is_not_now() => return status,
                 Ok(_) | Err(_) => self.pause_before_retry().await,
             }
@@ -293,10 +303,7 @@ impl WorkloadClient {
 
     /// Sends an ECHO. If it succeeds, everything that the server sent before it has been processed.
     pub(super) async fn echo(&mut self) -> bool {
-        matches!(
-            self.send_request(EchoRequest, false, self.timeouts()).await,
-            Ok((NtStatus::SUCCESS, _))
-        )
+        matches!(self.send_request(EchoRequest, self.timeouts()).await, Ok((NtStatus::SUCCESS, _)))
     }
 
     pub(super) async fn pause_before_retry(&mut self) {

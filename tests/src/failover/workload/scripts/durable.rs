@@ -26,7 +26,7 @@ pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<(
     a.read(handle, 0).await;
 
     // A node that dies may not have received the LOGOFF. The session is then lost with the connection.
-    let status = a.send_request(LogoffRequest, false, a.timeouts()).await;
+    let status = a.send_request(LogoffRequest, a.timeouts()).await;
     let is_expected = status.is_err() || matches!(status, Ok((NtStatus::SUCCESS, _)));
     expect(is_expected, &format!("LOGOFF is answered by {status:?}"))?;
     a.disconnect();
