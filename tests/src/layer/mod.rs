@@ -10,15 +10,17 @@
 //! The layer can also track unsynced changes, and restore the directory to what a power cut would leave.
 
 mod fence_socket;
+mod file_system;
 mod inodes;
 mod mount;
+mod operation;
 mod passthrough;
 mod process_io;
+mod reply;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod unsynced;
-mod wire;
 
 pub use fence_socket::{CutOffArguments, cut_off};
 pub use mount::remove_leftovers;

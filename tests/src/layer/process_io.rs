@@ -7,7 +7,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
-use super::wire;
+use super::operation::StorageOperation;
 
 /// Outcome of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,13 +114,13 @@ impl ProcessIo {
     /// Carries an operation out, unless the life was cut off.
     pub fn admit<T>(
         &self,
-        opcode: u32,
+        operation: StorageOperation,
         perform: impl FnOnce() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let cut = self.cut.read();
         let started_at = Instant::now();
-        let operation = wire::name(opcode);
-        let changes = wire::changes(opcode);
+        let changes = operation.changes_storage();
+        let operation = operation.name();
         self.changes.fetch_add(u64::from(changes), Ordering::SeqCst);
         let (result, outcome) = match cut.is_some() || self.exceeded_change_limit() {
             false => (perform(), OperationOutcome::Done),
@@ -168,7 +168,7 @@ impl ProcessIo {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::op;
+
     use super::*;
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let process_io = ProcessIo::new(2);
         let mut done = 0;
         let mut write = || {
-            process_io.admit(op::WRITE, || {
+            process_io.admit(StorageOperation::Write, || {
                 done += 1;
                 Ok(())
             })
@@ -204,7 +204,14 @@ mod tests {
     fn a_life_can_end_after_a_number_of_changes() {
         let process_io = ProcessIo::new(1);
         process_io.limit_changes(2);
-        let operations = [op::WRITE, op::READ, op::FSYNC, op::READ, op::WRITE, op::READ];
+        let operations = [
+            StorageOperation::Write,
+            StorageOperation::Read,
+            StorageOperation::Fsync,
+            StorageOperation::Read,
+            StorageOperation::Write,
+            StorageOperation::Read,
+        ];
         let done = operations.map(|operation| process_io.admit(operation, || Ok(())).is_ok());
         assert_eq!(done, [true, true, true, true, false, false]);
         assert!(process_io.exceeded_change_limit() && process_io.changes() == 3);

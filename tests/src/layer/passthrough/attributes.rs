@@ -1,130 +1,129 @@
 //! Attributes of files: modes, owners, times, sizes, extended attributes.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::UNIX_EPOCH;
+
+use fuser::{FileHandle, INodeNo, TimeOrNow};
 use rustix::fs::{
-    self, AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, XattrFlags,
+    self, AtFlags, CWD, Mode, OFlags, Statx, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT,
+    XattrFlags,
 };
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
 
-use super::{PassthroughFs, answer, proc_fd_path};
-use crate::layer::wire::{Answer, Body};
+use super::{PassthroughFs, proc_fd_path};
+use crate::layer::reply::XattrValue;
 
 /// Largest value of an extended attribute in Linux, in bytes.
 const ATTRIBUTE_MAX: usize = 1 << 16;
 
+/// The attributes that a SETATTR request sets. `None` leaves one unchanged.
+pub struct AttributeChanges {
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub accessed: Option<TimeOrNow>,
+    pub modified: Option<TimeOrNow>,
+    /// The open file, if the request was made through one.
+    pub handle: Option<FileHandle>,
+}
+
 impl PassthroughFs {
-    pub(super) fn set_attributes(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        const MODE: u32 = 1;
-        const UID: u32 = 1 << 1;
-        const GID: u32 = 1 << 2;
-        const SIZE: u32 = 1 << 3;
-        const ACCESS: u32 = 1 << 4;
-        const MODIFICATION: u32 = 1 << 5;
-        const HANDLE: u32 = 1 << 6;
-        const ACCESS_NOW: u32 = 1 << 7;
-        const MODIFICATION_NOW: u32 = 1 << 8;
-        let valid = body.u32()?;
-        body.u32()?;
-        let handle = body.u64()?;
-        let size = body.u64()?;
-        let _lock_owner = body.u64()?;
-        let access = body.u64()?;
-        let modification = body.u64()?;
-        let _change = body.u64()?;
-        let access_nanos = body.u32()?;
-        let modification_nanos = body.u32()?;
-        let _change = body.u32()?;
-        let (mode, _, uid, gid) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
-        let has = |bit: u32| valid & bit != 0;
+    pub fn set_attributes(
+        &self,
+        node: INodeNo,
+        changes: &AttributeChanges,
+    ) -> Result<Statx, Errno> {
         let fd = self.inodes.get(node)?;
         let path = proc_fd_path(&fd);
-        if has(MODE) {
+        if let Some(mode) = changes.mode {
             fs::chmod(&path, Mode::from_raw_mode(mode))?;
         }
-        if has(UID | GID) {
-            let uid = has(UID).then(|| Uid::from_raw(uid));
-            let gid = has(GID).then(|| Gid::from_raw(gid));
-            fs::chown(&path, uid, gid)?;
+        if changes.uid.is_some() || changes.gid.is_some() {
+            fs::chown(&path, changes.uid.map(Uid::from_raw), changes.gid.map(Gid::from_raw))?;
         }
-        if has(SIZE) && has(HANDLE) {
-            self.resize(&self.handles.get(handle)?.fd, size)?;
-        } else if has(SIZE) {
-            let file = fs::open(&path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
-            self.resize(&file, size)?;
+        match (changes.size, changes.handle) {
+            (Some(size), Some(handle)) => self.resize(&self.handles.get(handle)?.fd, size)?,
+            (Some(size), None) => {
+                let file = fs::open(&path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+                self.resize(&file, size)?;
+            }
+            (None, _) => {}
         }
-        if has(ACCESS | MODIFICATION) {
-            let time = |set, now, seconds: u64, nanos: u32| match (has(set), has(now)) {
-                (true, true) => Timespec { tv_sec: 0, tv_nsec: UTIME_NOW },
-                (true, false) => Timespec { tv_sec: seconds as i64, tv_nsec: nanos.into() },
-                (false, _) => Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-            };
+        if changes.accessed.is_some() || changes.modified.is_some() {
             let times = Timestamps {
-                last_access: time(ACCESS, ACCESS_NOW, access, access_nanos),
-                last_modification: time(
-                    MODIFICATION,
-                    MODIFICATION_NOW,
-                    modification,
-                    modification_nanos,
-                ),
+                last_access: timespec(changes.accessed)?,
+                last_modification: timespec(changes.modified)?,
             };
             fs::utimensat(CWD, &path, &times, AtFlags::empty())?;
         }
-        self.attributes(node)
+        self.stat(node)
     }
 
-    pub(super) fn attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let room = body.u32()?;
-        let _padding = body.u32()?;
+    pub fn get_xattr(
+        &self,
+        node: INodeNo,
+        name: &OsStr,
+        capacity: u32,
+    ) -> Result<XattrValue, Errno> {
         let mut value = vec![0; ATTRIBUTE_MAX];
-        let path = self.path(node)?;
-        let length = fs::getxattr(path, body.name()?, &mut value[..])?;
+        let length = fs::getxattr(self.path(node)?, name, &mut value[..])?;
         value.truncate(length);
-        sized(value, room)
+        fit_into(value, capacity)
     }
 
-    pub(super) fn set_attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let size = body.u32()?;
-        let flags = XattrFlags::from_bits_retain(body.u32()?);
-        let name = body.name()?;
-        let value = body.bytes(size as usize)?;
+    pub fn set_xattr(
+        &self,
+        node: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: XattrFlags,
+    ) -> Result<(), Errno> {
         let object = self.inodes.get(node)?;
-        let path = self.path(node)?;
-        self.changing(
+        self.change_contents(
             &object,
-            |contents| contents.before_attribute_change(name.to_bytes()),
-            || fs::setxattr(path, name, value, flags),
-        )?;
-        Ok(Answer::default())
+            |contents| contents.before_attribute_change(name.as_bytes()),
+            || fs::setxattr(proc_fd_path(&object), name, value, flags),
+        )
     }
 
-    pub(super) fn list_attributes(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let room = body.u32()?;
+    pub fn list_xattrs(&self, node: INodeNo, capacity: u32) -> Result<XattrValue, Errno> {
         let mut names = vec![0; ATTRIBUTE_MAX];
         let length = fs::listxattr(self.path(node)?, &mut names[..])?;
         names.truncate(length);
-        sized(names, room)
+        fit_into(names, capacity)
     }
 
-    pub(super) fn remove_attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
+    pub fn remove_xattr(&self, node: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let object = self.inodes.get(node)?;
-        let path = self.path(node)?;
-        let name = body.name()?;
-        self.changing(
+        self.change_contents(
             &object,
-            |contents| contents.before_attribute_change(name.to_bytes()),
-            || fs::removexattr(path, name),
-        )?;
-        Ok(Answer::default())
+            |contents| contents.before_attribute_change(name.as_bytes()),
+            || fs::removexattr(proc_fd_path(&object), name),
+        )
     }
 }
 
-/// Returns the value if it fits into `room` bytes. A `room` of 0 asks only for its length.
-fn sized(value: Vec<u8>, room: u32) -> Result<Answer, Errno> {
-    match room {
-        0 => Ok(answer(|answer| {
-            answer.u32(value.len() as u32).u32(0);
-        })),
-        room if value.len() > room as usize => Err(Errno::RANGE),
-        _ => Ok(Answer::of_bytes(value)),
+/// Returns the value if it fits into `capacity` bytes. A capacity of 0 requests only its length.
+fn fit_into(value: Vec<u8>, capacity: u32) -> Result<XattrValue, Errno> {
+    match capacity {
+        0 => Ok(XattrValue::Length(value.len() as u32)),
+        capacity if value.len() > capacity as usize => Err(Errno::RANGE),
+        _ => Ok(XattrValue::Data(value)),
+    }
+}
+
+/// A time in the form of utimensat(2).
+fn timespec(time: Option<TimeOrNow>) -> Result<Timespec, Errno> {
+    let convert = |duration| Timespec::try_from(duration).map_err(|_| Errno::OVERFLOW);
+    match time {
+        None => Ok(Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }),
+        Some(TimeOrNow::Now) => Ok(Timespec { tv_sec: 0, tv_nsec: UTIME_NOW }),
+        Some(TimeOrNow::SpecificTime(time)) => match time.duration_since(UNIX_EPOCH) {
+            Ok(after) => convert(after),
+            Err(before) => Ok(-convert(before.duration())?),
+        },
     }
 }

@@ -1,47 +1,54 @@
 //! Contents of directories.
 
+use std::ffi::OsStr;
 use std::mem::MaybeUninit;
+use std::os::unix::ffi::OsStrExt;
 
-use rustix::fs::{self, Mode, OFlags, RawDir, SeekFrom};
+use fuser::{FileHandle, INodeNo, ReplyDirectory};
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, RawDir, SeekFrom};
 use rustix::io::Errno;
 
 use super::PassthroughFs;
-use super::answer;
-use crate::layer::wire::{Answer, Body};
+use crate::layer::reply::fuse_file_type;
 
 /// Bytes of a directory that are read at a time.
-const LISTING: usize = 32 << 10;
+const BUFFER_SIZE: usize = 32 << 10;
 
 impl PassthroughFs {
-    pub(super) fn open_directory(&self, node: u64) -> Result<Answer, Errno> {
+    pub fn open_directory(&self, node: INodeNo) -> Result<FileHandle, Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let fd = fs::openat(&*self.inodes.get(node)?, c".", flags, Mode::empty())?;
-        Ok(answer(|answer| {
-            answer.opened_directory(self.handles.add(fd));
-        }))
+        Ok(self.handles.add(fs::openat(&*self.inodes.get(node)?, c".", flags, Mode::empty())?))
     }
 
-    pub(super) fn list(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let handle = self.handles.get(body.u64()?)?;
-        let offset = body.u64()?;
-        let room = body.u32()?;
-        let _turn = handle.readdir_lock.lock();
-        fs::seek(&handle.fd, SeekFrom::Start(offset))?;
-        let mut buffer = vec![MaybeUninit::uninit(); LISTING];
-        let mut directory = RawDir::new(&handle.fd, &mut buffer);
-        let mut listing = Answer::default();
-        while let Some(entry) = directory.next() {
+    /// Adds the entries from `offset` on to `reply`, as many as fit.
+    pub fn list(
+        &self,
+        handle: FileHandle,
+        offset: u64,
+        reply: &mut ReplyDirectory,
+    ) -> Result<(), Errno> {
+        let directory = self.handles.get(handle)?;
+        let _position = directory.readdir_lock.lock();
+        fs::seek(&directory.fd, SeekFrom::Start(offset))?;
+        let mut buffer = vec![MaybeUninit::uninit(); BUFFER_SIZE];
+        let mut entries = RawDir::new(&directory.fd, &mut buffer);
+        while let Some(entry) = entries.next() {
             let entry = entry?;
-            let name = entry.file_name().to_bytes();
-            let padding = name.len().next_multiple_of(8) - name.len();
-            if listing.len() + 24 + name.len() + padding > room as usize {
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            let mut file_type = entry.file_type();
+            // Some file systems list no types, but the reply needs one.
+            if file_type == FileType::Unknown
+                && let Ok(stat) = fs::statat(&directory.fd, name, AtFlags::SYMLINK_NOFOLLOW)
+            {
+                file_type = FileType::from_raw_mode(stat.st_mode);
+            }
+            let next_offset = entry.next_entry_cookie();
+            let is_full =
+                reply.add(INodeNo(entry.ino()), next_offset, fuse_file_type(file_type), name);
+            if is_full {
                 break;
             }
-            // A DT_* value is the file type of a mode, shifted.
-            let kind = entry.file_type().as_raw_mode() >> 12;
-            listing.u64(entry.ino()).u64(entry.next_entry_cookie());
-            listing.u32(name.len() as u32).u32(kind).bytes(name).zeros(padding);
         }
-        Ok(listing)
+        Ok(())
     }
 }

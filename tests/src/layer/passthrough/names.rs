@@ -1,129 +1,101 @@
 //! Names of files: create, link, rename, remove.
 
-use std::ffi::CStr;
+use std::ffi::OsStr;
 use std::os::fd::AsFd;
+use std::path::Path;
 
-use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, RenameFlags};
+use fuser::{FileHandle, INodeNo};
+use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, RenameFlags, Statx};
 use rustix::io::Errno;
 
-use super::{PATH, PassthroughFs, answer, proc_fd_path};
-use crate::layer::wire::{Answer, Body};
+use super::{PassthroughFs, proc_fd_path};
 
 impl PassthroughFs {
-    pub(super) fn symlink(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let name = body.name()?;
-        let target = body.name()?;
+    pub fn symlink(&self, parent: INodeNo, name: &OsStr, target: &Path) -> Result<Statx, Errno> {
         let directory = self.inodes.get(parent)?;
-        self.renaming(&[(&*directory, name)], || fs::symlinkat(target, &*directory, name))?;
-        self.made(parent, name)
+        self.change_names(&[(&*directory, name)], || fs::symlinkat(target, &*directory, name))?;
+        self.lookup(parent, name)
     }
 
-    pub(super) fn make_directory(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let mode = body.u32()?;
-        let _umask = body.u32()?;
-        let name = body.name()?;
+    pub fn make_directory(&self, parent: INodeNo, name: &OsStr, mode: u32) -> Result<Statx, Errno> {
         let directory = self.inodes.get(parent)?;
         let mode = Mode::from_raw_mode(mode);
-        self.renaming(&[(&*directory, name)], || fs::mkdirat(&*directory, name, mode))?;
-        self.made(parent, name)
+        self.change_names(&[(&*directory, name)], || fs::mkdirat(&*directory, name, mode))?;
+        self.lookup(parent, name)
     }
 
     /// Creates a special file, such as the socket of a node.
-    pub(super) fn make_node(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let mode = body.u32()?;
-        let device = body.u32()?;
-        let _umask = body.u32()?;
-        let _padding = body.u32()?;
-        let name = body.name()?;
-        let directory = self.inodes.get(parent)?;
-        let kind = FileType::from_raw_mode(mode);
-        let mode = Mode::from_raw_mode(mode);
-        self.renaming(&[(&*directory, name)], || {
-            fs::mknodat(&*directory, name, kind, mode, device.into())
-        })?;
-        self.made(parent, name)
-    }
-
-    pub(super) fn made(&self, parent: u64, name: &CStr) -> Result<Answer, Errno> {
-        let fd = fs::openat(&*self.inodes.get(parent)?, name, PATH, Mode::empty())?;
-        let (node, statx) = self.entry(fd)?;
-        Ok(answer(|answer| {
-            answer.entry(node, &statx);
-        }))
-    }
-
-    pub(super) fn unlink(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let name = body.name()?;
-        let directory = self.inodes.get(parent)?;
-        self.renaming(&[(&*directory, name)], || {
-            fs::unlinkat(&*directory, name, AtFlags::empty())
-        })?;
-        Ok(Answer::default())
-    }
-
-    pub(super) fn remove_directory(
+    pub fn make_node(
         &self,
-        parent: u64,
-        mut body: Body<'_>,
-    ) -> Result<Answer, Errno> {
-        let name = body.name()?;
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        device: u32,
+    ) -> Result<Statx, Errno> {
+        let directory = self.inodes.get(parent)?;
+        let file_type = FileType::from_raw_mode(mode);
+        let mode = Mode::from_raw_mode(mode);
+        self.change_names(&[(&*directory, name)], || {
+            fs::mknodat(&*directory, name, file_type, mode, device.into())
+        })?;
+        self.lookup(parent, name)
+    }
+
+    pub fn unlink(&self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
+        let directory = self.inodes.get(parent)?;
+        self.change_names(&[(&*directory, name)], || {
+            fs::unlinkat(&*directory, name, AtFlags::empty())
+        })
+    }
+
+    pub fn remove_directory(&self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let directory = self.inodes.get(parent)?;
         match &self.unsynced {
-            Some(unsynced) => {
-                unsynced.lock_namespace().remove_directory(directory.as_fd(), name)?
-            }
-            None => fs::unlinkat(&*directory, name, AtFlags::REMOVEDIR)?,
+            Some(unsynced) => unsynced.lock_namespace().remove_directory(directory.as_fd(), name),
+            None => fs::unlinkat(&*directory, name, AtFlags::REMOVEDIR),
         }
-        Ok(Answer::default())
     }
 
-    pub(super) fn rename(
+    pub fn rename(
         &self,
-        from: u64,
-        to: u64,
-        mut body: Body<'_>,
+        (old_parent, old_name): (INodeNo, &OsStr),
+        (new_parent, new_name): (INodeNo, &OsStr),
         flags: RenameFlags,
-    ) -> Result<Answer, Errno> {
-        let old = body.name()?;
-        let new = body.name()?;
-        let from = self.inodes.get(from)?;
-        let to = self.inodes.get(to)?;
-        self.renaming(&[(&*from, old), (&*to, new)], || {
-            fs::renameat_with(&*from, old, &*to, new, flags)
-        })?;
-        Ok(Answer::default())
+    ) -> Result<(), Errno> {
+        let from = self.inodes.get(old_parent)?;
+        let to = self.inodes.get(new_parent)?;
+        self.change_names(&[(&*from, old_name), (&*to, new_name)], || {
+            fs::renameat_with(&*from, old_name, &*to, new_name, flags)
+        })
     }
 
-    pub(super) fn link(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let old = self.inodes.get(body.u64()?)?;
-        let name = body.name()?;
-        let parent_fd = self.inodes.get(parent)?;
-        self.renaming(&[(&*parent_fd, name)], || {
-            fs::linkat(CWD, proc_fd_path(&old), &*parent_fd, name, AtFlags::SYMLINK_FOLLOW)
-        })?;
-        self.made(parent, name)
-    }
-
-    pub(super) fn create(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let flags = OFlags::from_bits_retain(body.u32()?);
-        let mode = body.u32()?;
-        let _umask = body.u32()?;
-        let _open_flags = body.u32()?;
-        let truncate = flags.contains(OFlags::TRUNC);
-        let kept = OFlags::ACCMODE | OFlags::EXCL;
-        let flags = (flags & kept) | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    pub fn link(&self, node: INodeNo, parent: INodeNo, name: &OsStr) -> Result<Statx, Errno> {
+        let object = self.inodes.get(node)?;
         let directory = self.inodes.get(parent)?;
-        let name = body.name()?;
+        self.change_names(&[(&*directory, name)], || {
+            fs::linkat(CWD, proc_fd_path(&object), &*directory, name, AtFlags::SYMLINK_FOLLOW)
+        })?;
+        self.lookup(parent, name)
+    }
+
+    pub fn create(
+        &self,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        flags: OFlags,
+    ) -> Result<(Statx, FileHandle), Errno> {
+        let truncates = flags.contains(OFlags::TRUNC);
+        let passed_on = OFlags::ACCMODE | OFlags::EXCL;
+        let flags = (flags & passed_on) | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let directory = self.inodes.get(parent)?;
         let mode = Mode::from_raw_mode(mode);
-        let fd =
-            self.renaming(&[(&*directory, name)], || fs::openat(&*directory, name, flags, mode))?;
-        let path = fs::open(proc_fd_path(&fd), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-        if truncate {
+        let fd = self
+            .change_names(&[(&*directory, name)], || fs::openat(&*directory, name, flags, mode))?;
+        let path_fd = fs::open(proc_fd_path(&fd), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        if truncates {
             self.resize(&fd, 0)?;
         }
-        let (node, statx) = self.entry(path)?;
-        Ok(answer(|answer| {
-            answer.entry(node, &statx).opened(self.handles.add(fd));
-        }))
+        Ok((self.register_lookup(path_fd)?, self.handles.add(fd)))
     }
 }

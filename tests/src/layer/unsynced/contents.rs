@@ -7,8 +7,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{self, XattrFlags};
 use rustix::io::Errno;
 
-use super::LostChanges;
 use super::undo_log::{SyncEpoch, UndoLog};
+use super::{LostChanges, SyncScope};
 use crate::layer::passthrough::proc_fd_path;
 use crate::random::SeededRandom;
 
@@ -93,13 +93,13 @@ impl UnsyncedContents {
     }
 
     /// Drops old values that a successful sync of this epoch covers. A sync of data alone covers no attributes.
-    pub fn finish_sync(&mut self, epoch: SyncEpoch, data_only: bool) {
+    pub fn finish_sync(&mut self, epoch: SyncEpoch, scope: SyncScope) {
         self.length.finish_sync(epoch);
         self.sectors.retain(|_, undo_log| {
             undo_log.finish_sync(epoch);
             !undo_log.is_empty()
         });
-        if !data_only {
+        if scope == SyncScope::All {
             self.attributes.retain(|_, undo_log| {
                 undo_log.finish_sync(epoch);
                 !undo_log.is_empty()
@@ -230,7 +230,7 @@ mod tests {
         write(&file, &mut contents, &[1; 1500], 0);
         let epoch = contents.begin_sync();
         write(&file, &mut contents, &[2; 600], 100);
-        contents.finish_sync(epoch, true);
+        contents.finish_sync(epoch, SyncScope::Data);
         write(&file, &mut contents, &[3; 5000], 1000);
         contents.before_resize(10).unwrap();
         file.set_len(10).unwrap();
@@ -247,7 +247,7 @@ mod tests {
         let (path, mut file, mut contents) = scratch("tears");
         write(&file, &mut contents, &[1; 4096], 0);
         let epoch = contents.begin_sync();
-        contents.finish_sync(epoch, true);
+        contents.finish_sync(epoch, SyncScope::Data);
         assert!(contents.is_stable());
         write(&file, &mut contents, &[2; 4096], 0);
         let lost = contents.lose(&mut SeededRandom::new(5), |random| random.percent(50)).unwrap();
@@ -270,10 +270,10 @@ mod tests {
             return println!("not run: this folder keeps no attributes");
         }
         let epoch = contents.begin_sync();
-        contents.finish_sync(epoch, true);
+        contents.finish_sync(epoch, SyncScope::Data);
         assert!(!contents.is_stable());
         let epoch = contents.begin_sync();
-        contents.finish_sync(epoch, false);
+        contents.finish_sync(epoch, SyncScope::All);
         contents.before_attribute_change(b"user.a").unwrap();
         set(b"two").unwrap();
         assert_eq!(contents.lose(&mut SeededRandom::new(1), |_| false).unwrap().attributes, 1);

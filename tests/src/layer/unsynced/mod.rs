@@ -17,9 +17,10 @@ mod names;
 mod undo_log;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::CStr;
+use std::ffi::OsStr;
 use std::fmt;
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -86,6 +87,15 @@ struct NamespaceState {
     limbo: BTreeSet<InodeNumber>,
 }
 
+/// What a sync makes stable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SyncScope {
+    /// `fdatasync`: data and length.
+    Data,
+    /// `fsync`: also extended attributes, and the names in a directory.
+    All,
+}
+
 /// What a sync covers, for `finish_sync`.
 pub struct SyncInProgress {
     inode: InodeNumber,
@@ -146,10 +156,10 @@ impl UnsyncedChanges {
     }
 
     /// Ends a successful sync.
-    pub fn finish_sync(&self, sync: SyncInProgress, data_only: bool) {
+    pub fn finish_sync(&self, sync: SyncInProgress, scope: SyncScope) {
         let SyncInProgress { inode, contents, step } = sync;
         if let Some((contents, epoch)) = contents {
-            contents.lock().finish_sync(epoch, data_only);
+            contents.lock().finish_sync(epoch, scope);
             drop(contents);
             let mut all = self.contents.lock();
             // No other operation is about to record a change in it.
@@ -160,7 +170,7 @@ impl UnsyncedChanges {
                 all.remove(&inode);
             }
         }
-        if !data_only {
+        if scope == SyncScope::All {
             let mut tree = self.tree.lock();
             tree.names.finish_sync(inode, step);
             self.release_unneeded(&mut tree);
@@ -218,7 +228,7 @@ impl NamespaceGuard<'_> {
     /// Runs `apply`, which changes the names in `entries`, and records what they referred to.
     pub fn change<T>(
         mut self,
-        entries: &[(BorrowedFd<'_>, &CStr)],
+        entries: &[(BorrowedFd<'_>, &OsStr)],
         apply: impl FnOnce() -> Result<T, Errno>,
     ) -> Result<T, Errno> {
         let mut changes = Vec::new();
@@ -226,7 +236,7 @@ impl NamespaceGuard<'_> {
         for (directory, name) in entries {
             let entry = DirectoryEntry {
                 directory: stat(directory)?.stx_ino,
-                name: name.to_bytes().into(),
+                name: name.as_bytes().into(),
             };
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let before = match fs::openat(directory, *name, flags, Mode::empty()) {
@@ -266,7 +276,11 @@ impl NamespaceGuard<'_> {
     }
 
     /// Removes an empty directory from view by moving it to limbo.
-    pub fn remove_directory(mut self, directory: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+    pub fn remove_directory(
+        mut self,
+        directory: BorrowedFd<'_>,
+        name: &OsStr,
+    ) -> Result<(), Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let removed = fs::openat(directory, name, flags, Mode::empty())?;
         for entry in fs::Dir::read_from(&removed)? {
@@ -276,7 +290,7 @@ impl NamespaceGuard<'_> {
         }
         let inode = stat(&removed)?.stx_ino;
         let parent = (stat(directory)?.stx_ino, directory.try_clone_to_owned());
-        let entry = DirectoryEntry { directory: parent.0, name: name.to_bytes().into() };
+        let entry = DirectoryEntry { directory: parent.0, name: name.as_bytes().into() };
         let limbo = &self.changes.limbo;
         let limbo_name = inode.to_string();
         fs::renameat_with(directory, name, limbo, limbo_name, RenameFlags::NOREPLACE)?;
