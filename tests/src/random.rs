@@ -50,7 +50,7 @@ impl SeededRandom {
         least + self.below(most.saturating_sub(least) + 1)
     }
 
-    /// True with a probability of `percent` in a hundred.
+    /// True with a probability of `percent` percent.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

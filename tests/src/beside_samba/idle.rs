@@ -1,4 +1,4 @@
-//! The processor time that nodes use without clients.
+//! The CPU time that nodes use without clients.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -39,7 +39,7 @@ pub async fn measure(cluster: &TestCluster, leader: u64) -> anyhow::Result<Strin
     Ok(format!("Without clients, the nodes use {} of a core.", shares.join(", ")))
 }
 
-/// Processor time by thread id. The sum for a process is known only in steps of 10 ms.
+/// CPU time by thread id. The sum for a process is known only in steps of 10 ms.
 type ThreadTimes = BTreeMap<OsString, Duration>;
 
 fn thread_times(pid: u32) -> io::Result<ThreadTimes> {

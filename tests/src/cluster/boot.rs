@@ -24,7 +24,7 @@ pub struct SimulatedBoot {
 }
 
 impl SimulatedBoot {
-    /// Prepares a boot whose wall clock is `clock_offset` of the host's. The error names what is missing.
+    /// Prepares a boot whose wall clock is `clock_offset` ahead of the host's. The error names what is missing.
     pub fn new(
         root: &Path,
         clock_offset: Duration,

@@ -27,8 +27,7 @@ pub struct DevProcess {
 }
 
 impl DevProcess {
-    /// Starts `holdfast dev`. `argv` is the whole command line and must name `ready_file` below `root` as the ready
-    /// file.
+    /// Starts `holdfast dev`. `argv` is the whole command line, and must name `ready` in `root` as the ready file.
     pub fn start(argv: &[String], root: &Path) -> anyhow::Result<DevProcess> {
         let ready_file = root.join("ready");
         let output_file = root.join("screen");

@@ -29,7 +29,7 @@ pub struct PowerCut {
     pub nodes: Vec<u64>,
     /// True if the storage of the share loses its power as well. All nodes must then be in `nodes`.
     pub includes_share: bool,
-    /// How many of a hundred unsynced changes survive, in any order.
+    /// The percentage of unsynced changes that survive, in any order.
     pub survival_percent: u64,
 }
 

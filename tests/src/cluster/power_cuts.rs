@@ -24,7 +24,7 @@ use crate::random::SeededRandom;
 pub const LONG_ABOUT: &str = "\
 Cut a node's power at any write of its starts and snapshots, and see that it always starts again.
 
-The node's whole folder lies on a storage that forgets what was not synced. In each round the power
+The node's whole data directory lies on a storage that forgets what was not synced. In each round the power
 fails after a number of writes and syncs that the seed chooses: of the very first start, of a later one, or
 of the snapshots that the node makes meanwhile. Of what was not synced, some is there all the same. Then the
 node must start, and know every user that it had acknowledged. Needs root and /dev/fuse.
@@ -150,7 +150,8 @@ impl Drop for ChildGuard {
 impl SingleNodeHost {
     /// Creates the data directory of a node, but does not start the node.
     fn new(program: &Path) -> anyhow::Result<SingleNodeHost> {
-        let (root, number) = scratch_directory().map_err(|error| anyhow!("no folder: {error}"))?;
+        let (root, number) =
+            scratch_directory().map_err(|error| anyhow!("no scratch directory: {error}"))?;
         let port = free_port(1, number)?;
         let with_path = |error: std::io::Error| anyhow!("{}: {error}", root.display());
         fs::create_dir(root.join("volume")).map_err(with_path)?;

@@ -54,7 +54,7 @@ impl ProcessHandle {
     /// order. A thread that waits for the storage in the kernel counts as stopped, because it stops before it
     /// returns to the program.
     pub async fn wait_until_stopped(&self, limit: Duration) -> anyhow::Result<()> {
-        self.poll_until(limit, "does not stand still", |process| {
+        self.poll_until(limit, "does not stop", |process| {
             Ok(process.has_exited()? || every_thread_is_stopped(process.pid)?)
         })
         .await

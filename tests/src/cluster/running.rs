@@ -81,7 +81,8 @@ impl TestCluster {
         settings: ClusterSettings,
         kind: ClusterKind,
     ) -> anyhow::Result<TestCluster> {
-        let (root, number) = scratch_directory().map_err(|error| anyhow!("no folder: {error}"))?;
+        let (root, number) =
+            scratch_directory().map_err(|error| anyhow!("no scratch directory: {error}"))?;
         let port = free_port(settings.nodes, number)?;
         let mut cluster = TestCluster {
             settings,
@@ -189,7 +190,7 @@ impl TestCluster {
                 text = text.replace(&old, &new);
                 Ok(())
             }
-            count => Err(anyhow!("{}: {old} stands there {count} times", config.display())),
+            count => Err(anyhow!("{}: {old} occurs {count} times", config.display())),
         };
         let mut argv = Vec::new();
         if let Some(storage) = self
@@ -291,7 +292,7 @@ impl TestCluster {
         self.root.join("cluster").join(format!("node{node}"))
     }
 
-    /// The present process of a node.
+    /// The current process of a node.
     pub fn process(&self, node: u64) -> anyhow::Result<ProcessHandle> {
         if let Supervision::Runner(supervisor) = &*self.supervision.lock() {
             return supervisor.process(node);

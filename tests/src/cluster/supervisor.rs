@@ -70,7 +70,7 @@ impl NodeSupervisor {
         Ok(supervisor)
     }
 
-    /// The present process of a node.
+    /// The current process of a node.
     pub fn process(&self, node: u64) -> anyhow::Result<ProcessHandle> {
         let state = self.slot(node)?.state.lock();
         let process = state.process.as_ref().ok_or_else(|| anyhow!("node {node} does not run"))?;
@@ -129,7 +129,7 @@ impl Drop for NodeSupervisor {
         }
         for (_, thread) in &mut self.0 {
             if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                eprintln!("who kept a node has failed");
+                eprintln!("the thread that supervises a node has panicked");
             }
         }
     }
@@ -141,7 +141,7 @@ fn supervise(node: &NodeCommand, slot: &NodeSlot) {
             Ok(None) => return,
             Ok(Some(mut child)) => {
                 if let Err(error) = child.wait() {
-                    eprintln!("node {} is lost sight of: {error}", node.node);
+                    eprintln!("node {} cannot be waited for: {error}", node.node);
                 }
             }
             Err(reason) => eprintln!("node {} is not started: {reason}", node.node),

@@ -10,13 +10,13 @@ use super::faults::Fault;
 pub const LONG_ABOUT: &str = "\
 Let nodes fail under contending clients, and see that nothing promised is lost.
 
-Each kind of fault gets a cluster of its own: real processes of `holdfast dev` in a scratch folder.
+Each kind of fault gets a cluster of its own: real processes of `holdfast dev` in a scratch directory.
 Where the network or the storage itself must fail, nodes run in network namespaces or over a
 recording layer (FUSE), which the runner makes and removes; those faults take root. In each round
 eight clients, written on the wire format alone, hold persistent handles with locks and leases
 through different nodes, write to files of their own and to shared ones, create files, and try what
 locks forbid. Then a node fails. Every client comes back through whichever node serves, reclaims its
-handles, repeats what was under way, and the whole history is judged: handles, acknowledged writes,
+handles, repeats what was in flight, and the whole history is judged: handles, acknowledged writes,
 locks, caches, and creates that happened exactly once.";
 
 /// Text at the end of `failover --help`.
@@ -37,12 +37,12 @@ Reading the table:
                                    the 99th percentile of theirs, which may be twice what it was
                                    before, or 20 ms
 
-stop-cut tells in its last line how many storage operations came from nodes after they had been cut
+stop-cut reports in its last line how many storage operations came from nodes after they had been cut
 off, and were refused. If none did, nothing is shown, and the verdict says so.
 
-power-cut loses what was not synced, at layers under the share and under each node's folder: data
+power-cut loses what was not synced, at layers under the share and under each node's data directory: data
 sector by sector, lengths, extended attributes, names of directories that were not synced. Its last line
-tells how much that was; if it was nothing, nothing is shown. A file's own sync is not taken to make its
+reports how much that was; if it was nothing, nothing is shown. A file's own sync is not taken to make its
 name stable, and what survives does so in any order, which is worse than most file systems are.
 
 silent-loss gives each client one floating address, and no time-out of its own: whoever takes the
@@ -50,10 +50,10 @@ address over must make it notice.
 
 mounted has one more client: a Linux kernel in user mode (Debian's user-mode-linux and cifs-utils) that mounts
 the share with `hard` and `persistenthandles`. Three programs append lines there, and sync them, while the
-mount's own node and others are killed. The round's line tells how long they waited and which errors they got;
+mount's own node and others are killed. The round's line shows how long they waited and which errors they got;
 no acknowledged line may be lost, torn or doubled.
 
-For how long a node is frozen or a way is cut, the seed chooses: sometimes too short for anybody to be
+For how long a node is frozen or a path is cut, the seed chooses: sometimes too short for anybody to be
 fenced. What a round did is in its line.
 
 many-opens is one node's death with 100,000 persistent handles of 50 clients: what is measured is how
@@ -65,7 +65,7 @@ reboot and each partition, 5 of rolling, which takes one to two hours; each line
 will take. With --resume, a run that was interrupted, or killed, goes on after its last finished round,
 with the choices that it would have made; when everything is there, only the table is printed.
 
-A broken round keeps its cluster's folder, with the history of every client in it.
+A broken round keeps its cluster's directory, with the history of every client in it.
 
 Exit status: 0 nothing broken and within the limits, 1 otherwise, 2 could not be run, 130
 interrupted.

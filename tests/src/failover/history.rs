@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Time since the round began.
 pub type RoundTime = Duration;
 
-/// Number of a client, from 0. The number after the last client is the rival, which checks the work of the
+/// Number of a client, from 0. The number after the last client is the verifier, which checks the work of the
 /// others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClientId(pub u64);
@@ -148,7 +148,7 @@ pub enum ClientEvent {
         invoked: RoundTime,
         torn: TornContents,
     },
-    /// An exclusive lock was granted. `invoked`: when the client first asked for it.
+    /// An exclusive lock was granted. `invoked`: when the client first requested it.
     Locked {
         handle: HandleId,
         block: FileBlock,

@@ -53,7 +53,7 @@ impl std::fmt::Display for MachineInfo {
         write!(
             f,
             "{cores} cores of {processor}, {memory_gib} GiB, Linux {kernel}; fdatasync of 4 KiB takes \
-             {:.2} ms, 99 of 100 at most {:.2} ms",
+             {:.2} ms (median) and {:.2} ms (p99)",
             millis(sync_p50),
             millis(sync_p99)
         )

@@ -72,7 +72,7 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     round.measured.others.extend(p99(round, at, until));
     round.workload.request_stop();
     for mut bystander in
-        round.join_clients(bystanders, RECOVERY_TIMEOUT, "finish what they are about").await?
+        round.join_clients(bystanders, RECOVERY_TIMEOUT, "finish their operations").await?
     {
         bystander.finish().await;
     }

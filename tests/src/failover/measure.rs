@@ -92,7 +92,7 @@ fn first_attempt(
     })
 }
 
-/// The smallest of `values` that `percent` in a hundred do not exceed; none if there are no values.
+/// The `percent`th percentile of `values`. `None` if there are no values.
 pub fn percentile(values: &[Duration], percent: usize) -> Option<Duration> {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();
@@ -162,7 +162,7 @@ mod tests {
             FaultReport { measures_longest_operation: true, healed_at: ms(1_000), ..report };
         let measured = measure(&records, &client_nodes, 2, &longest, ms(2_000));
         assert_eq!(measured.affected, [ms(1_048), ms(898)]);
-        assert_eq!(measured.missing, [ClientId(1)], "it has not been heard of since");
+        assert_eq!(measured.missing, [ClientId(1)], "it has had no response since");
     }
 
     #[test]

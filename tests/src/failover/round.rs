@@ -55,7 +55,7 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     round.cluster.wait_until_all_listen(RECOVERY_TIMEOUT).await?;
     sleep(WORK_AFTER_RECOVERY).await;
     round.workload.request_stop();
-    let workers = round.join_clients(working, STEP_TIMEOUT, "finish what they are about").await?;
+    let workers = round.join_clients(working, STEP_TIMEOUT, "finish their operations").await?;
     round.verify_through_clients(workers, &mut random).await?;
     round.verify_volume()
 }
@@ -125,7 +125,7 @@ impl RoundState<'_> {
                 worker
             });
         }
-        let workers = self.join_clients(verifying, STEP_TIMEOUT, "come to rest").await?;
+        let workers = self.join_clients(verifying, STEP_TIMEOUT, "read their files back").await?;
         let node = 1 + random.below(self.workload.addresses.len() as u64);
         let choices = self.plan.random(self.workload.clients);
         let verifier =
@@ -174,7 +174,7 @@ impl RoundState<'_> {
         Ok(())
     }
 
-    /// The rival has the number after the last client.
+    /// The verifier has the number after the last client.
     fn verifier_id(&self) -> ClientId {
         ClientId(self.workload.clients)
     }

@@ -79,7 +79,7 @@ impl RoundPlan {
     }
 }
 
-/// A round under way.
+/// A round in progress.
 pub struct RoundState<'a> {
     pub plan: &'a RoundPlan,
     pub cluster: &'a TestCluster,
@@ -143,7 +143,7 @@ impl RoundState<'_> {
     ) -> anyhow::Result<WorkloadClient> {
         match timeout(limit, action(&mut worker)).await {
             Ok(()) => Ok(worker),
-            Err(_) => Err(anyhow!("the third client cannot {what}: {}", self.steps())),
+            Err(_) => Err(anyhow!("the verifier cannot {what}: {}", self.steps())),
         }
     }
 

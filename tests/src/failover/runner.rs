@@ -49,7 +49,7 @@ pub fn main(arguments: FailoverArguments) -> ExitCode {
     }
 }
 
-/// The seed of the run: the one asked for, that of the results that the run continues, or 1.
+/// The seed of the run: the requested one, that of the results that the run continues, or 1.
 fn seed(requested: Option<u64>, resumed: Option<u64>) -> anyhow::Result<u64> {
     match (requested, resumed) {
         (Some(requested), Some(resumed)) if requested != resumed => Err(anyhow!(
@@ -60,7 +60,7 @@ fn seed(requested: Option<u64>, resumed: Option<u64>) -> anyhow::Result<u64> {
     }
 }
 
-/// The faults asked for, or all that can be run here.
+/// The requested faults, or all that can be run here.
 fn faults(requested: &[Fault]) -> anyhow::Result<Vec<Fault>> {
     if requested.is_empty() {
         return Ok(runnable(Fault::defaults()));
@@ -273,7 +273,7 @@ fn remove_leftovers() -> anyhow::Result<()> {
 
 /// Waits for SIGINT or SIGTERM.
 async fn interrupted() -> anyhow::Result<()> {
-    let at = |error: std::io::Error| anyhow!("Ctrl-C cannot be heard: {error}");
+    let at = |error: std::io::Error| anyhow!("cannot handle Ctrl-C: {error}");
     let mut terminate = signal(SignalKind::terminate()).map_err(at)?;
     tokio::select! {
         biased;
@@ -288,7 +288,7 @@ async fn keep_failed_cluster(
     outcome: &RoundOutcome,
 ) -> anyhow::Result<()> {
     cluster.keep_directory();
-    println!("  kept for a look: {}", write_history(&cluster, outcome)?.display());
+    println!("  kept for inspection: {}", write_history(&cluster, outcome)?.display());
     if let Err(reason) = cluster.stop().await {
         println!("  and {reason}");
     }

@@ -26,7 +26,7 @@ pub const LONG_ABOUT: &str = "\
 Let a node die while two clients play a script, and check every answer.
 
 Where `failover` lets clients do what they like and judges what came of it, here they know what each
-must be told: which lease is left, whose lock stands, whose open it is, what became of a request that was
+must receive: which lease is left, whose lock stands, whose open it is, what became of a request that was
 sent twice. They play the script again and again, each time on a new file; meanwhile one node is killed
 at a moment that the seed chooses, and started again. An answer may come late, or say that now is not the
 time; it may not be wrong.
@@ -102,7 +102,7 @@ async fn run_rounds(arguments: &ScriptArguments) -> anyhow::Result<u64> {
             }
             failed_rounds += 1;
             outcome.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
-            println!("  kept for a look: {}", round.keep(cluster, &outcome).await?.display());
+            println!("  kept for inspection: {}", round.keep(cluster, &outcome).await?.display());
         }
     }
     if let Some(cluster) = running {

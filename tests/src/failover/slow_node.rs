@@ -27,9 +27,9 @@ use crate::random::SeededRandom;
 pub const LONG_ABOUT: &str = "\
 Measure what one slow node costs the clients of the others.
 
-Clients work on two nodes of three; the third has none. In every second spell it is stopped and
+Clients work on two nodes of three; the third has none. In every second period it is stopped and
 continued many times a second (SIGSTOP, SIGCONT), too shortly to be taken for dead. What clients got
-done and how long their operations took is printed for both kinds of spells.
+done and how long their operations took is printed for both kinds of periods.
 
 Exit status: 0 an operation takes at most 20 % longer on average, 1 more than that, 2 could not be run.";
 
@@ -47,16 +47,16 @@ pub struct SlowNodeArguments {
     /// Slow the leader instead of a follower
     #[arg(long)]
     leader: bool,
-    /// How long the node stands still in each cycle, in milliseconds
+    /// How long the node is stopped in each cycle, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 80, value_parser = clap::value_parser!(u64).range(1..=400))]
     stopped: u64,
     /// How long it runs in each cycle, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1000))]
     running: u64,
-    /// Spells of each kind
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
-    spells: u64,
-    /// How long a spell is, in seconds
+    /// Periods of each kind
+    #[arg(long = "spells", value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    periods: u64,
+    /// How long a period is, in seconds
     #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// How many clients
@@ -110,7 +110,7 @@ async fn measure_latencies(arguments: &SlowNodeArguments) -> anyhow::Result<[Lat
     };
     println!("{}", MachineInfo::measure(cluster.directory())?);
     println!(
-        "node {slow}, {}, stands still for {} ms of every {}; {} clients on the others",
+        "node {slow}, {}, is stopped for {} ms of every {}; {} clients on the others",
         if arguments.leader { "the leader" } else { "a follower" },
         arguments.stopped,
         arguments.stopped + arguments.running,
@@ -134,7 +134,7 @@ async fn measure_latencies(arguments: &SlowNodeArguments) -> anyhow::Result<[Lat
     }
     let process = cluster.process(slow)?;
     let mut samples = [LatencySamples::default(), LatencySamples::default()];
-    for number in 0..arguments.spells {
+    for number in 0..arguments.periods {
         for (slowed, samples) in [false, true].into_iter().zip(&mut samples) {
             let duration = SETTLING_TIME + Duration::from_secs(arguments.seconds);
             let started_at = workload.history.now();
@@ -144,12 +144,12 @@ async fn measure_latencies(arguments: &SlowNodeArguments) -> anyhow::Result<[Lat
             }
             samples.add(&workload, started_at + SETTLING_TIME, workload.history.now());
         }
-        println!("{} of {} spells of each kind", number + 1, arguments.spells);
+        println!("{} of {} periods of each kind", number + 1, arguments.periods);
     }
     let was_not_fenced = cluster.status(slow).await.is_some_and(|status| status.fencings == 0);
     workload.request_stop();
     let finished = timeout(STEP_TIMEOUT, working.join_all()).await;
-    let workers = finished.map_err(|_| anyhow!("the clients do not finish what they are about"))?;
+    let workers = finished.map_err(|_| anyhow!("the clients do not finish their operations"))?;
     for mut worker in workers {
         timeout(STEP_TIMEOUT, worker.finish()).await.map_err(|_| anyhow!("a client cannot end"))?;
     }
@@ -229,12 +229,12 @@ mod tests {
 
     #[test]
     fn the_cost_is_the_increase_of_the_mean_time() {
-        let spells = |millis: &[u64]| LatencySamples {
+        let samples = |millis: &[u64]| LatencySamples {
             measured_duration: Duration::from_secs(2),
             latencies: millis.iter().map(|millis| Duration::from_millis(*millis)).collect(),
         };
-        let undisturbed = spells(&[1, 2, 3]);
-        let slowed = spells(&[2, 4, 3]);
+        let undisturbed = samples(&[1, 2, 3]);
+        let slowed = samples(&[2, 4, 3]);
         assert!((undisturbed.cost_percent(&slowed) - 50.0).abs() < 1e-6);
         assert!(undisturbed.cost_percent(&undisturbed).abs() < 1e-6);
         assert_eq!(undisturbed.row("x"), "x                      2      2.00      2.00      3.00");

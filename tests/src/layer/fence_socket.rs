@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::storage::MountState;
 
-/// The layer's response once a life is cut off.
+/// The layer's response once a process is cut off.
 const DONE: &str = "done";
 
 /// Listens for fence commands.
@@ -60,7 +60,7 @@ fn handle_request(mut connection: UnixStream, state: &Mutex<MountState>) -> std:
     BufReader::new(&connection).take(256).read_line(&mut line)?;
     let result = match parse_request(&line) {
         Some((node, pid, incarnation)) => state.lock().cut_off(node, pid, incarnation),
-        None => Err(anyhow!("\"{}\" names no life of a node", line.trim_end())),
+        None => Err(anyhow!("\"{}\" names no process of a node", line.trim_end())),
     };
     match result {
         Ok(_) => connection.write_all(DONE.as_bytes()),
@@ -75,7 +75,7 @@ fn parse_request(line: &str) -> Option<(u64, u32, u64)> {
     Some((node, pid, words.next()?.parse().ok()?))
 }
 
-/// What `cut-off` is told on its command line; the rest is in its environment.
+/// The command line of `cut-off`. The process to cut off is named in the environment.
 #[derive(Args)]
 pub struct CutOffArguments {
     /// Where the layer listens
@@ -83,7 +83,7 @@ pub struct CutOffArguments {
     socket: PathBuf,
 }
 
-/// The fence command: cuts off the life that the environment names. Succeeds only once that is done.
+/// The fence command: cuts off the process that the environment names. Succeeds only once that is done.
 pub fn cut_off(arguments: &CutOffArguments) -> ExitCode {
     match try_to_cut_off(&arguments.socket) {
         Ok(()) => ExitCode::SUCCESS,

@@ -14,7 +14,7 @@ use super::operation::StorageOperation;
 pub enum OperationOutcome {
     /// The operation was carried out, even if the storage returned an error.
     Done,
-    /// The life had been cut off when the operation arrived.
+    /// The process had been cut off when the operation arrived.
     Refused,
 }
 
@@ -30,7 +30,7 @@ pub struct RecordedOperation {
     pub outcome: OperationOutcome,
 }
 
-/// When a life was cut off, and the incarnation that the fence command named.
+/// When a process was cut off, and the incarnation that the fence command named.
 #[derive(Clone, Copy, Debug)]
 pub struct CutOffRecord {
     pub at: Instant,
@@ -42,20 +42,20 @@ pub struct ProcessIo {
     pub node: u64,
     /// None until the process runs.
     pid: Mutex<Option<u32>>,
-    /// Each operation holds this lock for reading while it is carried out. Therefore none is under way once a
+    /// Each operation holds this lock for reading while it is carried out. Therefore none is in flight once a
     /// cut holds it for writing.
     cut: RwLock<Option<CutOffRecord>>,
     operations: Mutex<Vec<RecordedOperation>>,
-    /// Number of changes and syncs that the life requested, and how many are carried out at most.
+    /// Number of changes and syncs that the process requested, and how many are carried out at most.
     changes: AtomicU64,
     changes_max: AtomicU64,
 }
 
-/// Blocks all operations of a life.
+/// Blocks all operations of a process.
 pub struct FreezeGuard<'a>(RwLockWriteGuard<'a, Option<CutOffRecord>>);
 
 impl FreezeGuard<'_> {
-    /// Cuts the life off. Its waiting operations are refused. The incarnation is 0, because no fence command
+    /// Cuts the process off. Its waiting operations are refused. The incarnation is 0, because no fence command
     /// named one.
     pub fn cut_off(mut self) {
         self.0.get_or_insert_with(|| CutOffRecord { at: Instant::now(), incarnation: 0 });
@@ -84,7 +84,7 @@ impl ProcessIo {
         *self.cut.read()
     }
 
-    /// Cuts the life off. When this returns, none of its operations is under way, and none will be carried out
+    /// Cuts the process off. When this returns, none of its operations is in flight, and none will be carried out
     /// any more. Only the first cut counts.
     pub fn cut_off(&self, incarnation: u64) -> CutOffRecord {
         *self.cut.write().get_or_insert_with(|| CutOffRecord { at: Instant::now(), incarnation })
@@ -96,7 +96,7 @@ impl ProcessIo {
         self.changes_max.store(changes, Ordering::SeqCst);
     }
 
-    /// Number of changes and syncs that the life requested.
+    /// Number of changes and syncs that the process requested.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::SeqCst)
     }
@@ -106,12 +106,12 @@ impl ProcessIo {
         self.changes() > self.changes_max.load(Ordering::SeqCst)
     }
 
-    /// Waits for the operations under way, and blocks others as long as the returned value exists.
+    /// Waits for the operations in flight, and blocks others as long as the returned value exists.
     pub fn freeze(&self) -> FreezeGuard<'_> {
         FreezeGuard(self.cut.write())
     }
 
-    /// Carries an operation out, unless the life was cut off.
+    /// Carries an operation out, unless the process was cut off.
     pub fn admit<T>(
         &self,
         operation: StorageOperation,

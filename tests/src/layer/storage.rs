@@ -35,11 +35,11 @@ enum MountPoints {
     Single(PathBuf),
 }
 
-/// Present mounts, and present and earlier lives.
+/// The current mounts, and the records of current and earlier processes.
 #[derive(Default)]
 pub struct MountState {
     mounts: BTreeMap<u64, LayerMount>,
-    /// All lives since the round began, the oldest first.
+    /// All processes since the round began, the oldest first.
     process_ios: Vec<Arc<ProcessIo>>,
 }
 
@@ -74,7 +74,7 @@ impl LayeredStorage {
 
     /// Moves `directory` below `root`, to be mounted at its former path. Unsynced changes are tracked.
     pub fn crashable_in_place(directory: &Path, root: &Path) -> anyhow::Result<LayeredStorage> {
-        let name = directory.file_name().context("a folder without a name")?;
+        let name = directory.file_name().context("a directory without a name")?;
         let backing = root.join("beneath").join(name);
         let at = |error: std::io::Error| anyhow!("{}: {error}", backing.display());
         fs::create_dir_all(root.join("beneath")).map_err(at)?;
@@ -117,7 +117,7 @@ impl LayeredStorage {
         Ok(process_io)
     }
 
-    /// The present life of a node.
+    /// The current process of a node.
     pub fn process_io(&self, node: u64) -> anyhow::Result<Arc<ProcessIo>> {
         let state = self.state.lock();
         let mount = state.mounts.get(&node).context("no such node")?;
@@ -141,7 +141,7 @@ impl LayeredStorage {
         self.state.lock().mounts.get(&node).map_or(Ok(0), LayerMount::release)
     }
 
-    /// Begins a round. Discards operations that ended before `at`, and lives without a mount.
+    /// Begins a round. Discards operations that ended before `at`, and processes without a mount.
     pub fn forget_before(&self, at: Instant) {
         let mut state = self.state.lock();
         for process_io in &state.process_ios {
@@ -154,7 +154,7 @@ impl LayeredStorage {
         });
     }
 
-    /// Every life since the round began.
+    /// Every process since the round began.
     pub fn process_ios(&self) -> Vec<Arc<ProcessIo>> {
         self.state.lock().process_ios.clone()
     }
@@ -164,14 +164,14 @@ impl LayeredStorage {
         self.process_ios().iter().map(|process_io| process_io.operations_text(started_at)).collect()
     }
 
-    /// Simulates a power failure. No operation may be under way. Of a hundred unsynced changes, `survival_percent`
+    /// Simulates a power failure. No operation may be in flight. `survival_percent` percent of the unsynced changes
     /// survive.
     pub fn lose_unsynced(
         &self,
         random: &mut SeededRandom,
         survival_percent: u64,
     ) -> anyhow::Result<LostChanges> {
-        let unsynced = self.unsynced.as_ref().context("a storage that forgets nothing")?;
+        let unsynced = self.unsynced.as_ref().context("this storage tracks no unsynced changes")?;
         let lost = unsynced.lose(random, survival_percent);
         lost.map_err(|reason| anyhow!("{}: {reason}", self.directory.display()))
     }
@@ -192,8 +192,8 @@ impl Drop for LayeredStorage {
 }
 
 impl MountState {
-    /// Cuts off the life with this process id. A process that has ended without a life here had no operations
-    /// under way: the first processes of the nodes use the directory without a layer.
+    /// Cuts off the process with this id. An unknown process that has exited has no operations in flight: the first
+    /// processes of the nodes use the directory without a layer.
     pub fn cut_off(&self, node: u64, pid: u32, incarnation: u64) -> anyhow::Result<CutOffRecord> {
         let matches =
             |process_io: &&Arc<ProcessIo>| process_io.node == node && process_io.pid() == Some(pid);
@@ -209,7 +209,7 @@ impl MountState {
             None if !Path::new(&format!("/proc/{pid}")).exists() => {
                 Ok(CutOffRecord { at: Instant::now(), incarnation })
             }
-            None => Err(anyhow!("process {pid} is no life of node {node} here")),
+            None => Err(anyhow!("process {pid} is not a process of node {node} here")),
         }
     }
 }

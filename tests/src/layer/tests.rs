@@ -55,7 +55,7 @@ fn the_layer_passes_file_operations_on() {
     let seen = fs::metadata(seen).unwrap();
     let real = fs::metadata(real).unwrap();
     assert_eq!(seen.ino(), real.ino());
-    assert_eq!(seen.created().unwrap(), real.created().unwrap(), "files are told apart by it");
+    assert_eq!(seen.created().unwrap(), real.created().unwrap(), "it identifies the file");
 
     let path = one.join("moved");
     rustix::fs::setxattr(&path, "user.a", b"value", rustix::fs::XattrFlags::CREATE).unwrap();
@@ -101,7 +101,7 @@ fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
         );
     });
 
-    // The next life of the node is not cut off.
+    // The next process of the node is not cut off.
     storage.mount_for_new_process(1).unwrap();
     assert_eq!(fs::read(storage.mount_point(1).join("file")).unwrap(), b"taken!");
     drop(other);
@@ -119,7 +119,7 @@ fn crashable_storage(root: &std::path::Path) -> Option<(LayeredStorage, PathBuf)
     Some((storage, point))
 }
 
-/// Simulates a power failure, and mounts the directory for the next life.
+/// Simulates a power failure, and mounts the directory for the next process.
 fn cut_power(storage: &LayeredStorage, survival_percent: u64) -> super::LostChanges {
     storage.process_io(1).unwrap().freeze().cut_off();
     let lost =

@@ -1,5 +1,5 @@
 //! A CREATE with FILE_CREATE of a name that no other client uses is carried out exactly once, however often it
-//! is sent. Its replay answers "created" like the first response, and no open is given twice.
+//! is sent. Its replay answers "created" like the first response, and no FileId is issued twice.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use super::{HistoryChecker, Violation, ViolationKind};
 
 #[derive(Default)]
 pub struct CreateChecker {
+    /// The file of each FileId.Persistent that was issued.
     opens: BTreeMap<u64, String>,
 }
 

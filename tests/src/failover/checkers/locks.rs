@@ -11,8 +11,10 @@ use super::super::history::{
 };
 use super::{HistoryChecker, Violation, ViolationKind};
 
+/// A lock that was granted, and that its client has not started to release.
 struct HeldLock {
     handle: HandleId,
+    /// When the client received the grant.
     since: RoundTime,
     /// Contradictions, which are violations if the lock was held at their time.
     suspected_violations: Vec<(RoundTime, String)>,
@@ -20,7 +22,9 @@ struct HeldLock {
 
 #[derive(Default)]
 pub struct LockChecker {
+    /// The locks of each block. There are several only while a violation is suspected.
     held: BTreeMap<FileBlock, Vec<HeldLock>>,
+    /// When each write was first sent.
     writes: BTreeMap<WriteStamp, RoundTime>,
 }
 
@@ -62,6 +66,8 @@ impl LockChecker {
         }
     }
 
+    /// A response proves that the handle, and so its locks, existed when the request was sent at `sent`. Earlier
+    /// contradictions are therefore violations.
     fn on_handle_confirmed(&mut self, handle: HandleId, sent: RoundTime) -> Option<Violation> {
         for (block, held) in &mut self.held {
             for lock in held.iter_mut().filter(|lock| lock.handle == handle) {

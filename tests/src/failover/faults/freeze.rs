@@ -1,4 +1,4 @@
-//! Common parts of the faults that freeze a node, and the check that its handles are not given away meanwhile.
+//! Common parts of the faults that freeze a node, and the check that its handles are not reclaimed meanwhile.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ pub fn clients_of(context: &FaultContext<'_>, node: u64, at: RoundTime) -> Vec<C
     clients.into_iter().filter(|(_, at)| *at == node).map(|(client, _)| client).collect()
 }
 
-/// Waits for `duration`. If the process ends meanwhile, returns when it was last seen running. Handles given back
-/// before that time were certainly given back too early.
+/// Waits for `duration`. If the process exits meanwhile, returns when it was last seen running. Handles that were
+/// reclaimed before that time were certainly reclaimed too early.
 pub async fn watch_for_exit(
     context: &FaultContext<'_>,
     process: &ProcessHandle,
@@ -79,7 +79,7 @@ pub fn premature_reclaims(
         early
             .filter(|record| matches!(record.event, ClientEvent::Reclaimed { .. }))
             .map(|record| {
-                let what = format!("given back while node {node} could still act: {record}");
+                let what = format!("reclaimed while node {node} could still act: {record}");
                 Violation::new(ViolationKind::LostHandle, what)
             })
             .collect()

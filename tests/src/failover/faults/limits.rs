@@ -38,7 +38,7 @@ impl Fault {
         })
     }
 
-    /// How many of a hundred blackouts must keep to the limit. An orderly restart allows no exception.
+    /// The percentile of the blackouts that must keep to the limit. An orderly restart allows no exception.
     pub fn judged_percentile(self) -> usize {
         if self == Fault::Rolling { 100 } else { 99 }
     }

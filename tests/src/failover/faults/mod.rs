@@ -56,14 +56,13 @@ pub enum Fault {
     /// As stop, with operations on their way to the storage meanwhile, and a fence command that cuts
     /// the node off at a recording layer under the share instead of killing it
     StopCut,
-    /// The clients of a node lose the path to it while all nodes are well; every second time it does
-    /// not hear of that
+    /// The clients of a node lose the path to it while all nodes are well; every second time the node is not notified
     Path,
     /// No packet passes between a node and its clients, and all nodes are well
     PartitionClients,
     /// No packet passes between a node and the other nodes; clients still reach it
     PartitionNode,
-    /// A node hears the others, or one of them, and is not heard; or the other way round
+    /// Packets between a node and one or all of the others pass in one direction only
     PartitionOneWay,
     /// No packet passes between the leader and anybody
     PartitionLeader,

@@ -25,8 +25,8 @@ pub struct NetworkPartition {
     /// True if clients get no notice of the partition. Their blackouts then count from their first attempt on
     /// another node.
     pub is_silent: bool,
-    /// True if the victim cannot answer other nodes. Its handles may then be given back only after the proof of
-    /// its end.
+    /// True if the victim cannot reply to other nodes. Its handles may then be reclaimed only after the proof of its
+    /// end.
     pub is_victim_mute: bool,
 }
 

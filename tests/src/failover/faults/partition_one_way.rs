@@ -27,8 +27,8 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
         _ => "the other nodes".to_owned(),
     };
     let summary = match drops_incoming {
-        true => format!("node {victim} deaf to {peers}"),
-        false => format!("node {victim} not heard by {peers}"),
+        true => format!("node {victim} cannot receive from {peers}"),
+        false => format!("node {victim} cannot send to {peers}"),
     };
     let partition =
         NetworkPartition { victim, paths, summary, is_silent: false, is_victim_mute: false };

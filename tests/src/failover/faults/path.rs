@@ -11,8 +11,8 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
     let nodes = context.nodes();
     let node = context.random.pick(&nodes).context("no nodes")?;
     let (disconnect_mode, how) = match context.random.percent(50) {
-        true => (CloseMode::Silent, "without a word"),
-        false => (CloseMode::Normal, "and it was told"),
+        true => (CloseMode::Silent, "without notice"),
+        false => (CloseMode::Normal, "with notice"),
     };
     let started_at = context.workload.history.now();
     context.workload.disconnect(node, disconnect_mode);

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::cluster::{PowerCut, ProcessHandle};
 
-/// How many of a hundred unsynced changes may survive, if any do.
+/// The percentages of unsynced changes that may survive, if any do.
 const SURVIVAL_PERCENTS: [u64; 4] = [5, 50, 50, 95];
 
 pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultReport>> {

@@ -1,4 +1,4 @@
-//! A node is frozen with requests under way and thaws again, either in time or long after other nodes took
+//! A node is frozen with requests in flight and thaws again, either in time or long after other nodes took
 //! over. No client may get one of its handles back while it could still run.
 
 use rustix::process::Signal;

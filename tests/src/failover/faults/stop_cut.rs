@@ -93,7 +93,7 @@ pub async fn inject(context: &mut FaultContext<'_>) -> anyhow::Result<Vec<FaultR
     }])
 }
 
-/// The leader or another node. If no client uses that node, it has no operations under way, and one with
+/// The leader or another node. If no client uses that node, it has no operations in flight, and one with
 /// clients is taken.
 async fn busy_victim(context: &mut FaultContext<'_>) -> anyhow::Result<(u64, &'static str)> {
     let (node, role) = pick_victim(context).await?;

@@ -17,7 +17,7 @@ pub enum ExpectedHandles {
 }
 
 impl WorkloadClient {
-    /// Opens files with handles that outlive the connection by `durable_timeout_ms`, then disconnects.
+    /// Opens files with handles that outlive the connection by `timeout`, then disconnects.
     pub async fn open_and_disconnect(
         &mut self,
         files: u64,
@@ -30,8 +30,8 @@ impl WorkloadClient {
         Ok(())
     }
 
-    /// Reconnects and reclaims every handle. All must still exist or, if `expects_expiry`, all must be gone. Returns when
-    /// the client began to connect, and the wall clock of its node.
+    /// Reconnects and tries to reclaim every handle. Returns when the client started to connect, and the wall clock of
+    /// its node.
     pub async fn reconnect_and_finish(
         &mut self,
         expected: ExpectedHandles,

@@ -1,5 +1,5 @@
-//! The end of a round. Clients read back what was acknowledged. The rival tries their locks while they hold
-//! them. All handles are closed, and the rival reads everything once more without a cache.
+//! The end of a round. Clients read back what was acknowledged. The verifier tries their locks while they hold
+//! them. All handles are closed, and the verifier reads everything once more without a cache.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl WorkloadClient {
         }
     }
 
-    /// Run by the rival: tries to lock and to write the blocks that other clients have locked.
+    /// Run by the verifier: tries to lock and to write the blocks that other clients have locked.
     pub async fn try_every_lock(&mut self) {
         for client in 0..self.workload.clients {
             let file = self.workload.own_file(client);
@@ -59,7 +59,7 @@ impl WorkloadClient {
         self.set_step("done");
     }
 
-    /// Run by the rival after all other clients have disconnected: reads the own and shared files and all named
+    /// Run by the verifier after all other clients have disconnected: reads the own and shared files and all named
     /// streams. Other created files are checked on the volume.
     pub async fn read_everything(&mut self) {
         let own = (0..self.workload.clients).map(|client| self.workload.own_file(client));

@@ -28,7 +28,7 @@ pub struct ClientHandle {
     pub lease: Option<LeaseKey>,
     /// None until the CREATE was answered.
     pub file_id: Option<FileId>,
-    /// True if the handle is bound to the present connection.
+    /// True if the handle is bound to the current connection.
     pub attached: bool,
     /// True after CLOSE was sent: the handle may be gone.
     pub closing: bool,

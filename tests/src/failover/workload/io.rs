@@ -14,7 +14,7 @@ use super::worker::WorkloadClient;
 use crate::client::is_gone;
 
 impl WorkloadClient {
-    /// FileId of the handle on the present connection. None if the handle is gone.
+    /// FileId of the handle on the current connection. None if the handle is gone.
     pub(super) async fn file_id(&mut self, id: HandleId) -> Option<FileId> {
         self.ensure_connected().await;
         self.handles.get(&id).filter(|handle| handle.attached)?.file_id

@@ -14,7 +14,7 @@ use super::worker::WorkloadClient;
 use crate::client::{NoResponse, is_gone};
 
 impl WorkloadClient {
-    /// Reclaims every handle that is not bound to the present connection. An error means that the connection is
+    /// Reclaims every handle that is not bound to the current connection. An error means that the connection is
     /// useless.
     pub(super) async fn reclaim_all(&mut self) -> Result<(), NoResponse> {
         let detached: Vec<HandleId> = self
@@ -59,7 +59,7 @@ impl WorkloadClient {
                 (status, _) if status.is_not_now() => return Err(NoResponse),
                 (status, _) => {
                     if !is_gone(status) {
-                        self.record_bad_response(format!("a handle is not given back: {status}"));
+                        self.record_bad_response(format!("a handle cannot be reclaimed: {status}"));
                     }
                     self.on_handle_gone(id, status);
                     return Ok(());

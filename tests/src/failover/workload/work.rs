@@ -163,7 +163,7 @@ impl WorkloadClient {
         }
     }
 
-    /// Creates a file that no other client uses, so that a replayed CREATE can be told from a second one.
+    /// Creates a file that no other client uses, so that a replayed CREATE can be distinguished from a second one.
     async fn create_one(&mut self) {
         if let [oldest, .., _] | [oldest] = self.handles_for(HandlePurpose::Created)[..]
             && self.handles_for(HandlePurpose::Created).len() >= CREATED_MAX

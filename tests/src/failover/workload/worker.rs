@@ -190,7 +190,7 @@ impl WorkloadClient {
         }
     }
 
-    /// Waits until the present connection is closed.
+    /// Waits until the current connection is closed.
     pub(super) async fn wait_for_disconnect(&self) {
         if let Some(link) = &self.link {
             link.connection.closed().await;
@@ -311,7 +311,7 @@ impl WorkloadClient {
         sleep(RETRY_PAUSE + Duration::from_millis(jitter)).await;
     }
 
-    /// True while an operation begun at `started_at` is worth repeating.
+    /// True while an operation that started at `started_at` is worth repeating.
     pub(super) fn may_retry(&self, started_at: Instant) -> bool {
         started_at.elapsed() < RETRY_DURATION_MAX
     }

@@ -20,7 +20,7 @@ impl PassthroughFs {
         fs::flock(&self.handles.get(handle)?.fd, operation)
     }
 
-    /// Releases every lock that was taken through this mount. Its life must have been cut off.
+    /// Releases every lock that was taken through this mount. Its process must have been cut off.
     pub fn unlock_all(&self) {
         for handle in self.handles.all() {
             if let Err(errno) = fs::flock(&handle.fd, FlockOperation::Unlock) {

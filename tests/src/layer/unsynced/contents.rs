@@ -19,7 +19,7 @@ const ATTRIBUTE_MAX: usize = 1 << 16;
 
 /// What one object would lose in a power failure.
 pub struct UnsyncedContents {
-    /// Used to read the present contents and to restore old ones.
+    /// Used to read the current contents and to restore old ones.
     fd: OwnedFd,
     epoch: SyncEpoch,
     /// Old contents of sectors, by number. Sectors beyond the end of the file are empty.
@@ -123,7 +123,7 @@ impl UnsyncedContents {
         }
         let mut to_restore = Vec::new();
         for (number, undo_log) in &self.sectors {
-            // A sector beyond the present end of the file has no newer data that could survive.
+            // A sector beyond the current end of the file has no newer data that could survive.
             let survived = number * SECTOR < now && survives(random);
             let kept = match survived {
                 // Of several writes, an earlier one may be the survivor.
@@ -267,7 +267,7 @@ mod tests {
             |value: &[u8]| rustix::fs::setxattr(&path_of, "user.a", value, XattrFlags::empty());
         contents.before_attribute_change(b"user.a").unwrap();
         if set(b"one").is_err() {
-            return println!("not run: this folder keeps no attributes");
+            return println!("not run: this directory keeps no attributes");
         }
         let epoch = contents.begin_sync();
         contents.finish_sync(epoch, SyncScope::Data);

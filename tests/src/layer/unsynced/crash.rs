@@ -17,7 +17,7 @@ use crate::layer::passthrough::{proc_fd_path, stat};
 use crate::random::SeededRandom;
 
 impl UnsyncedChanges {
-    /// Simulates a power failure. Of a hundred unsynced changes, `survival_percent` survive.
+    /// Simulates a power failure. `survival_percent` percent of the unsynced changes survive.
     pub fn lose(
         &self,
         random: &mut SeededRandom,
@@ -100,7 +100,7 @@ fn restore_name(object: &OwnedFd, directory: &OwnedFd, name: &[u8]) -> Result<()
     }
 }
 
-/// Present path of the object that a descriptor refers to.
+/// Current path of the object that a descriptor refers to.
 fn current_path(fd: impl AsFd) -> Result<PathBuf, Errno> {
     let path = fs::readlinkat(CWD, proc_fd_path(fd), Vec::new())?;
     Ok(OsString::from_vec(path.into_bytes()).into())

@@ -8,7 +8,7 @@
 //! Some unsynced changes may survive: sectors of 512 bytes in any order, names and lengths without earlier
 //! changes. Times, owners and modes are not tracked.
 //!
-//! A removed file stays in a directory beside the storage until its removal is stable. Files are told apart by
+//! A removed file stays in a directory beside the storage until its removal is stable. Files are identified by
 //! inode number and birth time, and no new file can get the same ones.
 
 mod contents;

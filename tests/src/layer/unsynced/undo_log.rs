@@ -39,12 +39,12 @@ impl<T> UndoLog<T> {
         self.0.is_empty()
     }
 
-    /// The stable value. None if the present value is stable.
+    /// The stable value. None if the current value is stable.
     pub fn stable(&self) -> Option<&T> {
         self.0.first().map(|(_, before)| before)
     }
 
-    /// All values since the stable one, except for the present one.
+    /// All values since the stable one, except for the current one.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &T> {
         self.0.iter().map(|(_, before)| before)
     }

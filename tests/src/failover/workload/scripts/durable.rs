@@ -18,7 +18,7 @@ pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<(
     let reconnect = a.reconnect_request(handle).context("the handle is gone")?;
     a.disconnect();
     let status = b.retry_until_final(reconnect.clone()).await;
-    expect(is_gone(status), &format!("another client asks for the open and is told {status}"))?;
+    expect(is_gone(status), &format!("another client asks for the open and gets {status}"))?;
 
     a.switch_node();
     a.ensure_connected().await;

@@ -19,7 +19,7 @@ pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<(
     let first = open(a, b, &file, LeaseState::NONE).await?;
     let second = open(b, a, &file, LeaseState::NONE).await?;
     let locked = act(a, b, async |a| a.lock(first, 0, LockAction::Lock).await).await;
-    expect(locked, "a lock that nothing stands against is refused")?;
+    expect(locked, "a lock without a conflict is refused")?;
     act(a, b, async |a| a.write(first, 0).await).await;
 
     let locked = act(b, a, async |b| b.lock(second, 0, LockAction::Lock).await).await;
@@ -44,8 +44,8 @@ pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<(
         unlocked
     };
     let (locked, unlocked) = tokio::join!(waiting, holding);
-    expect(unlocked, "a lock is not given back")?;
-    expect(locked, "who waits for a lock does not get it")?;
+    expect(unlocked, "a lock cannot be released")?;
+    expect(locked, "the client that waits for a lock does not get it")?;
 
     let end = act(a, b, async |a| a.write(first, 0).await).await;
     expect(

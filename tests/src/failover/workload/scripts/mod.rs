@@ -28,7 +28,7 @@ pub enum Script {
     Durable,
     /// Leases are granted, broken and granted again as two clients open, read and write a file
     Lease,
-    /// A byte-range lock keeps the other client out, and is given to who waits for it
+    /// A byte-range lock keeps the other client out, and passes to the client that waits for it
     Lock,
     /// Requests whose answers were lost are sent again, and take effect once
     Replay,

@@ -32,7 +32,7 @@ pub async fn play(clients: &mut ScriptClients, file: String) -> anyhow::Result<(
 
     let other = open(b, a, &file, LeaseState::NONE).await?;
     let locked = act(b, a, async |b| b.lock(other, 0, LockAction::Lock).await).await;
-    expect(locked, "a lock that was given back still stands")?;
+    expect(locked, "a released lock is still held")?;
     act(b, a, async |b| b.read(other, 0).await).await;
     act(b, a, async |b| b.close(other).await).await;
 
