@@ -8,7 +8,7 @@ use bytes::Bytes;
 use holdfast_cluster::command::SessionEndReason;
 use holdfast_proto::pb::doctor as pb;
 use holdfast_proto::pb::doctor::{reply, request, step};
-use holdfast_proto::types::{Incarnation, NodeId, SessionId, VolumeId};
+use holdfast_proto::types::{NodeId, SessionId, VolumeId};
 use prost::Message;
 
 use super::coherence::ExaminationSides;
@@ -16,7 +16,7 @@ use crate::Node;
 use crate::faults::{FREEZE_MAX, NodeFault};
 use crate::ports::PeerReply;
 use crate::session::{Session, end_session};
-use crate::witness::WitnessReport;
+use crate::witness;
 
 /// Identifies one side of an examination, for the node that carries out its steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,39 +103,6 @@ pub fn close_session_request(session: SessionId) -> Bytes {
 pub fn is_session_closed(answer: &[u8]) -> bool {
     let reply = pb::Reply::decode(answer).ok().and_then(|reply| reply.kind);
     matches!(reply, Some(reply::Kind::SessionClosed(_)))
-}
-
-/// The request for a node's report about itself, with that of the asking node.
-pub fn exchange_reports(node: NodeId, own: &WitnessReport) -> Bytes {
-    asked(request::Kind::ExchangeReports(encoded(node, own)))
-}
-
-/// The report in an answer to [`exchange_reports`]; none if it is another answer.
-pub fn node_report(answer: &[u8]) -> Option<(NodeId, WitnessReport)> {
-    match pb::Reply::decode(answer).ok()?.kind? {
-        reply::Kind::NodeReport(report) => Some(decoded(&report)),
-        _ => None,
-    }
-}
-
-fn encoded(node: NodeId, report: &WitnessReport) -> pb::NodeReport {
-    pb::NodeReport {
-        node: node.0,
-        incarnation: report.incarnation.0,
-        witnesses: report.accepts_registrations,
-        leaves: report.is_leaving,
-        addresses: report.addresses.iter().map(ToString::to_string).collect(),
-    }
-}
-
-fn decoded(report: &pb::NodeReport) -> (NodeId, WitnessReport) {
-    let own = WitnessReport {
-        incarnation: Incarnation(report.incarnation),
-        accepts_registrations: report.witnesses,
-        is_leaving: report.leaves,
-        addresses: report.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
-    };
-    (NodeId(report.node), own)
 }
 
 /// The request to send a client from one node to another, if it has registered with the asked node.
@@ -228,10 +195,7 @@ pub async fn answer(
             }
         }
         Some(request::Kind::ExchangeReports(report)) => {
-            let (peer, report) = decoded(&report);
-            node.witness.record_report(peer, report);
-            let own = node.witness.own_report(node);
-            reply::Kind::NodeReport(encoded(node.cluster.incarnation().node, &own))
+            reply::Kind::NodeReport(witness::handle_report(node, &report))
         }
         Some(request::Kind::MoveClient(arguments)) => {
             let state = node.cluster.state();

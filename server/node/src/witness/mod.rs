@@ -3,6 +3,7 @@
 
 mod interfaces;
 mod registration;
+mod report_exchange;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,6 +24,8 @@ use crate::ports::Clock;
 pub use interfaces::{NodeAvailability, WitnessInterface, WitnessReport};
 pub use registration::WitnessClient;
 use registration::WitnessRegistration;
+pub use report_exchange::exchange_reports;
+pub(crate) use report_exchange::handle_report;
 
 /// The witness service of a node, without its connections.
 #[derive(Debug, Default)]
