@@ -1,6 +1,7 @@
 //! Faults that a node lets happen to itself, for tests of other programs. Only a node whose configuration allows them has
 //! any.
 
+use std::io;
 use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
@@ -32,7 +33,7 @@ pub struct FencedNode {
 /// The process of a node that allows faults.
 pub trait NodeFaultInjector: Send + Sync {
     /// Lets a fault begin a moment later, so that the request can still be answered.
-    fn inject(&self, fault: NodeFault) -> Result<(), String>;
+    fn inject(&self, fault: NodeFault) -> io::Result<()>;
 
     /// The nodes that this process has fenced, oldest first.
     fn fenced_nodes(&self) -> Vec<FencedNode>;

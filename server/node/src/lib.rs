@@ -48,8 +48,8 @@ use parking_lot::Mutex;
 
 use crate::active_work::ActiveWork;
 use crate::auth::{
-    DomainNameCache, DomainPasswordVerifier, DomainQuery, HostUsers, KerberosVerifier,
-    NameServiceError, OfferedMechanisms, UnixIds,
+    DomainNameCache, DomainPasswordVerifier, DomainQuery, DomainServiceError, HostUsers,
+    KerberosVerifier, NameServiceError, OfferedMechanisms, UnixIds,
 };
 use crate::caching::breaks::BreakSender;
 use crate::change_listeners::ChangeListeners;
@@ -241,10 +241,10 @@ impl Node {
     }
 
     /// NetBIOS name of the domain whose controllers can verify passwords for this node.
-    pub async fn password_domain_name(&self) -> Result<String, String> {
+    pub async fn password_domain_name(&self) -> Result<String, DomainServiceError> {
         match self.domain_passwords.get() {
             Some(passwords) => passwords.domain().await,
-            None => Err("this node can ask no domain controller".to_owned()),
+            None => Err(DomainServiceError::new("this node can ask no domain controller")),
         }
     }
 

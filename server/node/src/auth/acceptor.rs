@@ -11,6 +11,7 @@ use holdfast_proto::types::FileTime;
 use holdfast_proto::wire::DecodeError;
 
 use super::claim::{MechList, NtlmClaim, NtlmMessages};
+use super::domain_passwords::DomainServiceError;
 use super::kerberos::{KerberosTicket, TicketError, UnfinishedTicket};
 use crate::limits;
 
@@ -88,7 +89,7 @@ pub enum DomainLogonError {
     #[error("the cluster has no enabled user with the name of {0}")]
     NoUser(String),
     #[error("{0}")]
-    Winbind(String),
+    Winbind(DomainServiceError),
 }
 
 impl AuthError {

@@ -11,10 +11,27 @@ use super::domain_names::DomainAccount;
 #[async_trait]
 pub trait DomainPasswordVerifier: Send + Sync + fmt::Debug {
     /// Verifies the response of a client. The error says why it is refused, in words for administrators.
-    async fn verify(&self, request: PasswordRequest) -> Result<VerifiedPassword, String>;
+    async fn verify(
+        &self,
+        request: PasswordRequest,
+    ) -> Result<VerifiedPassword, DomainServiceError>;
 
     /// NetBIOS name of the domain whose controllers are asked.
-    async fn domain(&self) -> Result<String, String>;
+    async fn domain(&self) -> Result<String, DomainServiceError>;
+}
+
+/// Why a domain controller has refused a password, or could not be queried. The message is for
+/// administrators, and names the remedy where there is one.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct DomainServiceError {
+    message: String,
+}
+
+impl DomainServiceError {
+    pub(crate) fn new(message: impl Into<String>) -> DomainServiceError {
+        DomainServiceError { message: message.into() }
+    }
 }
 
 /// What a client has sent to prove that it knows the password.

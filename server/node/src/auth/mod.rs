@@ -29,7 +29,9 @@ pub use claim::{NtlmClaim, VerifiedAuth};
 pub use domain_names::{
     DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal, DomainQuery,
 };
-pub use domain_passwords::{DomainPasswordVerifier, PasswordRequest, VerifiedPassword};
+pub use domain_passwords::{
+    DomainPasswordVerifier, DomainServiceError, PasswordRequest, VerifiedPassword,
+};
 pub use domain_user::DomainUser;
 #[cfg(not(madsim))]
 pub use host_users::NameService;
@@ -38,7 +40,7 @@ pub use kerberos::{
     UnfinishedTicket,
 };
 #[cfg(not(madsim))]
-pub use system_kerberos::SystemKerberos;
+pub use system_kerberos::{KerberosUnavailableError, SystemKerberos};
 pub use unix_ids::{HostUsers, NameServiceError, UnixIds};
 pub use user_sid::{cluster_sid, groups_in_settings, groups_of_user, sid_of_group, sid_of_user};
 #[cfg(not(madsim))]

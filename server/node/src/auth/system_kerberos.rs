@@ -42,12 +42,25 @@ const KNOWN_AUTHORIZATION_TYPES: [i32; 9] = [
     144, // The name of the service as the client has spelt it
 ];
 
+/// Why this node cannot verify tickets: the library or the keytab is missing or unusable.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct KerberosUnavailableError {
+    reason: String,
+}
+
+impl KerberosUnavailableError {
+    fn new(reason: impl std::fmt::Display) -> KerberosUnavailableError {
+        KerberosUnavailableError { reason: reason.to_string() }
+    }
+}
+
 /// The system's Kerberos library with the cluster's keytab.
 #[derive(Debug)]
 pub struct SystemKerberos {
     library: Result<GssLibrary, GssLoadError>,
     /// Verifies tickets, or the reason why none can be verified. Logons wait here for another keytab.
-    acceptor: watch::Sender<Result<Arc<TicketAcceptor>, String>>,
+    acceptor: watch::Sender<Result<Arc<TicketAcceptor>, KerberosUnavailableError>>,
     verifications: Arc<Semaphore>,
 }
 
@@ -55,7 +68,9 @@ impl Default for SystemKerberos {
     fn default() -> SystemKerberos {
         SystemKerberos {
             library: GssLibrary::load(),
-            acceptor: watch::Sender::new(Err("this node has no keytab".to_owned())),
+            acceptor: watch::Sender::new(Err(KerberosUnavailableError::new(
+                "this node has no keytab",
+            ))),
             verifications: Arc::new(Semaphore::new(VERIFICATIONS_MAX)),
         }
     }
@@ -63,10 +78,12 @@ impl Default for SystemKerberos {
 
 impl SystemKerberos {
     /// Uses this keytab from now on.
-    pub fn set_keytab(&self, path: &Path) -> Result<(), String> {
+    pub fn set_keytab(&self, path: &Path) -> Result<(), KerberosUnavailableError> {
         let opened = match &self.library {
-            Ok(library) => TicketAcceptor::new(library, path).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
+            Ok(library) => {
+                TicketAcceptor::new(library, path).map_err(KerberosUnavailableError::new)
+            }
+            Err(error) => Err(KerberosUnavailableError::new(error)),
         };
         let opened = opened.map(Arc::new);
         self.acceptor.send_modify(|acceptor| *acceptor = opened.clone());
@@ -75,7 +92,7 @@ impl SystemKerberos {
 
     /// Accepts no more tickets, for this reason.
     pub fn disable(&self, why: &str) {
-        self.acceptor.send_modify(|acceptor| *acceptor = Err(why.to_owned()));
+        self.acceptor.send_modify(|acceptor| *acceptor = Err(KerberosUnavailableError::new(why)));
     }
 
     /// Verifies a ticket with the keys that the node has now.
@@ -100,7 +117,7 @@ impl SystemKerberos {
 #[async_trait]
 impl KerberosVerifier for SystemKerberos {
     fn unavailable_reason(&self) -> Option<String> {
-        self.acceptor.borrow().as_ref().err().cloned()
+        self.acceptor.borrow().as_ref().err().map(ToString::to_string)
     }
 
     async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
@@ -108,7 +125,8 @@ impl KerberosVerifier for SystemKerberos {
         let mut keytabs = self.acceptor.subscribe();
         let deadline = Instant::now() + NEW_KEY_TIMEOUT;
         loop {
-            let acceptor = keytabs.borrow_and_update().clone().map_err(TicketError)?;
+            let acceptor =
+                keytabs.borrow_and_update().clone().map_err(|error| TicketError(error.reason))?;
             let error = match self.accept(acceptor, Arc::clone(&token)).await? {
                 Ok(step) => return Ok(step),
                 Err(error) => error,

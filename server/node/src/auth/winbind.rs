@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::domain_names::{DomainAccount, DomainDirectory, DomainPrincipal, DomainQuery};
-use super::domain_passwords::{DomainPasswordVerifier, PasswordRequest, VerifiedPassword};
+use super::domain_passwords::{
+    DomainPasswordVerifier, DomainServiceError, PasswordRequest, VerifiedPassword,
+};
 
 /// The most logons that wait for winbind at the same time.
 const LOGONS_MAX: usize = 4;
@@ -62,13 +64,16 @@ pub(super) struct WinbindSeparator {
 
 impl WinbindSeparator {
     /// Blocks while winbind is asked.
-    pub(super) fn get(&self) -> Result<char, String> {
+    pub(super) fn get(&self) -> Result<char, DomainServiceError> {
         let cached = *self.cached.lock();
         if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_TTL) {
             return Ok(separator);
         }
-        let answer = run("wbinfo", &["--separator".to_owned()], "")?;
-        let separator = answer.chars().next().ok_or("wbinfo reports no separator")?;
+        let output = run("wbinfo", &["--separator".to_owned()], "")?;
+        let separator = output
+            .chars()
+            .next()
+            .ok_or_else(|| DomainServiceError::new("wbinfo reports no separator"))?;
         *self.cached.lock() = Some((separator, Instant::now()));
         Ok(separator)
     }
@@ -81,7 +86,10 @@ pub(super) fn with_separator(name: &str, separator: char) -> String {
 
 #[async_trait]
 impl DomainPasswordVerifier for WinbindClient {
-    async fn verify(&self, request: PasswordRequest) -> Result<VerifiedPassword, String> {
+    async fn verify(
+        &self,
+        request: PasswordRequest,
+    ) -> Result<VerifiedPassword, DomainServiceError> {
         let separator = Arc::clone(&self.separator);
         run_blocking(&self.logons, move || {
             let key = password_key(&request)?;
@@ -96,11 +104,11 @@ impl DomainPasswordVerifier for WinbindClient {
         .await
     }
 
-    async fn domain(&self) -> Result<String, String> {
+    async fn domain(&self) -> Result<String, DomainServiceError> {
         run_blocking(&self.lookups, || {
             let name = run("wbinfo", &["--own-domain".to_owned()], "")?.trim().to_owned();
             if name.is_empty() {
-                return Err("winbind is in no domain".to_owned());
+                return Err(DomainServiceError::new("winbind is in no domain"));
             }
             check_secret()?;
             Ok(name)
@@ -136,33 +144,37 @@ impl DomainDirectory for WinbindClient {
 
 /// Checks what the verification of a password needs from a running winbind: access to its privileged socket, and an account
 /// that a domain controller accepts.
-fn check_secret() -> Result<(), String> {
+fn check_secret() -> Result<(), DomainServiceError> {
     let output = run_with_timeout("wbinfo", &["--check-secret".to_owned()], "")?;
     if output.status.success() {
         Ok(())
     } else if String::from_utf8_lossy(&output.stderr).contains(NOT_AVAILABLE) {
-        Err(format!("this node may not use winbind's privileged socket: {PRIVILEGED_GROUP_REMEDY}"))
+        Err(DomainServiceError::new(format!(
+            "this node may not use winbind's privileged socket: {PRIVILEGED_GROUP_REMEDY}"
+        )))
     } else {
         let why = describe_failure("wbinfo", &output);
-        Err(format!("winbind cannot log on at a domain controller (see `wbinfo -t`): {why}"))
+        Err(DomainServiceError::new(format!(
+            "winbind cannot log on at a domain controller (see `wbinfo -t`): {why}"
+        )))
     }
 }
 
 /// Does work that waits for other programs on a thread for that.
 async fn run_blocking<T: Send + 'static>(
     permits: &Arc<Semaphore>,
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: impl FnOnce() -> Result<T, DomainServiceError> + Send + 'static,
+) -> Result<T, DomainServiceError> {
     let permit = Arc::clone(permits).acquire_owned().await;
     let done = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         work()
     });
-    done.await.map_err(|error| error.to_string())?
+    done.await.map_err(|error| DomainServiceError::new(error.to_string()))?
 }
 
 /// Asks `wbinfo` one question.
-fn wbinfo(option: &str, argument: &str) -> Result<String, String> {
+fn wbinfo(option: &str, argument: &str) -> Result<String, DomainServiceError> {
     run("wbinfo", &[format!("{option}={argument}")], "")
 }
 
@@ -176,16 +188,21 @@ fn sids(output: &str) -> impl Iterator<Item = Sid> + '_ {
 }
 
 /// Runs a program that must succeed, and returns its output.
-fn run(program: &str, arguments: &[String], input: &str) -> Result<String, String> {
+fn run(program: &str, arguments: &[String], input: &str) -> Result<String, DomainServiceError> {
     let output = run_with_timeout(program, arguments, input)?;
     if !output.status.success() {
-        return Err(describe_failure(program, &output));
+        return Err(DomainServiceError::new(describe_failure(program, &output)));
     }
-    String::from_utf8(output.stdout).map_err(|_| format!("{program}: not UTF-8"))
+    String::from_utf8(output.stdout)
+        .map_err(|_| DomainServiceError::new(format!("{program}: not UTF-8")))
 }
 
 /// Runs a program. Arguments are never read by a shell.
-fn run_with_timeout(program: &str, arguments: &[String], input: &str) -> Result<Output, String> {
+fn run_with_timeout(
+    program: &str,
+    arguments: &[String],
+    input: &str,
+) -> Result<Output, DomainServiceError> {
     let mut child = Command::new("timeout")
         .args([PROGRAM_TIMEOUT_SECONDS, program])
         .args(arguments)
@@ -193,11 +210,13 @@ fn run_with_timeout(program: &str, arguments: &[String], input: &str) -> Result<
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| format!("{program} cannot be run: {error}"))?;
+        .map_err(|error| DomainServiceError::new(format!("{program} cannot be run: {error}")))?;
     if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(input.as_bytes()).map_err(|error| format!("{program}: {error}"))?;
+        stdin
+            .write_all(input.as_bytes())
+            .map_err(|error| DomainServiceError::new(format!("{program}: {error}")))?;
     }
-    child.wait_with_output().map_err(|error| format!("{program}: {error}"))
+    child.wait_with_output().map_err(|error| DomainServiceError::new(format!("{program}: {error}")))
 }
 
 /// Why a program has failed.
@@ -216,11 +235,11 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Asks a domain controller whether the response is right, and returns the key that follows from the password.
-fn password_key(request: &PasswordRequest) -> Result<Key128, String> {
+fn password_key(request: &PasswordRequest) -> Result<Key128, DomainServiceError> {
     let PasswordRequest { user, domain, challenge, response } = request;
     // A line break would begin another field.
     if user.is_empty() || user.chars().chain(domain.chars()).any(char::is_control) {
-        return Err("no user has such a name".to_owned());
+        return Err(DomainServiceError::new("no user has such a name"));
     }
     let input = format!(
         "Username: {user}\nNT-Domain: {domain}\nLANMAN-Challenge: {}\nNT-Response: {}\n\
@@ -233,7 +252,7 @@ fn password_key(request: &PasswordRequest) -> Result<Key128, String> {
 }
 
 /// Reads the answer of `ntlm_auth`.
-fn parse_session_key(output: &str) -> Result<Key128, String> {
+fn parse_session_key(output: &str) -> Result<Key128, DomainServiceError> {
     let field = |name: &str| {
         let mut lines = output.lines().filter_map(|line| line.split_once(": "));
         lines.find(|(key_name, _)| *key_name == name).map(|(_, value)| value.trim())
@@ -241,21 +260,24 @@ fn parse_session_key(output: &str) -> Result<Key128, String> {
     if field("Authenticated") != Some("Yes") {
         let why = field("Authentication-Error").unwrap_or("no answer");
         if why.starts_with(NO_REPLY) {
-            return Err(format!(
+            return Err(DomainServiceError::new(format!(
                 "ntlm_auth cannot reach winbind: start winbind, or {PRIVILEGED_GROUP_REMEDY}"
-            ));
+            )));
         }
-        return Err(format!("a domain controller refuses the password: {}", why.escape_debug()));
+        return Err(DomainServiceError::new(format!(
+            "a domain controller refuses the password: {}",
+            why.escape_debug()
+        )));
     }
     let digits = field("User-Session-Key").unwrap_or_default();
     let byte = |at: usize| u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok();
     let key: Option<Vec<u8>> = (0..16).map(byte).collect();
     let key = key.and_then(|key| key.try_into().ok()).map(Key128::new);
-    key.ok_or_else(|| "ntlm_auth returns no session key".to_owned())
+    key.ok_or_else(|| DomainServiceError::new("ntlm_auth returns no session key"))
 }
 
 /// Finds a user with all groups.
-fn account(sid: &str, separator: char) -> Result<DomainAccount, String> {
+fn account(sid: &str, separator: char) -> Result<DomainAccount, DomainServiceError> {
     let user = principal(sid, &wbinfo("--sid-to-name", sid)?, separator)?;
     let user = with_groups(user, &wbinfo("--user-sids", sid)?);
     let realm = realm_of(&user, &wbinfo("--domain-info", &user.domain)?);
@@ -263,8 +285,17 @@ fn account(sid: &str, separator: char) -> Result<DomainAccount, String> {
 }
 
 /// Reads a SID and the name that `wbinfo` tells for it: `DOMAIN\name 2`. The number is the type, as in [MS-LSAT] 2.2.13.
-fn principal(sid: &str, full_name: &str, separator: char) -> Result<DomainPrincipal, String> {
-    let unknown = || format!("winbind does not know {}", full_name.trim().escape_debug());
+fn principal(
+    sid: &str,
+    full_name: &str,
+    separator: char,
+) -> Result<DomainPrincipal, DomainServiceError> {
+    let unknown = || {
+        DomainServiceError::new(format!(
+            "winbind does not know {}",
+            full_name.trim().escape_debug()
+        ))
+    };
     let sid: Sid = sid.parse().map_err(|_| unknown())?;
     let (full_name, kind) = full_name.trim_end().rsplit_once(' ').ok_or_else(unknown)?;
     let (domain, name) = full_name.split_once(separator).ok_or_else(unknown)?;
@@ -301,7 +332,11 @@ fn with_groups(user: DomainPrincipal, listed: &str) -> LogonInformation {
 mod tests {
     use super::*;
 
-    fn user_of(sid: &str, full_name: &str, groups: &str) -> Result<LogonInformation, String> {
+    fn user_of(
+        sid: &str,
+        full_name: &str,
+        groups: &str,
+    ) -> Result<LogonInformation, DomainServiceError> {
         Ok(with_groups(principal(sid, full_name, '\\')?, groups))
     }
 
@@ -327,7 +362,7 @@ mod tests {
     #[test]
     fn an_unreachable_winbind_is_not_reported_as_a_wrong_password() {
         let answer = "Authenticated: No\nAuthentication-Error: Reading winbind reply failed!\n.\n";
-        assert!(parse_session_key(answer).unwrap_err().contains("winbindd_priv"));
+        assert!(parse_session_key(answer).unwrap_err().to_string().contains("winbindd_priv"));
     }
 
     #[test]
@@ -337,7 +372,7 @@ mod tests {
         );
         assert_eq!(key.unwrap().expose(), &std::array::from_fn(|at| at as u8));
         let refused = "Authenticated: No\nAuthentication-Error: Wrong Password\n.\n";
-        assert!(parse_session_key(refused).unwrap_err().ends_with("Wrong Password"));
+        assert!(parse_session_key(refused).unwrap_err().to_string().ends_with("Wrong Password"));
         assert!(
             parse_session_key("Authenticated: Yes\n.\n").is_err() && parse_session_key("").is_err()
         );
@@ -363,6 +398,6 @@ mod tests {
         let user = "jane\nRequest-User-Session-Key: No".to_owned();
         let request =
             PasswordRequest { user, domain: String::new(), challenge: [0; 8], response: vec![] };
-        assert_eq!(password_key(&request).unwrap_err(), "no user has such a name");
+        assert_eq!(password_key(&request).unwrap_err().to_string(), "no user has such a name");
     }
 }

@@ -68,7 +68,7 @@ async fn read(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Option<
         let reply = cluster.request_peer(node, request, REPLY_TIMEOUT).await;
         let round_trip = started_at.elapsed();
         let Ok(PeerReply::Examined(bytes)) = reply else { continue };
-        let theirs = peer_requests::clocks(&bytes)?.boot;
+        let theirs = peer_requests::decode_clocks(&bytes)?.boot;
         if best.as_ref().is_none_or(|best| round_trip < best.round_trip) {
             // The clock was read at some time between request and answer.
             best = Some(ClockReading { ours: ours + round_trip / 2, theirs, round_trip });

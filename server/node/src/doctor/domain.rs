@@ -2,6 +2,7 @@
 //! refuses tickets if two clocks differ by more than 5 minutes.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use holdfast_proto::auth::kdc_time::{time_in, time_request};
@@ -9,6 +10,7 @@ use holdfast_proto::auth::kerberos_keys::check::{
     AccountKey, KeyVerdict, key_check_request, verdict_in,
 };
 use holdfast_proto::types::FileTime;
+use holdfast_proto::wire::DecodeError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -30,9 +32,26 @@ const SKEW_MAX: Duration = Duration::from_secs(300);
 /// Difference above which the clocks should be set.
 const SKEW_WARN: Duration = Duration::from_secs(60);
 
+/// Why a domain controller has given no usable reply.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerError {
+    #[error("{host}: {error}")]
+    Network { host: String, error: io::Error },
+    #[error("{host}: no answer in {} s", REPLY_TIMEOUT.as_secs())]
+    Timeout { host: String },
+    #[error("{host}: {error}")]
+    Malformed { host: String, error: DecodeError },
+}
+
+impl ControllerError {
+    fn malformed(realm: &str, error: DecodeError) -> ControllerError {
+        ControllerError::Malformed { host: realm.to_lowercase(), error }
+    }
+}
+
 /// Sends a request to a domain controller, and returns its answer. Controllers of a Windows domain have the name of the
 /// domain in DNS.
-async fn query_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, String> {
+async fn query_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, ControllerError> {
     let host = realm.to_lowercase();
     let exchange = async {
         let mut stream = TcpStream::connect((host.as_str(), PORT)).await?;
@@ -43,8 +62,8 @@ async fn query_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, String
         stream.read_exact(&mut reply).await.map(|_| reply)
     };
     match timeout(REPLY_TIMEOUT, exchange).await {
-        Ok(reply) => reply.map_err(|error| format!("{host}: {error}")),
-        Err(_) => Err(format!("{host}: no answer in {} s", REPLY_TIMEOUT.as_secs())),
+        Ok(reply) => reply.map_err(|error| ControllerError::Network { host, error }),
+        Err(_) => Err(ControllerError::Timeout { host }),
     }
 }
 
@@ -54,10 +73,10 @@ fn wall_time(clock: &dyn Clock) -> FileTime {
 }
 
 /// The difference between this host's clock and that of a domain controller, or why it is unknown.
-pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, String> {
+pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, ControllerError> {
     let reply = query_controller(realm, &time_request(realm)).await?;
     let own = wall_time(clock);
-    let theirs = time_in(&reply).map_err(|error| format!("{}: {error}", realm.to_lowercase()))?;
+    let theirs = time_in(&reply).map_err(|error| ControllerError::malformed(realm, error))?;
     Ok(Duration::from_nanos(own.0.abs_diff(theirs.0).saturating_mul(100)))
 }
 
@@ -81,7 +100,8 @@ pub async fn check_keys(
         random.fill(&mut confounder);
         let Some(request) = key_check_request(key, wall_time(clock), confounder) else { continue };
         let reply = query_controller(realm, &request).await;
-        match reply.and_then(|reply| verdict_in(&reply).map_err(|error| error.to_string())) {
+        let malformed = |error| ControllerError::malformed(realm, error);
+        match reply.and_then(|reply| verdict_in(&reply).map_err(malformed)) {
             Ok(KeyVerdict::Outdated) => verdict = KeyVerdict::Outdated,
             // An account that allows only AES-256 has no verdict for its AES-128 key.
             Ok(KeyVerdict::Inconclusive) => {}
@@ -96,7 +116,7 @@ pub async fn check_keys(
 }
 
 /// Judges the difference of the clocks.
-pub fn evaluate_clock(skew: &Result<Duration, String>) -> DoctorFinding {
+pub fn evaluate_clock(skew: &Result<Duration, ControllerError>) -> DoctorFinding {
     const REMEDY: &str = "set the clock by the same time service as the domain controllers";
     let check = "domain: clock";
     let skew = match skew {
@@ -141,7 +161,8 @@ mod tests {
     fn clocks_that_differ_too_much_are_a_failure() {
         let level = |seconds| evaluate_clock(&Ok(Duration::from_secs(seconds))).level;
         assert_eq!([2, 90, 600].map(level), [Severity::Ok, Severity::Warn, Severity::Fail]);
-        assert_eq!(evaluate_clock(&Err("no route".to_owned())).level, Severity::Warn);
+        let timeout = ControllerError::Timeout { host: "example.org".to_owned() };
+        assert_eq!(evaluate_clock(&Err(timeout)).level, Severity::Warn);
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub async fn probe(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Pa
         let round_trip = started_at.elapsed();
         let clocks = match reply {
             Ok(PeerReply::Examined(bytes)) => {
-                peer_requests::clocks(&bytes).map(|clocks| clocks.wall)
+                peer_requests::decode_clocks(&bytes).map(|clocks| clocks.wall)
             }
             Ok(_) | Err(_) => None,
         };

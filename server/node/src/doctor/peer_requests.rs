@@ -1,5 +1,6 @@
 //! The requests that nodes send each other during an examination of the cluster, and their answers.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use holdfast_proto::pb::doctor::{reply, request, step};
 use holdfast_proto::types::{NodeId, SessionId, VolumeId};
 use prost::Message;
 
-use super::coherence::ExaminationSides;
+use super::coherence::{ExaminationError, ExaminationSides};
 use crate::Node;
 use crate::faults::{FREEZE_MAX, NodeFault};
 use crate::ports::PeerReply;
@@ -30,7 +31,7 @@ pub struct ExaminationSide {
 
 /// The request for a node's clocks.
 pub fn read_clocks_request() -> Bytes {
-    asked(request::Kind::ReadClocks(pb::ReadClocks {}))
+    encode_request(request::Kind::ReadClocks(pb::ReadClocks {}))
 }
 
 /// Another node's clocks.
@@ -41,8 +42,8 @@ pub struct PeerClocks {
 }
 
 /// The clocks in an answer to [`read_clocks_request`]; none if it is another answer.
-pub fn clocks(answer: &[u8]) -> Option<PeerClocks> {
-    match pb::Reply::decode(answer).ok()?.kind? {
+pub fn decode_clocks(encoded: &[u8]) -> Option<PeerClocks> {
+    match decode_reply(encoded)? {
         reply::Kind::Clocks(clocks) => Some(PeerClocks {
             wall: Duration::from_nanos(clocks.wall_nanos),
             boot: Duration::from_nanos(clocks.boot_nanos),
@@ -53,29 +54,41 @@ pub fn clocks(answer: &[u8]) -> Option<PeerClocks> {
 
 /// The request whether a node could hold a floating address.
 pub fn check_address_request(address: IpAddr) -> Bytes {
-    asked(request::Kind::JudgeAddress(pb::JudgeAddress { address: address.to_string() }))
+    encode_request(request::Kind::JudgeAddress(pb::JudgeAddress { address: address.to_string() }))
 }
 
-/// The objection to the address in an answer to [`check_address_request`], if there is any, or why the node
-/// cannot tell. None if it is another answer.
-pub fn decode_address_objection(answer: &[u8]) -> Option<Result<Option<String>, String>> {
-    match pb::Reply::decode(answer).ok()?.kind? {
-        reply::Kind::AddressJudged(pb::AddressJudged { objection }) => {
-            Some(Ok(Some(objection).filter(|why| !why.is_empty())))
+/// Whether a node could hold a floating address.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AddressCheck {
+    Usable,
+    /// The node cannot hold the address, for this reason.
+    Conflict(String),
+    /// The node could not check the address, for this reason.
+    Failed(String),
+}
+
+/// Decodes the reply to [`check_address_request`].
+pub fn decode_address_check(encoded: &[u8]) -> Option<AddressCheck> {
+    match decode_reply(encoded)? {
+        reply::Kind::AddressJudged(pb::AddressJudged { objection }) if objection.is_empty() => {
+            Some(AddressCheck::Usable)
         }
-        reply::Kind::Failed(why) => Some(Err(why)),
+        reply::Kind::AddressJudged(pb::AddressJudged { objection }) => {
+            Some(AddressCheck::Conflict(objection))
+        }
+        reply::Kind::Failed(why) => Some(AddressCheck::Failed(why)),
         _ => None,
     }
 }
 
 /// The request whether a node serves clients.
 pub fn serving_request() -> Bytes {
-    asked(request::Kind::AskServing(pb::AskServing {}))
+    encode_request(request::Kind::AskServing(pb::AskServing {}))
 }
 
 /// The content of an answer to [`serving_request`]; none if it is another answer.
-pub fn serving(answer: &[u8]) -> Option<pb::Serving> {
-    match pb::Reply::decode(answer).ok()?.kind? {
+pub fn decode_serving(encoded: &[u8]) -> Option<pb::Serving> {
+    match decode_reply(encoded)? {
         reply::Kind::Serving(serving) => Some(serving),
         _ => None,
     }
@@ -83,12 +96,12 @@ pub fn serving(answer: &[u8]) -> Option<pb::Serving> {
 
 /// The request for the addresses of a node's clients.
 pub fn list_clients_request() -> Bytes {
-    asked(request::Kind::ListClients(pb::ListClients {}))
+    encode_request(request::Kind::ListClients(pb::ListClients {}))
 }
 
 /// The clients in an answer to [`list_clients_request`]; none if it is another answer.
-pub fn clients(answer: &[u8]) -> Option<pb::Clients> {
-    match pb::Reply::decode(answer).ok()?.kind? {
+pub fn decode_clients(encoded: &[u8]) -> Option<pb::Clients> {
+    match decode_reply(encoded)? {
         reply::Kind::Clients(clients) => Some(clients),
         _ => None,
     }
@@ -96,24 +109,23 @@ pub fn clients(answer: &[u8]) -> Option<pb::Clients> {
 
 /// The request to end a session.
 pub fn close_session_request(session: SessionId) -> Bytes {
-    asked(request::Kind::CloseSession(pb::CloseSession { session: session.0 }))
+    encode_request(request::Kind::CloseSession(pb::CloseSession { session: session.0 }))
 }
 
 /// True if an answer to [`close_session_request`] reports success.
-pub fn is_session_closed(answer: &[u8]) -> bool {
-    let reply = pb::Reply::decode(answer).ok().and_then(|reply| reply.kind);
-    matches!(reply, Some(reply::Kind::SessionClosed(_)))
+pub fn is_session_closed(encoded: &[u8]) -> bool {
+    matches!(decode_reply(encoded), Some(reply::Kind::SessionClosed(_)))
 }
 
 /// The request to send a client from one node to another, if it has registered with the asked node.
 pub fn move_client_request(client: IpAddr, from: NodeId, to: NodeId) -> Bytes {
     let address = client.to_string();
-    asked(request::Kind::MoveClient(pb::MoveClient { address, from: from.0, to: to.0 }))
+    encode_request(request::Kind::MoveClient(pb::MoveClient { address, from: from.0, to: to.0 }))
 }
 
 /// The number of registrations in an answer to [`move_client`]; none if it is another answer.
-pub fn decode_moved_registrations(answer: &[u8]) -> Option<u64> {
-    match pb::Reply::decode(answer).ok()?.kind? {
+pub fn decode_moved_registrations(encoded: &[u8]) -> Option<u64> {
+    match decode_reply(encoded)? {
         reply::Kind::ClientMoved(moved) => Some(moved.registrations),
         _ => None,
     }
@@ -122,13 +134,13 @@ pub fn decode_moved_registrations(answer: &[u8]) -> Option<u64> {
 /// The request to let a fault happen to a node. [`pb::NodeFault::None`] only asks whether the node allows faults.
 pub fn fault_request(fault: pb::NodeFault, duration: Duration) -> Bytes {
     let lasts_millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    asked(request::Kind::BeginFault(pb::BeginFault { fault: fault.into(), lasts_millis }))
+    encode_request(request::Kind::BeginFault(pb::BeginFault { fault: fault.into(), lasts_millis }))
 }
 
 /// The content of an answer to [`fault_request`]; none if it is another answer.
-pub fn decode_fault_reply(answer: &[u8]) -> Option<pb::FaultAnswer> {
-    match pb::Reply::decode(answer).ok()?.kind? {
-        reply::Kind::FaultAnswer(answer) => Some(answer),
+pub fn decode_fault_reply(encoded: &[u8]) -> Option<pb::FaultAnswer> {
+    match decode_reply(encoded)? {
+        reply::Kind::FaultAnswer(status) => Some(status),
         _ => None,
     }
 }
@@ -136,24 +148,41 @@ pub fn decode_fault_reply(answer: &[u8]) -> Option<pb::FaultAnswer> {
 /// The request to carry out a step.
 pub fn step_request(examination_side: ExaminationSide, action: step::Action) -> Bytes {
     let ExaminationSide { volume, run, side } = examination_side;
-    asked(request::Kind::Step(pb::Step { volume: volume.0, run, side, action: Some(action) }))
+    encode_request(request::Kind::Step(pb::Step {
+        volume: volume.0,
+        run,
+        side,
+        action: Some(action),
+    }))
 }
 
-/// The result of a step, or why it failed; none if it is another answer.
-pub fn decode_step_reply(answer: &[u8]) -> Option<Result<pb::Seen, String>> {
-    match pb::Reply::decode(answer).ok()?.kind? {
-        reply::Kind::Seen(seen) => Some(Ok(seen)),
-        reply::Kind::Failed(why) => Some(Err(why)),
+/// The reply to a step of an examination.
+#[derive(Clone, PartialEq, Debug)]
+pub enum StepReply {
+    Done(pb::Seen),
+    /// The step has failed, for this reason.
+    Failed(String),
+}
+
+/// Decodes the reply to [`step_request`].
+pub fn decode_step_reply(encoded: &[u8]) -> Option<StepReply> {
+    match decode_reply(encoded)? {
+        reply::Kind::Seen(seen) => Some(StepReply::Done(seen)),
+        reply::Kind::Failed(why) => Some(StepReply::Failed(why)),
         _ => None,
     }
 }
 
-fn asked(kind: request::Kind) -> Bytes {
+fn decode_reply(encoded: &[u8]) -> Option<reply::Kind> {
+    pb::Reply::decode(encoded).ok()?.kind
+}
+
+fn encode_request(kind: request::Kind) -> Bytes {
     pb::Request { kind: Some(kind) }.encode_to_vec().into()
 }
 
 /// Answers a request. If this version does not know the request, the answer is "not now".
-pub async fn answer(
+pub async fn handle_request(
     node: &Arc<Node>,
     sides: &ExaminationSides,
     encoded_request: &[u8],
@@ -166,7 +195,7 @@ pub async fn answer(
         }),
         Some(request::Kind::Step(step)) => match run_step(node, sides, step).await {
             Ok(seen) => reply::Kind::Seen(seen),
-            Err(why) => reply::Kind::Failed(why),
+            Err(error) => reply::Kind::Failed(error.to_string()),
         },
         Some(request::Kind::AskServing(_)) => {
             let withdrawn = node.service.is_withdrawn();
@@ -186,13 +215,7 @@ pub async fn answer(
             reply::Kind::SessionClosed(pb::SessionClosed {})
         }
         Some(request::Kind::JudgeAddress(arguments)) => {
-            match address_objection(node, &arguments.address).await {
-                Ok(objection) => {
-                    let objection = objection.unwrap_or_default();
-                    reply::Kind::AddressJudged(pb::AddressJudged { objection })
-                }
-                Err(why) => reply::Kind::Failed(why),
-            }
+            check_address(node, &arguments.address).await
         }
         Some(request::Kind::ExchangeReports(report)) => {
             reply::Kind::NodeReport(witness::handle_report(node, &report))
@@ -226,17 +249,18 @@ fn inject_fault(node: &Node, request: pb::BeginFault) -> pb::FaultAnswer {
         Ok(pb::NodeFault::Crash) => injector.inject(NodeFault::Crash),
         Ok(pb::NodeFault::Restart) => injector.inject(NodeFault::Restart),
         Ok(pb::NodeFault::Freeze) if duration > FREEZE_MAX => {
-            Err(format!("a node can stand still for {} s at most", FREEZE_MAX.as_secs()))
+            let limit = FREEZE_MAX.as_secs();
+            Err(io::Error::other(format!("a node can stand still for {limit} s at most")))
         }
         Ok(pb::NodeFault::Freeze) => injector.inject(NodeFault::Freeze(duration)),
-        Err(_) => Err("its program is too old for this fault".to_owned()),
+        Err(_) => Err(io::Error::other("its program is too old for this fault")),
     };
     let fenced = injector.fenced_nodes().into_iter().map(|fenced| pb::FencedNode {
         node: fenced.node.0,
         asked_micros: micros(fenced.requested_at),
         proven_micros: micros(fenced.proven_at),
     });
-    let trouble = started.err().unwrap_or_default();
+    let trouble = started.err().map(|error| error.to_string()).unwrap_or_default();
     pb::FaultAnswer { allowed: true, applied, trouble, fenced: fenced.collect() }
 }
 
@@ -258,9 +282,18 @@ fn witness_registrations(node: &Node) -> Vec<pb::Registered> {
     registered.collect()
 }
 
-async fn address_objection(node: &Node, address: &str) -> Result<Option<String>, String> {
-    let address = address.parse().map_err(|_| format!("\"{address}\" is no address"))?;
-    node.addresses.find_conflict(address).await
+/// Checks whether this node could hold a floating address. An empty objection means that it could.
+async fn check_address(node: &Node, address: &str) -> reply::Kind {
+    let Ok(parsed) = address.parse() else {
+        return reply::Kind::Failed(format!("\"{address}\" is no address"));
+    };
+    match node.addresses.find_conflict(parsed).await {
+        Ok(conflict) => {
+            let objection = conflict.unwrap_or_default();
+            reply::Kind::AddressJudged(pb::AddressJudged { objection })
+        }
+        Err(error) => reply::Kind::Failed(error.to_string()),
+    }
 }
 
 /// Carries out a step. Like every access to the storage, it has to pass the gate.
@@ -268,8 +301,8 @@ async fn run_step(
     node: &Node,
     sides: &ExaminationSides,
     step: pb::Step,
-) -> Result<pb::Seen, String> {
-    let _permit = node.gate.enter_for_node(|_| true).await.map_err(|error| error.to_string())?;
+) -> Result<pb::Seen, ExaminationError> {
+    let _permit = node.gate.enter_for_node(|_| true).await?;
     sides.run_step(node, step).await
 }
 
@@ -296,11 +329,14 @@ mod tests {
     fn replies_of_another_kind_are_not_accepted() {
         let seen = pb::Seen { kind: Some(pb::seen::Kind::Done(pb::Done {})) };
         let reply = |kind| pb::Reply { kind: Some(kind) }.encode_to_vec();
-        assert_eq!(decode_step_reply(&reply(reply::Kind::Seen(seen.clone()))), Some(Ok(seen)));
+        assert_eq!(
+            decode_step_reply(&reply(reply::Kind::Seen(seen.clone()))),
+            Some(StepReply::Done(seen))
+        );
         let failed = reply(reply::Kind::Failed("no".to_owned()));
-        assert_eq!(decode_step_reply(&failed), Some(Err("no".to_owned())));
-        assert_eq!(clocks(&failed), None);
-        assert_eq!(serving(&failed), None);
+        assert_eq!(decode_step_reply(&failed), Some(StepReply::Failed("no".to_owned())));
+        assert_eq!(decode_clocks(&failed), None);
+        assert_eq!(decode_serving(&failed), None);
         assert_eq!(decode_step_reply(b"\xff"), None);
     }
 
@@ -308,8 +344,12 @@ mod tests {
     async fn a_node_reports_whether_it_serves_clients() {
         let (node, _) = testing::node(BTreeMap::new());
         let status =
-            async || match answer(&node, &ExaminationSides::default(), &serving_request()).await {
-                PeerReply::Examined(answer) => serving(&answer).map(|it| (it.serves, it.withdrawn)),
+            async || match handle_request(&node, &ExaminationSides::default(), &serving_request())
+                .await
+            {
+                PeerReply::Examined(reply) => {
+                    decode_serving(&reply).map(|it| (it.serves, it.withdrawn))
+                }
                 _ => None,
             };
         let expected = |serves, withdrawn| Some((serves, withdrawn));

@@ -1,6 +1,7 @@
 //! Tests whether the addresses of other nodes can be reached while no node runs on this host that
 //! could ask them.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use super::finding::{DoctorFinding, format_millis};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Result of connecting to another node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub struct ConnectResult {
     pub node: NodeId,
     pub address: SocketAddr,
     /// How long connecting took, or the error of the operating system.
-    pub connected: Result<Duration, String>,
+    pub connected: io::Result<Duration>,
 }
 
 /// Connects without sending anything.
@@ -26,8 +27,11 @@ pub async fn probe(node: NodeId, address: SocketAddr) -> ConnectResult {
     let started_at = Instant::now();
     let connected = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Ok(started_at.elapsed()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer in {}", format_millis(CONNECT_TIMEOUT))),
+        Ok(Err(error)) => Err(error),
+        Err(_) => {
+            let message = format!("no answer in {}", format_millis(CONNECT_TIMEOUT));
+            Err(io::Error::new(io::ErrorKind::TimedOut, message))
+        }
     };
     ConnectResult { node, address, connected }
 }

@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 
 use crate::Node;
 use crate::doctor::coherence::{self, ExaminationScope, VolumeFitness};
+use crate::ports::SubmitError;
 
 /// How often the replicated state is compared with what this node serves.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 50 });
@@ -63,6 +64,17 @@ enum CoherenceTestResult {
     Incomplete(String),
 }
 
+/// Why the log has not recorded a volume, or the result of its test.
+#[derive(Debug, thiserror::Error)]
+enum RecordError {
+    #[error("the other node has stopped serving the volume")]
+    PartnerGone,
+    #[error("the cluster did not record it: {0:?}")]
+    UnexpectedOutcome(Box<Outcome>),
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+}
+
 /// The test between this node and one on another host.
 #[async_trait]
 trait CoherenceTest: Send + Sync {
@@ -77,7 +89,7 @@ impl CoherenceTest for PairExamination {
         let examination =
             match coherence::examine(node, volume, ExaminationScope::Partner(partner)).await {
                 Ok(examination) => examination,
-                Err(why) => return CoherenceTestResult::Incomplete(why),
+                Err(error) => return CoherenceTestResult::Incomplete(error.to_string()),
             };
         match coherence::fitness(&examination) {
             VolumeFitness::Fit => CoherenceTestResult::Passed,
@@ -216,20 +228,18 @@ impl VolumeKeeper {
         Some((partner, self.test.run(&self.node, self.volume, partner).await))
     }
 
-    async fn submit(&self, result: Option<CoherenceResult>) -> Result<(), String> {
+    async fn submit(&self, result: Option<CoherenceResult>) -> Result<(), RecordError> {
         let command = Command::RecordCoherence { volume: self.volume, result };
-        match self.node.cluster.submit(command).await {
-            Ok(Outcome::Done) => Ok(()),
-            Ok(Outcome::Refused(CommandRefusal::NotFound)) => {
-                Err("the other node has stopped serving the volume".to_owned())
-            }
-            Ok(outcome) => Err(format!("the cluster did not record it: {outcome:?}")),
-            Err(error) => Err(error.to_string()),
+        match self.node.cluster.submit(command).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Refused(CommandRefusal::NotFound) => Err(RecordError::PartnerGone),
+            outcome => Err(RecordError::UnexpectedOutcome(Box::new(outcome))),
         }
     }
 
     async fn report_volume(&self) {
-        if let Err(why) = self.submit(None).await {
+        if let Err(error) = self.submit(None).await {
+            let why = error.to_string();
             warn!(volume = self.volume.0, why, "cannot record that this node has the volume");
             sleep(RETRY_INTERVAL).await;
         }
@@ -252,7 +262,7 @@ impl VolumeKeeper {
         }
         match self.submit(Some(CoherenceResult { partner, passed })).await {
             Ok(()) => result,
-            Err(why) => CoherenceTestResult::Incomplete(why),
+            Err(error) => CoherenceTestResult::Incomplete(error.to_string()),
         }
     }
 

@@ -116,7 +116,7 @@ impl PeerHandler for PeerResponder {
                 }
             }
             PeerRequest::Examine(encoded) => {
-                peer_requests::answer(&node, &self.examination_sides, &encoded).await
+                peer_requests::handle_request(&node, &self.examination_sides, &encoded).await
             }
         }
     }

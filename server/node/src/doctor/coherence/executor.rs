@@ -9,7 +9,7 @@ use holdfast_proto::pb::doctor::step::Action;
 use holdfast_proto::types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::doctor::peer_requests::{self, ExaminationSide};
+use crate::doctor::peer_requests::{self, ExaminationSide, StepReply};
 use crate::ports::{Cluster, PeerReply, PeerRequest};
 
 /// A step waits for the storage as long as that takes. This is the longest timeout that a request can have.
@@ -73,9 +73,13 @@ impl StepExecutor for NodeStepExecutor<'_> {
             return Err(no_reply("cannot be examined now, or is of another version"));
         };
         match peer_requests::decode_step_reply(&bytes) {
-            Some(Ok(pb::Seen { kind: Some(kind) })) => Ok(kind),
-            Some(Err(why)) => Err(StepError::Storage(format!("node {}: {why}", self.node.0))),
-            Some(Ok(pb::Seen { kind: None })) | None => Err(no_reply("is of another version")),
+            Some(StepReply::Done(pb::Seen { kind: Some(kind) })) => Ok(kind),
+            Some(StepReply::Failed(why)) => {
+                Err(StepError::Storage(format!("node {}: {why}", self.node.0)))
+            }
+            Some(StepReply::Done(pb::Seen { kind: None })) | None => {
+                Err(no_reply("is of another version"))
+            }
         }
     }
 }

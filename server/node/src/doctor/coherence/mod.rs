@@ -6,6 +6,7 @@
 //! They work in a directory of the volume that is hidden from clients. If there is no other node, both
 //! sides are on this one, which tests the storage's general abilities.
 
+mod error;
 mod evaluation;
 mod executor;
 mod properties;
@@ -24,6 +25,7 @@ use holdfast_proto::pb::doctor::MountReport;
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::types::{NodeId, VolumeId};
 
+pub use error::ExaminationError;
 pub use evaluation::{VolumeFitness, evaluate, first_step_error, fitness, remedy};
 pub use side_state::ExaminationSides;
 
@@ -95,7 +97,7 @@ pub async fn examine(
     node: &Node,
     volume: VolumeId,
     scope: ExaminationScope,
-) -> Result<CoherenceReport, String> {
+) -> Result<CoherenceReport, ExaminationError> {
     let run = node.random.next_u64();
     let own_id = node.cluster.incarnation().node;
     let others = match scope {
@@ -148,7 +150,7 @@ pub async fn examine(
     progress("removing the test directory".to_owned());
     leave(&own).await;
     report.complete &= !report.was_interrupted();
-    report.cleanup_error = test_directory.clean_up(node).await.err();
+    report.cleanup_error = test_directory.clean_up(node).await.err().map(|error| error.to_string());
     Ok(report)
 }
 
@@ -298,8 +300,8 @@ async fn leave(executor: &NodeStepExecutor<'_>) {
 pub async fn examine_detached(
     node: Arc<Node>,
     volume: VolumeId,
-) -> Result<CoherenceReport, String> {
+) -> Result<CoherenceReport, ExaminationError> {
     let examining =
         tokio::spawn(async move { examine(&node, volume, ExaminationScope::Cluster).await });
-    examining.await.unwrap_or_else(|error| Err(error.to_string()))
+    examining.await?
 }

@@ -18,6 +18,7 @@ use holdfast_vfs::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::ExaminationError;
 use crate::Node;
 
 /// Maximum number of descriptors that one side holds.
@@ -306,16 +307,20 @@ impl ExaminationSides {
     ///
     /// # Errors
     /// Why the step failed, in words for an operator.
-    pub async fn run_step(&self, node: &Node, step: pb::Step) -> Result<pb::Seen, String> {
+    pub async fn run_step(
+        &self,
+        node: &Node,
+        step: pb::Step,
+    ) -> Result<pb::Seen, ExaminationError> {
         let volume = VolumeId(step.volume);
         let now = node.clock.boot();
         let key = (volume, step.run, step.side);
-        let action = step.action.ok_or("a step that this node does not know")?;
-        let storage = node.volume(volume).ok_or("this node has no such volume")?;
+        let action = step.action.ok_or(ExaminationError::UnknownStep)?;
+        let storage = node.volume(volume).ok_or(ExaminationError::UnknownVolume)?;
         match &action {
             Action::Enter(_) => {
                 let found = SideState::find(Arc::clone(storage), node.issuer(), step.run).await;
-                let Some(state) = found.map_err(|error| error.to_string())? else {
+                let Some(state) = found? else {
                     return Ok(pb::Seen { kind: Some(Kind::Nothing(pb::Nothing {})) });
                 };
                 self.insert(key, state, now)?;
@@ -323,7 +328,7 @@ impl ExaminationSides {
             }
             Action::InspectMount(_) => {
                 let kind = inspect_mount(&**storage, node.issuer()).await;
-                return Ok(pb::Seen { kind: Some(kind.map_err(|error| error.to_string())?) });
+                return Ok(pb::Seen { kind: Some(kind?) });
             }
             Action::Leave(_) => {
                 self.active.lock().remove(&key);
@@ -333,11 +338,11 @@ impl ExaminationSides {
         }
         let state = {
             let mut active = self.active.lock();
-            let active = active.get_mut(&key).ok_or("the examination is not known here")?;
+            let active = active.get_mut(&key).ok_or(ExaminationError::UnknownExamination)?;
             active.last_used_at = now;
             Arc::clone(&active.state)
         };
-        state.execute(&action).await.map_err(|error| error.to_string())
+        Ok(state.execute(&action).await?)
     }
 
     fn insert(
@@ -345,11 +350,11 @@ impl ExaminationSides {
         key: (VolumeId, u64, u32),
         state: SideState,
         now: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), ExaminationError> {
         let mut active = self.active.lock();
         active.retain(|_, active| now.saturating_sub(active.last_used_at) < IDLE_TIMEOUT);
         if active.len() >= SIDES_MAX {
-            return Err("too many examinations at the same time".to_owned());
+            return Err(ExaminationError::TooManyExaminations);
         }
         active.insert(key, ActiveSide { state: Arc::new(state), last_used_at: now });
         Ok(())

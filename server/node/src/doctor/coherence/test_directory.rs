@@ -7,6 +7,7 @@ use holdfast_vfs::{
     CreateParams, DirRef, EntryRef, FileKind, IoIssuer, OpenAccess, Vfs, VfsError, VfsResult,
 };
 
+use super::ExaminationError;
 use super::side_state::test_directory_name;
 use crate::Node;
 
@@ -31,24 +32,26 @@ impl TestDirectory {
     ///
     /// # Errors
     /// Why the directory cannot be created, in words for an operator.
-    pub async fn create(node: &Node, volume: VolumeId, run: u64) -> Result<TestDirectory, String> {
-        let storage = node.volume(volume).ok_or("this node has no such volume")?;
-        let _permit =
-            node.gate.enter_for_node(|_| true).await.map_err(|error| error.to_string())?;
+    pub async fn create(
+        node: &Node,
+        volume: VolumeId,
+        run: u64,
+    ) -> Result<TestDirectory, ExaminationError> {
+        let storage = node.volume(volume).ok_or(ExaminationError::UnknownVolume)?;
+        let _permit = node.gate.enter_for_node(|_| true).await?;
         let created = create_directory(Arc::clone(storage), node.issuer(), run).await;
-        created.map_err(|error| format!("the folder for the examination cannot be made: {error}"))
+        created.map_err(ExaminationError::CreateDirectory)
     }
 
     /// Removes the directory.
     ///
     /// # Errors
     /// Why something is left on the volume, in words for an operator.
-    pub async fn clean_up(self, node: &Node) -> Result<(), String> {
-        let _permit =
-            node.gate.enter_for_node(|_| true).await.map_err(|error| error.to_string())?;
+    pub async fn clean_up(self, node: &Node) -> Result<(), ExaminationError> {
+        let _permit = node.gate.enter_for_node(|_| true).await?;
         remove(&*self.volume, self.issuer, &self.test_root, &self.directory)
             .await
-            .map_err(|error| format!("{} is left on the volume: {error}", self.directory.path))
+            .map_err(|error| ExaminationError::CleanUp { path: self.directory.path.clone(), error })
     }
 }
 
