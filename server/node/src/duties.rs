@@ -37,7 +37,7 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     if let (true, DutyKind::Delete { file, location, .. }) =
         (planted::is(PlantedBug::DeletionByPath), &duty.kind)
     {
-        record_end(node, duty.id, true).await;
+        record_end(node, duty.id, &Ok(())).await;
         tokio::spawn(remove_by_path(Arc::clone(node), file.volume, location.clone()));
         return Ok(());
     }
@@ -83,24 +83,18 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     node.active_work.record_duty_result(duty.id, result.clone());
     gap::pass(Gap::StorageToDecision).await;
     if let Err(error) = &result {
-        let (action, path) = describe(&duty.kind);
-        match is_expected_error(&duty.kind, error) {
-            true => {
-                debug!(duty = ?duty.id, path, %error, "refused a client's request to {action}")
-            }
-            false => warn!(duty = ?duty.id, path, %error, "the storage has refused to {action}"),
-        }
+        log_failure(duty, error);
     }
     if result.is_ok() && node.cluster.may_respond_before_end_duty(duty.id) {
         sometimes!("deletion_is_answered_before_its_end_is_recorded");
         let node = Arc::clone(node);
         let duty = duty.id;
         tokio::spawn(async move {
-            record_end(&node, duty, true).await;
+            record_end(&node, duty, &Ok(())).await;
             drop(work_guard);
         });
     } else {
-        record_end(node, duty.id, result.is_ok()).await;
+        record_end(node, duty.id, &result).await;
     }
     result
 }
@@ -154,6 +148,15 @@ fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
         )
 }
 
+fn log_failure(duty: &Duty, error: &VfsError) {
+    let (action, path) = describe(&duty.kind);
+    if is_expected_error(&duty.kind, error) {
+        debug!(duty = ?duty.id, path, %error, "refused a client's request to {action}");
+    } else {
+        warn!(duty = ?duty.id, path, %error, "the storage has refused to {action}");
+    }
+}
+
 /// What a step does, and the path that it concerns, for logs.
 fn describe(kind: &DutyKind) -> (&'static str, &str) {
     match kind {
@@ -202,8 +205,8 @@ async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocatio
     }
 }
 
-async fn record_end(node: &Node, duty: DutyId, succeeded: bool) {
-    let command = Command::EndDuty { duty, done: succeeded };
+async fn record_end(node: &Node, duty: DutyId, result: &Result<(), VfsError>) {
+    let command = Command::EndDuty { duty, done: result.is_ok() };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
         warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
     }

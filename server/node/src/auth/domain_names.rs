@@ -79,25 +79,50 @@ struct CacheEntry {
     expires_at: Duration,
 }
 
+/// What the cache has for a query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CachedLookup {
+    /// There is no entry: [`DomainNameCache::look_up`] has to query the directory.
+    Miss,
+    /// The directory has not found the user or group, or there is no directory.
+    NotFound,
+    Found(DomainPrincipal),
+}
+
+impl CachedLookup {
+    /// The user or group, if it was found.
+    pub fn found(self) -> Option<DomainPrincipal> {
+        match self {
+            CachedLookup::Found(principal) => Some(principal),
+            CachedLookup::Miss | CachedLookup::NotFound => None,
+        }
+    }
+}
+
 impl DomainNameCache {
     /// Sets whom to ask. May be called once; without it, nothing is found.
     pub fn set_directory(&self, directory: Arc<dyn DomainDirectory>) {
         assert!(self.directory.set(directory).is_ok(), "a node asks one directory");
     }
 
-    /// What the directory has answered. The outer value is `None` if it was not asked, and could be.
-    pub fn cached(&self, query: &DomainQuery) -> Option<Option<DomainPrincipal>> {
+    /// The cached result of a query.
+    pub fn cached(&self, query: &DomainQuery) -> CachedLookup {
         if self.directory.get().is_none() {
-            return Some(None);
+            return CachedLookup::NotFound;
         }
-        self.entries.lock().get(query).map(|entry| entry.principal.clone())
+        match self.entries.lock().get(query) {
+            Some(entry) => {
+                entry.principal.clone().map_or(CachedLookup::NotFound, CachedLookup::Found)
+            }
+            None => CachedLookup::Miss,
+        }
     }
 
     /// Asks the directory what it was not asked lately. The answers are then [known](DomainNames::known).
     pub async fn look_up(&self, queries: Vec<DomainQuery>, now: Duration) {
         self.evict_expired(now);
         let Some(directory) = self.directory.get() else { return };
-        let uncached = queries.into_iter().filter(|query| self.cached(query).is_none());
+        let uncached = queries.into_iter().filter(|query| self.cached(query) == CachedLookup::Miss);
         let lookups = uncached.take(QUERIES_MAX).map(async |query| {
             let principal = directory.find(&query).await;
             let ttl = if principal.is_some() { POSITIVE_TTL } else { NEGATIVE_TTL };
@@ -156,18 +181,15 @@ mod tests {
         let second = Duration::from_secs(1);
         let staff = DomainQuery::name("HF", "staff");
         let nobody = DomainQuery::name("HF", "x");
-        assert_eq!(names.cached(&staff), Some(None), "there is no directory");
+        assert_eq!(names.cached(&staff), CachedLookup::NotFound, "there is no directory");
         let directory = Arc::<FakeDomainDirectory>::default();
         names.set_directory(directory.clone());
-        assert_eq!(names.cached(&staff), None);
-        for (now, asked) in [(second, 2), (second * 2, 2), (second * 62, 3), (second * 602, 5)] {
+        assert_eq!(names.cached(&staff), CachedLookup::Miss);
+        for (now, lookups) in [(second, 2), (second * 2, 2), (second * 62, 3), (second * 602, 5)] {
             names.look_up(vec![staff.clone(), nobody.clone()], now).await;
-            assert_eq!(directory.0.load(Ordering::Relaxed), asked, "{now:?}");
-            assert_eq!(
-                names.cached(&staff).flatten().map(|found| found.name),
-                Some("Staff".into())
-            );
-            assert_eq!(names.cached(&nobody), Some(None));
+            assert_eq!(directory.0.load(Ordering::Relaxed), lookups, "{now:?}");
+            assert_eq!(names.cached(&staff).found().map(|found| found.name), Some("Staff".into()));
+            assert_eq!(names.cached(&nobody), CachedLookup::NotFound);
         }
     }
 }

@@ -27,7 +27,7 @@ pub use acceptor::{
 };
 pub use claim::{NtlmClaim, VerifiedAuth};
 pub use domain_names::{
-    DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal, DomainQuery,
+    CachedLookup, DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal, DomainQuery,
 };
 pub use domain_passwords::{
     DomainPasswordVerifier, DomainServiceError, PasswordRequest, VerifiedPassword,

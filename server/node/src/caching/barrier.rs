@@ -15,9 +15,9 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::GrantBarrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::NodeStatus;
 use tokio::time::{Instant, timeout};
 
+use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
 use crate::request::RequestContext;
@@ -106,11 +106,10 @@ async fn wait_for_node(
     let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
     let is_fenced = || {
         let state = node.cluster.state();
+        if planted::is(PlantedBug::GrantSkipsSuspected) && is_suspected(&state, peer.node) {
+            return true;
+        }
         state.is_fenced_on(peer, barrier.file.volume)
-            || planted::is(PlantedBug::GrantSkipsSuspected)
-                && state
-                    .node(peer.node)
-                    .is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
     };
     let mut silence = PeerSilenceTracker::new(node, peer);
     let mut last_reply_at = Instant::now();

@@ -10,10 +10,11 @@ use holdfast_cluster::command::{Command, NodeIncarnation};
 use holdfast_cluster::outcome::BrokenLease;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{ClusterState, LeaseId, NodeRecord, NodeStatus};
+use holdfast_cluster::state::{ClusterState, LeaseId};
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
+use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
 use crate::request::RequestFailure;
@@ -84,9 +85,8 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
         // This node is asked in the same way if it has to send the notification itself.
         // Another reply than this one: the client's socket does not take the notification yet.
         let description = "whether a lease break was sent";
-        if silence.request(node, request.clone(), REQUEST_TIMEOUT, description).await
-            == Some(PeerReply::Done)
-        {
+        let reply = silence.request(node, request.clone(), REQUEST_TIMEOUT, description).await;
+        if reply == Some(PeerReply::Done) {
             return;
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -99,10 +99,7 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
 fn cannot_notify(state: &ClusterState, lease: &BrokenLease, notifier: NodeIncarnation) -> bool {
     let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
     let is_fenced_on_volume = |(file, _): (FileKey, _)| state.is_fenced_on(notifier, file.volume);
-    let is_suspected = |record: &NodeRecord| matches!(record.status, NodeStatus::Suspected { .. });
-    if planted::is(PlantedBug::BreakSkipsSuspected)
-        && state.node(notifier.node).is_some_and(is_suspected)
-    {
+    if planted::is(PlantedBug::BreakSkipsSuspected) && is_suspected(state, notifier.node) {
         return true;
     }
     state.has_ended(notifier) || state.lease(id).is_some_and(is_fenced_on_volume)

@@ -67,6 +67,13 @@ enum WatchPurpose {
     Lease,
 }
 
+/// Whether a watch includes subdirectories.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum WatchDepth {
+    Directory,
+    Tree,
+}
+
 #[derive(Debug)]
 struct WatchedDir {
     dir: DirRef,
@@ -177,7 +184,8 @@ impl HostChangeMonitor {
     }
 
     /// Registers a directory for notifications. False if it is watched that way already, or if there are too many.
-    fn add(&self, dir: &DirRef, recursive: bool) -> bool {
+    fn add(&self, dir: &DirRef, depth: WatchDepth) -> bool {
+        let recursive = depth == WatchDepth::Tree;
         let mut state = self.state.lock();
         if !state.has_room(dir.key, WatchPurpose::Notification) {
             return false;
@@ -201,13 +209,14 @@ pub fn watch_host_changes(
         return;
     }
     let Some(dir) = directory_of(open) else { return };
-    if !node.watches.host_changes.add(&dir, recursive) {
+    let depth = if recursive { WatchDepth::Tree } else { WatchDepth::Directory };
+    if !node.watches.host_changes.add(&dir, depth) {
         return;
     }
     start_polling(node, volume);
     let node = Arc::clone(node);
     let volume = Arc::clone(volume);
-    tokio::spawn(async move { start_watches(&node, &*volume, dir, recursive).await });
+    tokio::spawn(async move { start_watches(&node, &*volume, dir, depth).await });
 }
 
 fn directory_of(open: &LocalOpen) -> Option<DirRef> {
@@ -258,17 +267,17 @@ async fn stop_watch(node: &Node, volume: &dyn Vfs, key: FileKey) {
     monitor.mark_stale(key);
 }
 
-/// Starts to watch a directory in the storage, and the directories below it if `recursive` is set.
-async fn start_watches(node: &Node, volume: &dyn Vfs, dir: DirRef, recursive: bool) {
+/// Starts to watch a directory in the storage, and the directories below it for [`WatchDepth::Tree`].
+async fn start_watches(node: &Node, volume: &dyn Vfs, dir: DirRef, depth: WatchDepth) {
     let mut dirs = VecDeque::from([dir]);
-    let mut scan_budget = if recursive { SCANNED_ENTRIES_MAX } else { 0 };
+    let mut scan_budget = if depth == WatchDepth::Tree { SCANNED_ENTRIES_MAX } else { 0 };
     while let Some(dir) = dirs.pop_front() {
         if start_watch(node, volume, &dir).await.is_none() || scan_budget == 0 {
             continue;
         }
         match subdirectories(node, volume, &dir, &mut scan_budget).await {
             Ok(subdirs) => {
-                let add = |dir: &DirRef| node.watches.host_changes.add(dir, true);
+                let add = |dir: &DirRef| node.watches.host_changes.add(dir, WatchDepth::Tree);
                 dirs.extend(subdirs.into_iter().filter(add));
             }
             Err(error) => {
@@ -349,8 +358,10 @@ async fn watch_added_subdirectory(node: &Node, volume: &dyn Vfs, (parent, name):
     // A directory that is gone again needs no watch.
     let Ok(Some(found)) = volume.lookup(node.issuer(), &parent, &name).await else { return };
     let dir = parent.child_dir(&found.name, found.stat.key);
-    if found.stat.kind == FileKind::Directory && node.watches.host_changes.add(&dir, true) {
-        start_watches(node, volume, dir, true).await;
+    if found.stat.kind == FileKind::Directory
+        && node.watches.host_changes.add(&dir, WatchDepth::Tree)
+    {
+        start_watches(node, volume, dir, WatchDepth::Tree).await;
     }
 }
 

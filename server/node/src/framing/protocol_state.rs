@@ -183,12 +183,13 @@ impl ProtocolState {
         self.preauth.update_parts(message);
     }
 
-    /// Adds a request of a logon to its hash chain. `is_first` is true for the first request. The
-    /// chain then begins with that of the connection.
-    pub fn hash_setup_request(&mut self, session: SessionId, is_first: bool, message: &[u8]) {
-        if is_first {
-            self.preauth_chains.insert(session, PreauthChain { preauth: self.preauth.clone() });
-        }
+    /// Starts the hash chain of a logon with that of the connection.
+    pub fn start_preauth_chain(&mut self, session: SessionId) {
+        self.preauth_chains.insert(session, PreauthChain { preauth: self.preauth.clone() });
+    }
+
+    /// Adds a request of a logon to its hash chain, if one was started.
+    pub fn hash_setup_request(&mut self, session: SessionId, message: &[u8]) {
         if let Some(chain) = self.preauth_chains.get_mut(&session) {
             chain.preauth.update(message);
         }

@@ -39,15 +39,14 @@ pub async fn begin_io<'a>(
     let mut pending_breaks = PendingBreaks::default();
     let mut has_read_index = false;
     loop {
-        let entered = match pending_breaks.by_log_index.is_empty() {
-            true => descriptors::enter(&ctx.node, open, io).await,
-            false => descriptors::enter_after_break(&ctx.node, open, io).await,
+        let has_broken_leases = !pending_breaks.by_log_index.is_empty();
+        let entered = match has_broken_leases {
+            true => descriptors::enter_after_break(&ctx.node, open, io).await,
+            false => descriptors::enter(&ctx.node, open, io).await,
         };
         match entered {
             Ok(file) => {
-                if !pending_breaks.by_log_index.is_empty()
-                    && !planted::is(PlantedBug::LaterBreaksOverlooked)
-                {
+                if has_broken_leases && !planted::is(PlantedBug::LaterBreaksOverlooked) {
                     // Other clients may have got leases, and lost them, since the last entry.
                     let leases = ctx
                         .node

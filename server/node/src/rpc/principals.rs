@@ -6,7 +6,9 @@ use holdfast_proto::rpc::lsarpc::{Domain, SidUse};
 use holdfast_proto::types::{FoldedName, Sid};
 
 use super::RpcContext;
-use crate::auth::{DomainPrincipal, DomainQuery, cluster_sid, sid_of_group, sid_of_user};
+use crate::auth::{
+    CachedLookup, DomainPrincipal, DomainQuery, cluster_sid, sid_of_group, sid_of_user,
+};
 
 /// Last part of the SID of the group that contains all users of the cluster, as in [`crate::access::Token`].
 const USERS_GROUP: u32 = 513;
@@ -98,12 +100,13 @@ pub fn query_for_name(context: &RpcContext<'_>, name: &str) -> Option<DomainQuer
 }
 
 fn if_uncached(context: &RpcContext<'_>, query: DomainQuery) -> Option<DomainQuery> {
-    context.domain_names?.cached(&query).is_none().then_some(query)
+    (context.domain_names?.cached(&query) == CachedLookup::Miss).then_some(query)
 }
 
 /// Finds what a domain controller has answered.
 fn from_domain_cache(context: &RpcContext<'_>, query: &DomainQuery) -> Option<SecurityPrincipal> {
-    let DomainPrincipal { sid, kind, domain, name } = context.domain_names?.cached(query)??;
+    let DomainPrincipal { sid, kind, domain, name } =
+        context.domain_names?.cached(query).found()?;
     let domain = Domain { name: domain, sid: sid.parent()? };
     Some(SecurityPrincipal { sid, used_for: kind, name, domain })
 }

@@ -14,13 +14,21 @@ use crate::auth::{SystemKerberos, keytab};
 /// How often the replicated state is compared. Until then, a node that has not seen a new key refuses its tickets.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// State of the keytab file in the data directory.
+#[derive(PartialEq)]
+enum KeytabFile {
+    /// Before the first update, and after a failed one.
+    Unknown,
+    Absent,
+    Written(Keytab),
+}
+
 /// Follows the cluster's membership in a domain.
 pub struct DomainKeeper {
     node: Arc<Node>,
     kerberos: Arc<SystemKerberos>,
     data_directory: DataDirectory,
-    /// The keytab in the directory; none: there is no file. The outer value is `None` until that is known.
-    written: Option<Option<Keytab>>,
+    file: KeytabFile,
     /// The trouble that was logged last.
     last_logged_error: Option<String>,
 }
@@ -32,7 +40,13 @@ impl DomainKeeper {
         kerberos: Arc<SystemKerberos>,
         data_directory: DataDirectory,
     ) -> DomainKeeper {
-        DomainKeeper { node, kerberos, data_directory, written: None, last_logged_error: None }
+        DomainKeeper {
+            node,
+            kerberos,
+            data_directory,
+            file: KeytabFile::Unknown,
+            last_logged_error: None,
+        }
     }
 
     /// Follows until the task is aborted.
@@ -50,7 +64,7 @@ impl DomainKeeper {
             Err(error) => {
                 let why = error.to_string();
                 self.kerberos.disable(&why);
-                self.written = None;
+                self.file = KeytabFile::Unknown;
                 if self.last_logged_error.as_ref() != Some(&why) {
                     error!(%error, "cannot store the keytab: this node offers no Kerberos");
                     self.last_logged_error = Some(why);
@@ -64,9 +78,10 @@ impl DomainKeeper {
         let state = self.node.cluster.state();
         let desired = state.domain().map(|domain| keytab::valid_file(&domain.keytab.0, now));
         let desired = desired.transpose().map_err(io::Error::other)?.map(Keytab);
-        if self.written.as_ref() != Some(&desired) {
+        let desired_file = desired.clone().map_or(KeytabFile::Absent, KeytabFile::Written);
+        if self.file != desired_file {
             self.write(desired.as_ref())?;
-            self.written = Some(desired);
+            self.file = desired_file;
         }
         Ok(())
     }

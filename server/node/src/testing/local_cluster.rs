@@ -154,15 +154,6 @@ impl SingleNodeCluster {
         assert!(matches!(outcome, Outcome::Joined { .. }), "{outcome:?}");
     }
 
-    /// Applies a command of another node that has joined.
-    pub fn apply_for(&self, node: NodeId, command: Command) -> Outcome {
-        let mut log = self.log.lock();
-        log.sequence += 1;
-        let incarnation = log.state.node(node).expect("it has joined").incarnation;
-        let submit = SubmitId { node, incarnation, sequence: log.sequence };
-        log.apply(submit, command, 0).outcome
-    }
-
     /// Treats the next submit as one whose outcome the cluster has forgotten.
     pub fn forget_next_outcome(&self) {
         self.forgets_next_outcome.store(true, Ordering::Relaxed);

@@ -193,7 +193,15 @@ pub mod steps {
         Action::Stat(named(name))
     }
 
-    pub fn write(name: &str, offset: u64, data: &[u8], stable: bool) -> Action {
+    /// Whether a write is synced before the step ends.
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    pub enum WriteMode {
+        Stable,
+        Unstable,
+    }
+
+    pub fn write(name: &str, offset: u64, data: &[u8], mode: WriteMode) -> Action {
+        let stable = mode == WriteMode::Stable;
         Action::Write(pb::Write { name: name.to_owned(), offset, data: data.to_vec(), stable })
     }
 
@@ -209,8 +217,12 @@ pub mod steps {
         Action::Append(pb::Append { name: name.to_owned(), offset, data: data.to_vec() })
     }
 
-    pub fn rename(name: &str, to: &str, replace: bool) -> Action {
-        Action::Rename(pb::Rename { name: name.to_owned(), to: to.to_owned(), replace })
+    pub fn rename(name: &str, to: &str) -> Action {
+        Action::Rename(pb::Rename { name: name.to_owned(), to: to.to_owned(), replace: false })
+    }
+
+    pub fn rename_replacing(name: &str, to: &str) -> Action {
+        Action::Rename(pb::Rename { name: name.to_owned(), to: to.to_owned(), replace: true })
     }
 
     pub fn remove(name: &str) -> Action {
@@ -231,7 +243,7 @@ pub mod steps {
         Action::Produce(marked(name, marker))
     }
 
-    pub fn mark(name: &str) -> Action {
+    pub fn find_marker(name: &str) -> Action {
         Action::Mark(named(name))
     }
 

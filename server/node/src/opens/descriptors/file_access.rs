@@ -10,7 +10,7 @@ use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
 
 use super::DescriptorGuard;
 use crate::limits;
-use crate::opens::gate::{GateError, IoGate, IoKind, IoPermit};
+use crate::opens::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit};
 use crate::request::RequestFailure;
 use crate::session::LocalOpen;
 use crate::{Node, locations};
@@ -90,7 +90,7 @@ pub async fn enter<'a>(
     open: &'a LocalOpen,
     io: &IoKind,
 ) -> Result<FileGuard<'a>, FileAccessError> {
-    enter_and_open(node, open, io, false).await
+    enter_and_open(node, open, io, BreakStatus::NotSubmitted).await
 }
 
 /// Passes the gate as [`Gate::enter_after_break`] does, and takes the open's descriptor.
@@ -99,7 +99,7 @@ pub async fn enter_after_break<'a>(
     open: &'a LocalOpen,
     io: &IoKind,
 ) -> Result<FileGuard<'a>, FileAccessError> {
-    enter_and_open(node, open, io, true).await
+    enter_and_open(node, open, io, BreakStatus::Submitted).await
 }
 
 /// Like [`enter`], for an operation that uses another descriptor already and so must not wait. None
@@ -135,13 +135,13 @@ async fn enter_and_open<'a>(
     node: &'a Node,
     open: &'a LocalOpen,
     io: &IoKind,
-    breaks_submitted: bool,
+    breaks: BreakStatus,
 ) -> Result<FileGuard<'a>, FileAccessError> {
     let gate = &node.gate;
     let mut locator = FileLocator::new(node, open);
-    let enter = async || match breaks_submitted {
-        true => gate.enter_after_break(open.open_ref, open.file, io).await,
-        false => gate.enter(open.open_ref, open.file, io).await,
+    let enter = async || match breaks {
+        BreakStatus::Submitted => gate.enter_after_break(open.open_ref, open.file, io).await,
+        BreakStatus::NotSubmitted => gate.enter(open.open_ref, open.file, io).await,
     };
     loop {
         let mut descriptor = open.descriptor.acquire(gate).await?;

@@ -47,6 +47,16 @@ pub enum IoKind {
     Other,
 }
 
+/// Whether an operation has submitted `BreakForIo` before it enters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum BreakStatus {
+    /// A break whose notification is still unsent keeps a write out.
+    NotSubmitted,
+    /// Unsent notifications do not keep the operation out: its caller waits for them before it
+    /// responds.
+    Submitted,
+}
+
 /// Why an operation may not go on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GateError {
@@ -133,7 +143,7 @@ impl IoGate {
         file: FileKey,
         io: &IoKind,
     ) -> Result<IoPermit, GateError> {
-        self.wait_and_enter(open, file, io, false).await
+        self.wait_and_enter(open, file, io, BreakStatus::NotSubmitted).await
     }
 
     /// Like [`IoGate::enter`], for an operation that has submitted `BreakForIo`. The operation may be
@@ -144,7 +154,7 @@ impl IoGate {
         file: FileKey,
         io: &IoKind,
     ) -> Result<IoPermit, GateError> {
-        self.wait_and_enter(open, file, io, true).await
+        self.wait_and_enter(open, file, io, BreakStatus::Submitted).await
     }
 
     /// Like [`IoGate::enter`], for a caller that is in flight already and so must not wait. None if
@@ -155,7 +165,7 @@ impl IoGate {
         file: FileKey,
         io: &IoKind,
     ) -> Result<Option<IoPermit>, GateError> {
-        self.try_enter(open, file, io, false)
+        self.try_enter(open, file, io, BreakStatus::NotSubmitted)
     }
 
     async fn wait_and_enter(
@@ -163,12 +173,12 @@ impl IoGate {
         open: OpenRef,
         file: FileKey,
         io: &IoKind,
-        breaks_submitted: bool,
+        breaks: BreakStatus,
     ) -> Result<IoPermit, GateError> {
         self.wait_for_node_lease().await?;
         gap::pass(Gap::Queued).await;
         loop {
-            match self.try_enter(open, file, io, breaks_submitted)? {
+            match self.try_enter(open, file, io, breaks)? {
                 Some(permit) => {
                     gap::pass(Gap::GateToStorage).await;
                     return Ok(permit);
@@ -184,7 +194,7 @@ impl IoGate {
         open: OpenRef,
         file: FileKey,
         io: &IoKind,
-        breaks_submitted: bool,
+        breaks: BreakStatus,
     ) -> Result<Option<IoPermit>, GateError> {
         // Counted first: a drain that begins after this line waits for the operation.
         let ticket = self.inflight.begin(
@@ -197,14 +207,13 @@ impl IoGate {
             IoPermit { open, _ticket: ticket, operation_count: Arc::clone(&self.operation_count) };
         self.check_not_closed()?;
         self.check_seal_and_owner(open)?;
-        if !planted::is(PlantedBug::LeaseCheckedAtEnqueue)
-            && !self.node_lease.is_valid_at(self.clock.boot())
-        {
+        let lacks_node_lease = || !self.node_lease.is_valid_at(self.clock.boot());
+        if !planted::is(PlantedBug::LeaseCheckedAtEnqueue) && lacks_node_lease() {
             sometimes!("operation_waits_for_the_node_lease");
             return Ok(None);
         }
         let state = self.cluster.state();
-        let allowed = rights::check_locks_and_leases(&state, open.open, file, io, breaks_submitted);
+        let allowed = rights::check_locks_and_leases(&state, open.open, file, io, breaks);
         sometimes!("operation_meets_a_foreign_lock", allowed == Err(GateError::Locked));
         sometimes!("operation_has_to_break_leases", allowed == Err(GateError::MustBreak));
         allowed?;

@@ -5,7 +5,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_proto::types::{FileKey, OpenId};
 
-use super::{GateError, IoKind};
+use super::{BreakStatus, GateError, IoKind};
 
 /// True if the open, in this generation, is bound to this incarnation.
 pub(super) fn owns(state: &ClusterState, open: OpenRef, incarnation: NodeIncarnation) -> bool {
@@ -17,20 +17,19 @@ pub(super) fn owns(state: &ClusterState, open: OpenRef, incarnation: NodeIncarna
 
 /// True if another open of the file is served by the same life, and so maybe cached by its client.
 fn is_open_twice_on_same_node(state: &ClusterState, open: OpenId, file: FileKey) -> bool {
-    let owner_of = |open: &Open| open.bound_to().map(|(owner_of, _)| owner_of);
+    let owner_of = |open: &Open| open.bound_to().map(|(owner, _)| owner);
     let own = state.open(open).and_then(owner_of);
     let mut opens = state.file(file).into_iter().flat_map(|file| file.opens());
     opens.any(|other| other.id != open && owner_of(other) == own)
 }
 
-/// Checks byte-range locks and leases. `breaks_submitted` is set if the caller itself waits until the clients
-/// whose leases are breaking were notified.
+/// Checks that no byte-range lock and no lease of another client conflicts with `io`.
 pub(super) fn check_locks_and_leases(
     state: &ClusterState,
     open: OpenId,
     file: FileKey,
     io: &IoKind,
-    breaks_submitted: bool,
+    breaks: BreakStatus,
 ) -> Result<(), GateError> {
     let (range, writes) = match io {
         IoKind::Read(range) => (Some(range), false),
@@ -53,7 +52,7 @@ pub(super) fn check_locks_and_leases(
     if writes && state.has_read_leases_to_break(file, open) {
         return Err(GateError::MustBreak);
     }
-    if writes && !breaks_submitted && state.has_unsent_read_breaks(file, open) {
+    if writes && breaks == BreakStatus::NotSubmitted && state.has_unsent_read_breaks(file, open) {
         return Err(GateError::MustBreak);
     }
     Ok(())

@@ -11,16 +11,19 @@ fn unique_marker(pair: &SidePair<'_>, number: u128) -> u128 {
 
 pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, StepError> {
     let name = pair.name("marked");
-    let (marker, other) = (unique_marker(pair, 1), unique_marker(pair, 2));
-    pair.observer.observe(steps::mark(&name)).await?;
+    let marker = unique_marker(pair, 1);
+    let other = unique_marker(pair, 2);
+    pair.observer.observe(steps::find_marker(&name)).await?;
     let created = pair.actor.try_create(steps::create_with_marker(&name, marker)).await?.is_some();
     let expected = marker.to_be_bytes();
-    let seen =
-        pair.observer.poll_until(steps::mark(&name), |seen| is_data(seen, &expected)).await?;
+    let seen = pair
+        .observer
+        .poll_until(steps::find_marker(&name), |seen| is_data(seen, &expected))
+        .await?;
     let refused =
         pair.observer.try_create(steps::create_with_marker(&name, other)).await?.is_none();
     pair.observer.run(steps::clear_marker(&name, marker)).await?;
-    let cleared = pair.actor.poll_until(steps::mark(&name), is_nothing).await?;
+    let cleared = pair.actor.poll_until(steps::find_marker(&name), is_nothing).await?;
     Ok(vec![
         PropertyObservation::once("a staged file gets its name", created),
         PropertyObservation::visibility("the mark of a staged file is seen by another node", seen),

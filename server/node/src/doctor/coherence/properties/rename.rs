@@ -11,13 +11,13 @@ pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, St
     let key = create_new_file(pair.actor, &old).await?;
     pair.observer.observe(steps::lookup(&old)).await?;
     pair.observer.observe(steps::lookup(&new)).await?;
-    let moved = pair.actor.try_run(steps::rename(&old, &new, false)).await?;
+    let moved = pair.actor.try_run(steps::rename(&old, &new)).await?;
     let seen = pair.observer.poll_until(steps::lookup(&new), |seen| has_key(seen, &key)).await?;
     let gone = pair.observer.poll_until(steps::lookup(&old), is_nothing).await?;
 
     pair.actor.observe(steps::lookup(&taken)).await?;
     let other = create_new_file(pair.observer, &taken).await?;
-    let refused = !pair.actor.try_run(steps::rename(&new, &taken, false)).await?;
+    let refused = !pair.actor.try_run(steps::rename(&new, &taken)).await?;
     let kept = has_key(&pair.observer.observe(steps::lookup(&taken)).await?, &other);
     Ok(vec![
         PropertyObservation::once("a file is renamed to a free name", moved),

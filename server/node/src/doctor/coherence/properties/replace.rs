@@ -24,7 +24,7 @@ pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, St
             }
             let next = pair.name(&format!("next{round}"));
             last = create_new_file(pair.actor, &next).await?;
-            pair.actor.run(steps::rename(&next, &name, true)).await?;
+            pair.actor.run(steps::rename_replacing(&next, &name)).await?;
         }
         Ok::<_, StepError>(last)
     };

@@ -28,7 +28,7 @@ pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, St
         let by_name = pair.observer.poll_until(steps::lookup(&name), is_expected).await?;
         seen.push(PropertyObservation::visibility("a lookup by name finds the new size", by_name));
     }
-    pair.actor.run(steps::write(&name, 0, b"later", true)).await?;
+    pair.actor.run(steps::write(&name, 0, b"later", steps::WriteMode::Stable)).await?;
     let written = match pair.actor.observe(steps::stat(&name)).await? {
         Kind::Found(found) => found.written,
         other => return Err(StepError::Storage(format!("unexpected answer {other:?}"))),
