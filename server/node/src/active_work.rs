@@ -1,5 +1,5 @@
-//! Work items that tasks of this node are finishing. One task at a time has an item, and
-//! [`crate::tasks::reconciler`] leaves such items alone.
+//! Work items that tasks of this node are finishing. One task at a time holds the claim on an item,
+//! and [`crate::tasks::reconciler`] skips claimed items.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,14 +35,15 @@ pub struct ActiveWork {
     /// Sessions that may have an open that their table lacks, because a CREATE got no reply from
     /// the cluster.
     sessions_with_unknown_opens: Mutex<BTreeSet<SessionId>>,
-    /// Results of the latest duties, oldest first. The reconciler may carry a duty out before its request gets its turn.
+    /// Results of the latest duties, oldest first. The reconciler may finish a duty before the task
+    /// of its request is scheduled.
     duty_results: Mutex<VecDeque<(DutyId, VfsResult<()>)>>,
     released: Notify,
 }
 
 /// A task's exclusive right to finish a work item, until this is dropped.
 #[derive(Debug)]
-#[must_use = "the matter is put down at once"]
+#[must_use = "dropping the guard releases the work item"]
 pub struct WorkGuard {
     active_work: Arc<ActiveWork>,
     item: WorkItem,
@@ -74,7 +75,7 @@ impl ActiveWork {
         self.items.lock().contains(&item)
     }
 
-    /// Records what the storage has answered to a duty.
+    /// Records the storage's result for a duty.
     pub fn record_duty_result(&self, duty: DutyId, result: VfsResult<()>) {
         let mut results = self.duty_results.lock();
         if results.len() == DUTY_RESULTS_MAX {
@@ -83,7 +84,7 @@ impl ActiveWork {
         results.push_back((duty, result));
     }
 
-    /// The result of a duty that a task of this node has carried out lately.
+    /// The result of a duty that a task of this node has finished recently.
     pub fn duty_result(&self, duty: DutyId) -> Option<VfsResult<()>> {
         let results = self.duty_results.lock();
         results.iter().rfind(|(id, _)| *id == duty).map(|(_, result)| result.clone())

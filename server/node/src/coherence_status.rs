@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
-/// Begins the troubles of a node that concern the coherence of a volume.
+/// Prefix of a node's problems that concern the coherence of a volume.
 pub const COHERENCE_PROBLEM_PREFIX: &str = "coherence: ";
 
-/// The examinations that administrators wait for, and the failures that they should know of.
+/// The examinations that administrators wait for, and the failures to report to them.
 #[derive(Debug, Default)]
 pub struct CoherenceStatus {
     activities: Mutex<BTreeMap<VolumeId, String>>,

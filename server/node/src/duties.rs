@@ -1,5 +1,5 @@
-//! Storage steps that the cluster has decided: removals and renames, and the open intents that a
-//! dead node left behind.
+//! Finishes what the log has decided: duties (removals and renames), intents of interrupted
+//! CREATEs, and opens whose response never reached a client.
 //!
 //! Each step is idempotent: a node may have carried it out and died before it could record that.
 
@@ -22,15 +22,17 @@ use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
 use crate::{Node, locations};
 
-/// Pause before a step is tried again because the storage did not answer.
+/// Pause before a step is tried again because the storage was unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the response to a CLOSE waits for a deletion that another request or node carries out.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often it checks that.
+/// How often [`wait_for_deletion`] checks the replicated state.
 const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Carries a duty out and records its end in the log. Returns the storage's result, for a client
-/// that may wait for it. If no client can tell the difference, the end is recorded after the return.
+/// that may wait for it. Returns before `EndDuty` commits only if the step has succeeded and
+/// `Cluster::may_respond_before_end_duty` allows it. While the storage is unavailable, the step is
+/// repeated.
 pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     let incarnation = node.cluster.incarnation();
     let work_guard = node.active_work.claim(WorkItem::Duty(duty.id)).await;
@@ -61,7 +63,7 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
         let result = step(node, duty).await;
         drop(permit);
         match result {
-            // The duty stays in the log, and passes to another node when this life ends.
+            // The duty stays in the log, and passes to another node when this incarnation ends.
             Err(VfsError::Unavailable) if node.storage_health.is_restart_required() => {
                 // The outcome is unknown, so a request that waits for it must get no response.
                 for connection in node.connections() {
@@ -99,8 +101,8 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     result
 }
 
-/// Waits until a name is removed that other requests or nodes still have to do with: they carry its deletion out. Gives
-/// up after [`DELETION_TIMEOUT`].
+/// Waits until another request or node has carried out the pending deletion of a name. Gives up
+/// after [`DELETION_TIMEOUT`].
 pub async fn wait_for_deletion(node: &Node, file: FileKey, location: &FileLocation) {
     let deleted = async {
         while node.cluster.state().is_being_deleted(file, location) {
@@ -167,8 +169,8 @@ fn describe(kind: &DutyKind) -> (&'static str, &str) {
 }
 
 /// Refuses a deletion that the storage would refuse. Deletions are carried out with the last close,
-/// when no client can be told of an error any more. What the storage cannot predict is only logged
-/// then.
+/// when an error can no longer be reported to a client. Errors that the storage cannot predict are
+/// only logged then.
 pub async fn check_removable(
     node: &Node,
     location: &FileLocation,
@@ -205,6 +207,7 @@ async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocatio
     }
 }
 
+/// Submits `EndDuty` until it is decided, or this incarnation has ended.
 async fn record_end(node: &Node, duty: DutyId, result: &Result<(), VfsError>) {
     let command = Command::EndDuty { duty, done: result.is_ok() };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
@@ -212,13 +215,14 @@ async fn record_end(node: &Node, duty: DutyId, result: &Result<(), VfsError>) {
     }
 }
 
-/// True if a deletion has to be stable before it is confirmed. On shares that do not promise that, a host that loses
-/// power may bring the file back.
+/// True if a deletion has to be stable before it is confirmed. On shares that do not promise that,
+/// a host that loses power may bring the file back.
 fn must_sync_deletion(node: &Node, duty: &Duty) -> bool {
     let state = node.cluster.state();
     state.share(duty.share).is_none_or(|share| share.settings.continuously_available)
 }
 
+/// The storage operations of a duty, with their syncs. The caller must have passed the gate.
 pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
     match &duty.kind {
         DutyKind::Delete { file, location, .. } => {
@@ -226,7 +230,7 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
             match vfs.remove(node.issuer(), target).await {
-                // What held the name was removed after an earlier attempt.
+                // The parent directory was removed after an earlier attempt had deleted the file.
                 Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
                 removed => removed?,
             };
@@ -245,7 +249,8 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
                 (Some(replaced), Some(hidden_location)) => {
                     link_into_hidden_directory(node, &**vfs, replaced, to, hidden_location).await?
                 }
-                // A directory replaces a file in two steps. The name is free if a node has failed between them.
+                // A directory replaces a file in two steps. The name is free if a node has failed
+                // between them.
                 (Some(replaced), None) if !to.is_stream() && !directory => {
                     check_name_taken(node, &**vfs, replaced, to).await?
                 }
@@ -273,6 +278,7 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
     }
 }
 
+/// Syncs a directory. One that was removed meanwhile needs no sync.
 async fn sync_unless_gone(node: &Node, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
     match vfs.sync_dir(node.issuer(), dir).await {
         Err(error) if error.is_gone() => Ok(()),
@@ -324,8 +330,9 @@ async fn link_into_hidden_directory(
     }
 }
 
-/// Closes this node's idle descriptors of the open file that a rename replaces, where they would leave it a hidden name.
-/// Its opens open it again when they need it.
+/// Closes this node's idle descriptors of the open file that a rename replaces, on storage that
+/// would otherwise keep it under a hidden name (the "silly rename" of NFS). The descriptors are
+/// reopened on demand.
 async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
     let DutyKind::Rename { replace: Some(file), hidden_location: Some(_), .. } = kind else {
         return;
@@ -346,7 +353,8 @@ async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
     }
 }
 
-/// Undoes [`link_into_hidden_directory`] after a failed rename, so that the file has only its own name again.
+/// Undoes [`link_into_hidden_directory`] after a failed rename, so that the file has only its own
+/// name again.
 async fn restore_from_hidden_directory(
     node: &Node,
     vfs: &dyn Vfs,
@@ -363,12 +371,12 @@ async fn restore_from_hidden_directory(
     if let Err(error) = restored.await {
         warn!(
             path = hidden_location.path, name = to.path, %error,
-            "cannot undo a failed rename: the file that it was to replace stays in a hidden folder"
+            "cannot undo a failed rename: the file that it was to replace stays in a hidden directory"
         );
     }
 }
 
-/// Settles an intent whose node died or whose request gave up. The intent's mark on the file shows
+/// Resolves an intent whose node died or whose request gave up. The intent marker on the file shows
 /// whether the file was created.
 pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
     let incarnation = node.cluster.incarnation();
@@ -377,14 +385,14 @@ pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
         let entered = node.gate.enter_for_node(|state| {
             state.intent(intent).is_some_and(|record| record.owner == incarnation)
         });
-        // The intent was settled meanwhile, or belongs to another node now.
+        // The intent was resolved meanwhile, or belongs to another node now.
         let Ok(permit) = entered.await else { return };
         let resolution = resolution_of_intent(node, intent).await;
         drop(permit);
         gap::pass(Gap::StorageToDecision).await;
         let command = match resolution {
             Ok(Some(command)) => command,
-            // A replay of the CREATE has settled the intent meanwhile.
+            // A replay of the CREATE has resolved the intent meanwhile.
             Ok(None) => return,
             Err(error) => {
                 warn!(?intent, %error, "cannot finish an interrupted CREATE yet: trying again");
@@ -407,7 +415,7 @@ pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
     }
 }
 
-/// Closes the open that a settled intent was granted, because its request has failed. An open that
+/// Closes the open that a resolved intent was granted, because its request has failed. An open that
 /// the client can find by sending the CREATE again is kept.
 async fn close_unclaimed_grant(node: &Arc<Node>, outcome: Outcome) {
     let Outcome::Granted(grant) = outcome else { return };
@@ -419,7 +427,7 @@ async fn close_unclaimed_grant(node: &Arc<Node>, outcome: Outcome) {
     if !is_replayable {
         close_undelivered_open(node, grant.open).await;
     } else if let Some((_, session)) = bound {
-        // The client may never ask again. The reconciler then finishes the open.
+        // The client may never replay the CREATE. The reconciler then finishes the open.
         node.active_work.record_unknown_create_outcome(session);
     }
 }
@@ -467,6 +475,8 @@ pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
     }
 }
 
+/// The command that ends an intent: `GrantCreate` if the file has its marker, otherwise
+/// `FailCreate`. `None` if the intent has ended already. The caller must have passed the gate.
 pub async fn resolution_of_intent(
     node: &Node,
     intent: IntentId,
@@ -474,7 +484,7 @@ pub async fn resolution_of_intent(
     let state = node.cluster.state();
     let Some(record) = state.intent(intent) else { return Ok(None) };
     if record.target.is_some() {
-        // An overwrite that was not granted was not answered either: it counts as never requested.
+        // An overwrite that was not granted got no response either: it counts as never requested.
         return Ok(Some(Command::FailCreate { intent, untouched: false }));
     }
     let vfs = node.volume(record.location.parent.volume).ok_or(VfsError::NotSupported)?;
@@ -502,8 +512,8 @@ pub async fn resolution_of_intent(
         }
         _ => {
             sometimes!("file_of_a_lost_create_was_never_made");
-            // A CREATE that cannot be sent again leaves no mark. Its file may exist, and the next
-            // client that opens it relies on its name.
+            // A CREATE that cannot be sent again leaves no intent marker. Its file may exist, and
+            // the next client that opens it relies on its name.
             sync_unless_gone(node, &**vfs, &dir).await?;
             Ok(Some(Command::FailCreate { intent, untouched: false }))
         }

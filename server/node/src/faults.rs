@@ -1,22 +1,22 @@
-//! Faults that a node lets happen to itself, for tests of other programs. Only a node whose configuration allows them has
-//! any.
+//! Fault injection into a node's own process, to test how clients and applications cope. Available
+//! only if the node's configuration allows it.
 
 use std::io;
 use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
 
-/// A frozen node goes on after this time at the latest.
+/// A frozen node resumes after this time at the latest.
 pub const FREEZE_MAX: Duration = Duration::from_secs(60);
 
-/// What a node lets happen to its own process.
+/// A fault of the node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NodeFault {
     /// The process is killed.
     Crash,
-    /// The process ends in order. Its service manager starts it again.
+    /// The process shuts down cleanly. Its service manager starts it again.
     Restart,
-    /// The process stands still for this time.
+    /// The process is suspended for this time.
     Freeze(Duration),
 }
 
@@ -30,9 +30,9 @@ pub struct FencedNode {
     pub proven_at: Duration,
 }
 
-/// The process of a node that allows faults.
+/// Injects faults into the process of a node that allows them.
 pub trait NodeFaultInjector: Send + Sync {
-    /// Lets a fault begin a moment later, so that the request can still be answered.
+    /// Schedules a fault with a short delay, so that the reply to the request can still be sent.
     fn inject(&self, fault: NodeFault) -> io::Result<()>;
 
     /// The nodes that this process has fenced, oldest first.

@@ -103,11 +103,11 @@ pub struct Node {
     pub metrics: NodeMetrics,
     /// The floating addresses that this node holds.
     pub addresses: NodeAddresses,
-    /// What users and administrators did, as far as the settings ask for it.
+    /// Actions of users and administrators, of the kinds that the settings enable.
     pub audit: AuditLog,
     /// Users and groups of the cluster's domain.
     pub domain_names: DomainNameCache,
-    /// Clients of other nodes that want to be told when their node is lost.
+    /// Clients of other nodes that have registered for a notification when their node is lost.
     pub witness: WitnessRegistry,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
     load: Arc<NodeLoad>,
@@ -123,8 +123,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a node over its ports. `descriptors_max` is the maximum number of file descriptors that
-    /// its opens have at the same time.
+    /// Creates a node over its ports. `descriptors_max` is the maximum number of file descriptors
+    /// that its opens have at the same time.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
@@ -183,25 +183,25 @@ impl Node {
     /// Sets the service that finds clients' users among the users of the host. May be called once;
     /// without it no user is found.
     pub fn set_host_users(&self, users: Arc<dyn HostUsers>) {
-        assert!(self.host_users.set(users).is_ok(), "a node has one host");
+        assert!(self.host_users.set(users).is_ok(), "the host users are set once");
     }
 
-    /// Sets how this node finds out what is wrong with its log and its certificates. May be called once.
+    /// Sets the source of problems with this node's log and certificates. May be called once.
     pub fn set_problem_reporter(&self, report: ProblemReporter) {
-        assert!(self.problem_reporter.set(report).is_ok(), "a node has one report");
+        assert!(self.problem_reporter.set(report).is_ok(), "the problem reporter is set once");
     }
 
-    /// Allows administrators to let faults happen to this node. May be called once.
+    /// Allows administrators to inject faults into this node. May be called once.
     pub fn allow_faults(&self, injector: Arc<dyn NodeFaultInjector>) {
-        assert!(self.faults.set(injector).is_ok(), "a node has one process");
+        assert!(self.faults.set(injector).is_ok(), "the fault injector is set once");
     }
 
-    /// The process to which faults may happen. None if the node's configuration allows none.
+    /// The fault injector. None if the node's configuration allows no faults.
     pub fn faults(&self) -> Option<&Arc<dyn NodeFaultInjector>> {
         self.faults.get()
     }
 
-    /// What is wrong with this node, for administrators of all nodes.
+    /// This node's problems, as `holdfast status` shows them on any node.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.problem_reporter.get().map(|report| report()).unwrap_or_default();
         problems.extend(self.coherence_status.problems());
@@ -237,7 +237,7 @@ impl Node {
 
     /// Sets the service that has domain controllers verify passwords. May be called once.
     pub fn set_domain_passwords(&self, passwords: Arc<dyn DomainPasswordVerifier>) {
-        assert!(self.domain_passwords.set(passwords).is_ok(), "a node asks one service");
+        assert!(self.domain_passwords.set(passwords).is_ok(), "the password verifier is set once");
     }
 
     /// NetBIOS name of the domain whose controllers can verify passwords for this node.
@@ -255,7 +255,7 @@ impl Node {
         self.domain_passwords.get().filter(|_| allows_ntlm)
     }
 
-    /// Asks a domain controller for users and groups, if the cluster is a member of a domain.
+    /// Queries a domain controller for users and groups, if the cluster is a member of a domain.
     pub async fn look_up_in_domain(&self, queries: Vec<DomainQuery>) {
         if self.cluster.state().domain().is_some() {
             self.domain_names.look_up(queries, self.clock.boot()).await;
@@ -302,7 +302,7 @@ impl Node {
         SessionId::new(self.cluster.session_prefix(), counter)
     }
 
-    /// Records an event that concerns no share, if the cluster's settings ask for its kind.
+    /// Records an event that concerns no share, if the cluster's settings enable its kind.
     pub fn record_audit_event(&self, kind: AuditKind, event: impl FnOnce() -> AuditEvent) {
         let state = self.cluster.state();
         if state.cluster().is_some_and(|cluster| cluster.audit & kind.bit() != 0) {
@@ -336,7 +336,7 @@ impl Node {
         Some(connection)
     }
 
-    /// Forgets a connection whose sessions have ended.
+    /// Removes a connection whose sessions have ended.
     pub fn remove_connection(&self, id: ConnectionId) {
         self.connections.lock().remove(&id);
     }
@@ -376,6 +376,8 @@ impl Node {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("life", &self.cluster.incarnation()).finish_non_exhaustive()
+        f.debug_struct("Node")
+            .field("incarnation", &self.cluster.incarnation())
+            .finish_non_exhaustive()
     }
 }

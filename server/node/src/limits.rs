@@ -51,11 +51,12 @@ pub const CREDITS_MAX_UNAUTHENTICATED: u16 = 16;
 /// count under [`ASYNC_CHARGES_MAX`] instead.
 pub const CHARGES_IN_FLIGHT_MAX: u32 = 1024;
 
-/// Credit charges of the requests that a node works on, from which on it counts as overloaded: 128 MiB of data.
+/// Credit charges of the requests that a node works on, from which on it counts as overloaded: 128
+/// MiB of data.
 pub const NODE_CHARGES_MAX: u32 = 2048;
 
-/// The credits that an overloaded node leaves to each client. Some clients fail instead of waiting if they have too few
-/// for a request of the largest size.
+/// The credits that an overloaded node leaves to each client. Some clients fail instead of waiting
+/// if they have too few for a request of the largest size.
 pub const CREDITS_MIN_OVERLOADED: u32 = 2 * MAX_IO_SIZE / CREDIT_UNIT;
 
 /// The most credit charges of requests of one connection that wait after an interim response. These
@@ -78,7 +79,8 @@ pub const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a client connection is idle before the first keepalive probe.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 
-/// Time between keepalive probes without a reply. Four may be lost before [`TCP_USER_TIMEOUT`] is over.
+/// Time between keepalive probes without a reply. Four may be lost before [`TCP_USER_TIMEOUT`] is
+/// over.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a connection may stay without a session.
@@ -105,7 +107,8 @@ pub const TREES_PER_SESSION_MAX: usize = 4096;
 /// The most opens of one session, including pipes.
 pub const OPENS_PER_SESSION_MAX: usize = 65_536;
 
-/// The most opens of one session that watch directories. Each change of a directory is compared with all of them.
+/// The most opens of one session that watch directories. Each change of a directory is compared
+/// with all of them.
 pub const WATCHES_PER_SESSION_MAX: usize = 4096;
 
 /// The most bytes of changes that are stored for one open that watches a directory.
@@ -127,8 +130,8 @@ pub const SECURITY_TOKEN_MAX: usize = u16::MAX as usize;
 /// message, and also to the list of mechanisms.
 pub const FIRST_TOKEN_MAX: usize = 4 << 10;
 
-/// The longest Kerberos token: that of a user in about a thousand groups. Windows has the same limit
-/// ([MS-KILE] 3.1.1.2, MaxTokenSize). It is verified at once and not stored.
+/// The longest Kerberos token: that of a user in about a thousand groups. Windows has the same
+/// limit ([MS-KILE] 3.1.1.2, MaxTokenSize). It is verified at once and not stored.
 pub const KERBEROS_TOKEN_MAX: usize = 48 << 10;
 
 /// The most round trips of one authentication.
@@ -150,10 +153,12 @@ pub const LOGON_DELAY_MAX: Duration = Duration::from_secs(8);
 /// Number of failed logons after which a connection without a session is closed.
 pub const LOGON_FAILURES_MAX: u32 = 16;
 
-/// The most bytes that a named pipe stores of an unfinished request, and also of responses that were not fetched yet.
+/// The most bytes that a named pipe stores of an unfinished request, and also of responses that
+/// were not fetched yet.
 pub const PIPE_BUFFER_MAX: usize = 1 << 20;
 
-/// The most connections of one node for remote procedure calls over TCP, and the most from one address.
+/// The most connections of one node for remote procedure calls over TCP, and the most from one
+/// address.
 pub const RPC_CONNECTIONS_MAX: usize = 4096;
 pub const RPC_CONNECTIONS_PER_CLIENT_MAX: usize = 64;
 
@@ -163,13 +168,15 @@ pub const RPC_CALL_MAX: usize = 16 << 10;
 /// The most remote procedure calls of one TCP connection that wait for their results.
 pub const RPC_CALLS_WAITING_MAX: usize = 16;
 
-/// How long a TCP connection for remote procedure calls may take to log a user on, or to look for a port.
+/// How long a TCP connection for remote procedure calls may take to log a user on, or to look for a
+/// port.
 pub const RPC_LOGON_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// How long such a connection may be idle while no call waits for its results.
 pub const RPC_IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// The most clients that register with one node to be told of the loss of others, and the most from one address.
+/// The most clients that register with one node to be notified of the loss of others, and the most
+/// from one address.
 pub const WITNESS_REGISTRATIONS_MAX: usize = 8192;
 pub const WITNESS_REGISTRATIONS_PER_CLIENT_MAX: usize = 128;
 
@@ -190,7 +197,8 @@ const _: () = {
     assert!(FRAME_MAX_UNAUTHENTICATED > SECURITY_TOKEN_MAX);
     assert!(MAX_IO_SIZE / CREDIT_UNIT <= CREDITS_MAX as u32);
     assert!(MAX_IO_SIZE / CREDIT_UNIT <= CHARGES_IN_FLIGHT_MAX);
-    // All running requests may finish while the client reads nothing. Their responses must still fit.
+    // All running requests may finish while the client reads nothing. Their responses must still
+    // fit.
     let charges = (CHARGES_IN_FLIGHT_MAX + ASYNC_CHARGES_MAX) as usize;
     assert!(OUTBOX_PAUSE + charges * CREDIT_UNIT as usize + FRAME_MAX <= OUTBOX_MAX);
 };

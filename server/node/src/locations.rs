@@ -1,5 +1,5 @@
-//! Translates between places in the replicated state and paths in the storage. Both begin at the
-//! root of the volume.
+//! Translates between file locations in the replicated state and paths in the storage. Both begin
+//! at the root of the volume.
 
 use holdfast_cluster::command::FileLocation;
 use holdfast_proto::types::FileKey;
@@ -18,7 +18,7 @@ pub fn file_ref(location: &FileLocation, key: FileKey) -> Result<holdfast_vfs::F
     Ok(holdfast_vfs::FileRef { path: VolumePath::parse(&location.path)?, key })
 }
 
-/// The place of `name` in `dir`, in exactly this spelling.
+/// The location of `name` in `dir`, in exactly this spelling.
 pub fn child(dir: &DirRef, name: &str) -> FileLocation {
     FileLocation {
         parent: dir.key,
@@ -27,7 +27,7 @@ pub fn child(dir: &DirRef, name: &str) -> FileLocation {
     }
 }
 
-/// The place of a share's own directory.
+/// The location of a share's own directory.
 pub fn of_share_root(root: &DirRef) -> FileLocation {
     let (parent, ancestors) = match root.ancestors.split_last() {
         Some((parent, parent_path)) => (*parent, parent_path.to_vec()),

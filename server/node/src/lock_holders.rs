@@ -1,4 +1,5 @@
-//! Whether the lock of a file may belong to a lost or stalled node. Waiting for such a lock is worthwhile.
+//! Whether the lock of a file may belong to a lost or stalled node. Waiting for such a lock is
+//! worthwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::ports::{Clock, Cluster};
 /// by default.
 const LOCK_RETENTION_TIME: Duration = Duration::from_secs(120);
 
-/// The nodes that the cluster has lost, as this node's replica knows them.
+/// Derives from this node's replica whether a lost or stalled node may hold a storage lock.
 pub struct ClusterLockHolders {
     pub cluster: Arc<dyn Cluster>,
     pub clock: Arc<dyn Clock>,
@@ -21,14 +22,14 @@ pub struct ClusterLockHolders {
 
 impl std::fmt::Debug for ClusterLockHolders {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LostNodes").finish_non_exhaustive()
+        f.debug_struct("ClusterLockHolders").finish_non_exhaustive()
     }
 }
 
 impl LockHolderSource for ClusterLockHolders {
     fn holder(&self, waited: Duration) -> LockHolder {
-        // An operation that waits is in flight. With timed volumes, a node that has such operations
-        // without a lease is ended.
+        // An operation that waits is in flight. On volumes with timed fencing, the watchdog ends a
+        // node that has such operations without its node lease.
         let lease = self.cluster.node_lease();
         if !lease.is_valid_at(self.clock.boot()) {
             let may_wait = lease.takeover_needs_proof() && !lease.is_fenced();

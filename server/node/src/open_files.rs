@@ -1,5 +1,5 @@
 //! Open files as administrators see them: all opens in the cluster, whichever node serves them, and
-//! those that wait for clients that are away.
+//! those that wait for disconnected clients.
 
 use std::sync::Arc;
 
@@ -25,22 +25,23 @@ const CLOSE_ATTEMPTS_MAX: usize = 8;
 pub enum CloseOpenError {
     /// There is no open with this number.
     NotFound,
-    /// The client is away, and closing such an open needs a newer version on every node.
+    /// The client is disconnected, and closing such an open needs a newer version on every node.
     OldVersion,
     /// The cluster has not replied: the open may or may not be closed.
     OutcomeUnknown,
 }
 
-/// What [`recall_all_delegations`] does about a holder of a delegation that does not answer.
+/// What [`recall_all_delegations`] does about a holder of a delegation that is suspected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SuspectedHolderPolicy {
     /// Waits until it is back or fenced.
     Await,
-    /// Leaves out what it has decided alone.
+    /// Does not wait: the opens under its delegations stay invisible.
     Skip,
 }
 
-/// Has all nodes record what they have decided alone, so that the replicated state shows every open in the cluster.
+/// Recalls the delegations of all other nodes. Their holders record their opens in the log, so that
+/// this node's state shows every open in the cluster.
 pub async fn recall_all_delegations(
     node: &Node,
     suspected: SuspectedHolderPolicy,
@@ -70,13 +71,13 @@ pub async fn recall_all_delegations(
     Ok(())
 }
 
-/// True if a node has stopped answering, and is not fenced yet.
+/// True if a node has stopped replying, and is not fenced yet.
 pub fn is_suspected(state: &ClusterState, node: NodeId) -> bool {
     state.node(node).is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
 }
 
-/// Closes an open for good, whichever node serves it. The client's handle becomes invalid, and data
-/// that it has cached and not written is lost.
+/// Closes an open permanently, whichever node serves it. The client's handle becomes invalid, and
+/// data that it has cached and not written is lost.
 pub async fn close(node: &Arc<Node>, id: OpenId) -> Result<(), CloseOpenError> {
     recall_all_delegations(node, SuspectedHolderPolicy::Await)
         .await

@@ -1,6 +1,7 @@
-//! Properties of the server that must be identical on all nodes: names, sizes, capabilities, security
-//! mode. A client disconnects from a server that differs from the one it saw first. They do not change
-//! during a rolling update, because all of them follow from the replicated state and this file.
+//! Properties of the server that must be identical on all nodes: names, sizes, capabilities,
+//! security mode. A client disconnects from a server that differs from the one it saw first. They
+//! do not change during a rolling update, because all of them follow from the replicated state and
+//! this file.
 
 use holdfast_cluster::command::{DomainSettings, NtlmRule};
 use holdfast_cluster::state::ClusterState;
@@ -9,7 +10,8 @@ use holdfast_proto::types::{Dialect, Guid};
 
 use crate::auth::ServerNames;
 
-/// The server requires signing. Only shares with `--accept-unsigned` are open to clients that cannot sign.
+/// The server requires signing. Only shares with `--accept-unsigned` are open to clients that
+/// cannot sign.
 pub const SECURITY_MODE: SecurityMode =
     SecurityMode(SecurityMode::SIGNING_ENABLED.0 | SecurityMode::SIGNING_REQUIRED.0);
 
@@ -50,7 +52,7 @@ pub struct ServerIdentity {
 }
 
 impl ServerIdentity {
-    /// Reads the identity from the replicated state. `None` before the cluster is founded.
+    /// Reads the identity from the replicated state. `None` before the cluster is bootstrapped.
     pub fn from_state(state: &ClusterState) -> Option<ServerIdentity> {
         let cluster = state.cluster()?;
         Some(ServerIdentity {

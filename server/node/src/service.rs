@@ -1,4 +1,4 @@
-//! Whether this node serves clients, as its administrator wants it, and how it stops in order.
+//! Whether this node serves clients, as set by its administrator, and how it stops cleanly.
 //!
 //! A withdrawn node stays in the cluster and votes, but does not listen. Its clients' opens
 //! continue elsewhere, as after a lost connection. Each session is sealed, drained and ended in the
@@ -20,7 +20,7 @@ use crate::Node;
 
 /// How often a waiting task checks the state of the service.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a drained node that is to leave the cluster may take to become quiet.
+/// How long a drained node that is to leave the cluster may take to become idle.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports what is wrong with the log and the certificates of this node, as text for people.
@@ -94,8 +94,8 @@ impl Drop for ListenerGuard<'_> {
     }
 }
 
-/// Stops serving clients until [`ServiceState::resume`]. Leadership is handed over first, so that the
-/// ends of sessions find a stable leader. True once nothing is left. False if that takes longer
+/// Stops serving clients until [`ServiceState::resume`]. Leadership is handed over first, so that
+/// the ends of sessions find a stable leader. True once nothing is left. False if that takes longer
 /// than `time_limit`; the withdrawal then goes on.
 pub async fn withdraw(node: &Arc<Node>, time_limit: Duration) -> bool {
     if !node.service.withdrawn.swap(true, Ordering::AcqRel) {
@@ -109,7 +109,7 @@ pub async fn withdraw(node: &Arc<Node>, time_limit: Duration) -> bool {
     is_drained
 }
 
-/// Removes a withdrawn node from the cluster for good, and ends the node. False, without any
+/// Removes a withdrawn node from the cluster permanently, and ends the node. False, without any
 /// effect, if it may still serve clients.
 pub async fn retire(node: &Arc<Node>) -> bool {
     if !node.service.is_withdrawn() || timeout(RETIRE_TIMEOUT, wait_until_idle(node)).await.is_err()

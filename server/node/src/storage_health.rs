@@ -1,8 +1,9 @@
 //! The health of this node's volumes, and what follows from it for clients and for other nodes.
 //!
-//! Slow storage is not a dead node. While no other node does better, clients wait here, and other nodes get the answer
-//! "not now". Only a node that another one can replace gives its clients up and falls silent, so that nodes which wait
-//! for it have it fenced. The task `storage_monitor` keeps this table current.
+//! Slow storage is not a dead node. While no other node does better, clients wait here, and other
+//! nodes get the reply "not now". Only a node that another one can replace disconnects its clients
+//! and stops replying. Nodes that wait for it then report it, and the leader has it fenced. The
+//! task `storage_monitor` keeps this table current.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,15 +19,16 @@ use tokio::sync::Notify;
 
 use crate::Node;
 
-/// An operation or a probe that takes longer than this waits for the storage.
+/// An operation or a probe that takes longer than this counts as waiting for the storage.
 pub const SLOW_THRESHOLD: Duration = Duration::from_millis(150);
 
 /// The health of all volumes of one node.
 #[derive(Debug, Default)]
 pub struct StorageHealth {
     table: Mutex<HealthTable>,
+    /// Wakes the probing tasks before their interval is over.
     probe_requested: Notify,
-    /// Raised when this life has to end because a mount is dead.
+    /// Raised when this incarnation has to end because a mount is dead.
     restart_required: OnceSignal,
 }
 
@@ -42,14 +44,17 @@ struct HealthTable {
 
 #[derive(Debug, Default)]
 struct VolumeHealth {
-    /// The start of the first probe that has no answer yet.
+    /// When the first probe since the last successful one started, on the boot clock. `None` if no
+    /// probe is pending.
     probe_pending_since: Option<Duration>,
-    /// Why the mount is dead. That is final.
+    /// Why the mount is dead. Never cleared in this incarnation.
     missing_reason: Option<String>,
+    /// Why the volume is withheld from clients: it has not passed the coherence test.
     withheld_reason: Option<String>,
 }
 
 impl VolumeHealth {
+    /// True if no probe has succeeded although one started at least `time` ago.
     fn is_probe_pending_for(&self, time: Duration, now: Duration) -> bool {
         self.probe_pending_since.is_some_and(|since| since + time <= now)
     }
@@ -67,6 +72,7 @@ impl StorageHealth {
         StorageHealth { table, ..StorageHealth::default() }
     }
 
+    /// The configured timeouts for stalls, hung calls, failover and silent nodes.
     pub fn timers(&self) -> StorageTimers {
         self.table.lock().timers
     }
@@ -75,7 +81,8 @@ impl StorageHealth {
         self.table.lock().timers = timers;
     }
 
-    /// Serves a volume to no client, for the given reason, or serves it again. Nodes can still examine it.
+    /// Withholds a volume from clients for the given reason, or with `None` serves it again. Nodes
+    /// can still examine it.
     pub fn set_withheld(&self, volume: VolumeId, why: Option<String>) {
         self.update_volume(volume, |health| health.withheld_reason = why);
     }
@@ -103,7 +110,8 @@ impl StorageHealth {
         self.table.lock().volumes.get(&volume).is_none_or(VolumeHealth::is_served)
     }
 
-    /// True if clients are to use other nodes: this one serves no volume, or another one can replace it.
+    /// True if clients are to use other nodes: this one serves no volume, or another one can
+    /// replace it.
     pub fn rejects_clients(&self) -> bool {
         let table = self.table.lock();
         let serves_none =
@@ -122,12 +130,13 @@ impl StorageHealth {
         self.table.lock().volumes.get(&volume).is_some_and(|health| health.missing_reason.is_some())
     }
 
-    /// True once this life has to end because a mount is dead.
+    /// True once this incarnation has to end because a mount is dead.
     pub fn is_restart_required(&self) -> bool {
         self.restart_required.is_raised()
     }
 
-    /// Returns when this life has to end because a mount is dead. The next one gets a new mount.
+    /// Returns when this incarnation has to end because a mount is dead. The next one gets a new
+    /// mount.
     pub async fn restart_required(&self) {
         self.restart_required.wait().await;
     }
@@ -141,19 +150,22 @@ impl StorageHealth {
             .any(|health| health.is_probe_pending_for(SLOW_THRESHOLD, now))
     }
 
-    /// Has every volume probed by a write now, unless its probe is in flight.
+    /// Requests an immediate write probe of every volume, unless its probe is in flight.
     pub fn request_probe(&self) {
         self.probe_requested.notify_waiters();
     }
 
+    /// Waits for the next [`StorageHealth::request_probe`].
     pub async fn probe_requested(&self) {
         self.probe_requested.notified().await;
     }
 
+    /// Records the start of a probe. If an earlier one has failed, its start still counts.
     pub fn record_probe_started(&self, volume: VolumeId, now: Duration) {
         self.update_volume(volume, |health| _ = health.probe_pending_since.get_or_insert(now));
     }
 
+    /// Records a successful probe, which ends a stall of the volume.
     pub fn record_probe_succeeded(&self, volume: VolumeId, now: Duration) {
         let mut table = self.table.lock();
         let since = table.volumes.get_mut(&volume).and_then(|it| it.probe_pending_since.take());
@@ -162,6 +174,7 @@ impl StorageHealth {
         }
     }
 
+    /// Records that the mount of a volume is dead, and decides whether the node has to restart.
     pub fn record_missing(&self, volume: VolumeId, why: String) {
         self.update_volume(volume, |health| {
             health.probe_pending_since = None;
@@ -177,7 +190,8 @@ impl StorageHealth {
         before != replaceable
     }
 
-    /// A life with a dead mount goes on only for the sake of other volumes, while no other node has all of them.
+    /// An incarnation with a dead mount continues only while it serves another volume and no other
+    /// node can replace it.
     fn require_restart_if_useless(&self) {
         let table = self.table.lock();
         let has_missing_volume =
@@ -195,10 +209,11 @@ impl StorageHealth {
     }
 }
 
-/// True if requests that wait for this node's storage are to go on waiting, because fencing the node would not help.
+/// True if requests that wait for this node's storage are to go on waiting, because fencing the
+/// node would not help.
 ///
-/// A fence helps if another node can replace this one. It may also help against a single call that hangs on storage which
-/// answers probes. The time of a stall does not count against a call.
+/// A fence helps if another node can replace this one. It may also help against a single call that
+/// hangs on storage whose probes succeed. The time of a stall does not count against a call.
 pub fn should_peers_keep_waiting(node: &Node) -> bool {
     if planted::is(PlantedBug::SilentDuringStall) {
         return false;

@@ -96,8 +96,8 @@ impl TunnelCache {
         recent.find(|it| it.dir == dir && it.name == name).map(|it| it.creation)
     }
 
-    /// The long name of a file that is created as `requested` in `dir`, if `requested` is the short name of
-    /// one that was removed.
+    /// The long name of a file that is created as `requested` in `dir`, if `requested` is the short
+    /// name of one that was removed.
     pub fn long_name(&self, dir: FileKey, requested: &str) -> Option<String> {
         if !may_be_short_name(requested) {
             return None;

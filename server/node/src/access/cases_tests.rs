@@ -1,5 +1,6 @@
-//! 300 cases: five shares, ten access control lists and six users in every combination. The expected grants come from
-//! a model that decides each right by itself, as the steps of [MS-DTYP] 2.5.3.2 do.
+//! 300 cases: five shares, ten access control lists and six users in every combination. The
+//! expected grants come from a model that decides each right by itself, as the steps of
+//! [MS-DTYP] 2.5.3.2 do.
 
 use holdfast_cluster::command::ShareEntry;
 use holdfast_proto::types::security_descriptor::{
@@ -29,7 +30,8 @@ const SHARES: [&str; 5] = [
     "-guests:w +jane:rwxdc +guests:rwxc",
 ];
 
-/// The owner, then the entries. An entry with `*` counts only for what inherits it. `any` stands for a null DACL.
+/// The owner, then the entries. An entry with `*` counts only for what inherits it. `any` stands
+/// for a null DACL.
 const LISTS: [(&str, &str); 10] = [
     ("joe", "any"),
     ("jane", ""),

@@ -1,4 +1,5 @@
-//! Changes to parts of a descriptor, and the parts that a client may read ([MS-FSA] 2.1.5.14, 2.1.5.17).
+//! Changes to parts of a descriptor, and the parts that a client may read ([MS-FSA] 2.1.5.14,
+//! 2.1.5.17).
 
 use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::types::Sid;
@@ -70,13 +71,15 @@ pub(super) fn may_own(token: AccessToken<'_>, owner: &Sid) -> bool {
     token.contains_sid(owner) || token.is_administrator()
 }
 
-/// The descriptor `new` with the DACL of `requested`. A missing DACL means that access is not limited.
+/// The descriptor `new` with the DACL of `requested`. A missing DACL means that access is not
+/// limited.
 pub(super) fn with_dacl(
     new: SecurityDescriptor,
     requested: SecurityDescriptor,
 ) -> SecurityDescriptor {
     let mut control = requested.control & DACL_CONTROL_BITS;
-    // The list counts as propagated only if the client requests that, and declares that the propagation was done.
+    // The list counts as propagated only if the client requests that, and declares that the
+    // propagation was done.
     if !requested.control.contains(SecurityControl::DACL_AUTO_INHERIT_REQ) {
         control = control.without(SecurityControl::DACL_AUTO_INHERITED);
     }

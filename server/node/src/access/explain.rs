@@ -1,4 +1,5 @@
-//! Which rule of a security descriptor allows or denies a right, for administrators who ask.
+//! Which rule of a security descriptor allows or denies a right, as an explanation for
+//! administrators.
 
 use holdfast_proto::types::security_descriptor::{AceBody, AceFlags, AceType, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};

@@ -97,7 +97,8 @@ impl NewChild {
         let inheritable = ace.flags & INHERITABLE_FLAGS;
         match (directories, effective == *ace) {
             (true, true) => [Some(with_flags(ace, inheritable)), None],
-            // The creator's SIDs stand for other users further down, so that the original entry is passed on as well.
+            // The creator's SIDs stand for other users further down, so that the original entry is
+            // passed on as well.
             (true, false) => [
                 Some(with_flags(&effective, AceFlags::NONE)),
                 Some(with_flags(ace, inheritable | AceFlags::INHERIT_ONLY)),

@@ -2,7 +2,7 @@
 //!
 //! The rights that a share grants to its users limit all others ([`granted_by_share`]).
 //!
-//! This module does not know requests, the storage or statuses.
+//! This module must not depend on requests, the storage or statuses.
 
 #[cfg(test)]
 mod cases_tests;

@@ -1,4 +1,5 @@
-//! What a share lets its users do ([MS-SMB2] 3.3.1.6, Share.FileSecurity). These rights limit those to the files.
+//! What a share lets its users do ([MS-SMB2] 3.3.1.6, Share.FileSecurity). These rights limit those
+//! to the files.
 
 use holdfast_cluster::command::ShareEntry;
 use holdfast_proto::types::AccessMask;
@@ -8,11 +9,13 @@ use super::AccessToken;
 /// The rights to read files.
 pub const SHARE_READ: AccessMask =
     AccessMask(AccessMask::FILE_GENERIC_READ.0 | AccessMask::FILE_GENERIC_EXECUTE.0);
-/// The rights to read, change and delete files, but not to change their access control lists and owners.
+/// The rights to read, change and delete files, but not to change their access control lists and
+/// owners.
 pub const SHARE_CHANGE: AccessMask =
     AccessMask(SHARE_READ.0 | AccessMask::FILE_GENERIC_WRITE.0 | AccessMask::DELETE.0);
 
-/// The rights that a share grants a user, whatever the order of its entries. A share without entries grants all.
+/// The rights that a share grants a user, whatever the order of its entries. A share without
+/// entries grants all.
 pub fn granted_by_share(entries: &[ShareEntry], token: AccessToken<'_>) -> AccessMask {
     if entries.is_empty() {
         return AccessMask::FILE_ALL;

@@ -22,7 +22,8 @@ pub struct ServerNames {
     pub netbios: String,
     /// DNS name.
     pub dns: String,
-    /// NetBIOS name of the domain whose users can log on with NTLM; otherwise the server's own name.
+    /// NetBIOS name of the domain whose users can log on with NTLM; otherwise the server's own
+    /// name.
     pub domain: String,
 }
 
@@ -75,7 +76,8 @@ pub enum AuthError {
     ReplayCacheFull,
 }
 
-/// Reason why the user of a valid ticket, or a user whom a domain controller would have to verify, cannot log on.
+/// Reason why the user of a valid ticket, or a user whom a domain controller would have to verify,
+/// cannot log on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DomainLogonError {
     #[error("the cluster is in no domain any more")]
@@ -118,7 +120,8 @@ impl AuthError {
         }
     }
 
-    /// True if the replay cache has refused a valid token. Its sender need not be the owner of a session that it names.
+    /// True if the replay cache has refused a valid token. Its sender need not be the owner of a
+    /// session that it names.
     pub fn is_replay_cache_error(&self) -> bool {
         matches!(
             self,
@@ -132,13 +135,16 @@ impl AuthError {
 pub enum AuthStep {
     /// Send this token, and wait for the client's next one.
     Continue(Vec<u8>),
-    /// The ticket was refused for this reason. Send this token, with which the client can try again.
+    /// The ticket was refused for this reason. Send this token, with which the client can try
+    /// again.
     Retry(AuthError, Vec<u8>),
-    /// The client claims to be a user. The caller must find the hash of the password and verify the claim.
+    /// The client claims to be a user. The caller must find the hash of the password and verify the
+    /// claim.
     Claim(NtlmClaim),
     /// The client logs on anonymously. This is the last token, if the caller accepts that.
     Anonymous(Vec<u8>),
-    /// The client sent a Kerberos ticket. The caller must verify it and continue with [`AuthAcceptor::continue_with_ticket`].
+    /// The client sent a Kerberos ticket. The caller must verify it and continue with
+    /// [`AuthAcceptor::continue_with_ticket`].
     Ticket(Vec<u8>),
     /// The client has proven to be the user of this ticket. The second value is the last token.
     Authenticated(Box<KerberosTicket>, Vec<u8>),
@@ -170,7 +176,8 @@ impl OfferedMechanisms {
         spnego::encode_hint(if mechanisms.is_empty() { &KERBEROS } else { &mechanisms })
     }
 
-    /// The client's most preferred mechanism that is offered, and its position in the client's list.
+    /// The client's most preferred mechanism that is offered, and its position in the client's
+    /// list.
     fn choose(self, requested: &[Mechanism<'_>]) -> Option<(usize, Mechanism<'static>)> {
         let offered =
             |requested: &Mechanism<'_>| self.mechanisms().find(|offered| offered == requested);
@@ -186,7 +193,8 @@ pub struct AuthAcceptor {
     stage: AuthStage,
     /// The signature of the list of mechanisms that came with the ticket.
     early_mic: Option<Vec<u8>>,
-    /// The client has got an error token. Samba's client then expects both sides to sign the list of mechanisms.
+    /// The client has got an error token. Samba's client then expects both sides to sign the list
+    /// of mechanisms.
     is_retry: bool,
 }
 
@@ -214,9 +222,11 @@ enum AuthStage {
     #[default]
     Start,
     Challenged(NtlmMessages),
-    /// The client has got an error token. It may send another ticket, or begin a new authentication.
+    /// The client has got an error token. It may send another ticket, or begin a new
+    /// authentication.
     Refused,
-    /// The ticket is valid, and the server has signed. The client still has to sign the list of mechanisms.
+    /// The ticket is valid, and the server has signed. The client still has to sign the list of
+    /// mechanisms.
     AwaitingMechListMic(Box<KerberosTicket>),
     /// The client has to answer a token of Kerberos.
     AwaitingKerberosReply(Box<dyn UnfinishedTicket>),
@@ -385,7 +395,8 @@ impl AuthAcceptor {
         AuthStep::Continue(token)
     }
 
-    /// Ends an exchange with Kerberos. If the client has signed the list of mechanisms, the server does so, too.
+    /// Ends an exchange with Kerberos. If the client has signed the list of mechanisms, the server
+    /// does so, too.
     fn finish(
         &mut self,
         mut ticket: Box<KerberosTicket>,

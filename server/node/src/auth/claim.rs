@@ -87,15 +87,16 @@ impl NtlmClaim {
         self.verify_with(|exchange, message, response| verify(hash, exchange, message, response))
     }
 
-    /// Verifies the rest of a claim after a domain controller has accepted its response and returned this key.
+    /// Verifies the rest of a claim after a domain controller has accepted its response and
+    /// returned this key.
     pub fn verify_with_key(&self, key: &Key128) -> Result<VerifiedAuth, AuthError> {
         self.verify_with(|exchange, message, response| {
             verify_with_key(key.clone(), exchange, message, response)
         })
     }
 
-    /// Keys for packets of the client, and for those to the client, after the claim was verified. `None` without
-    /// extended session security, or if the client does not sign.
+    /// Keys for packets of the client, and for those to the client, after the claim was verified.
+    /// `None` without extended session security, or if the client does not sign.
     pub fn packet_security(
         &self,
         verified: &VerifiedAuth,
@@ -104,7 +105,8 @@ impl NtlmClaim {
         if !flags.contains(NegotiateFlags::SIGN) {
             return None;
         }
-        // [MS-SPNG] 3.3.5.1: the signatures of the list of mechanisms count, but their cipher begins anew.
+        // [MS-SPNG] 3.3.5.1: the signatures of the list of mechanisms count, but their cipher
+        // begins anew.
         let signed = self.mech_list.as_ref().is_some_and(|list| list.mic.is_some());
         let security = |direction| {
             let security = SessionSecurity::new(&verified.session_key.short(), flags, direction)?;

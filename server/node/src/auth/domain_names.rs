@@ -1,5 +1,5 @@
-//! Users and groups of a domain by name or SID. The cluster knows only users who have logged on; a domain controller knows
-//! all.
+//! Users and groups of a domain by name or SID. The replicated state has only users who have logged
+//! on; a domain controller has all.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,16 +13,17 @@ use holdfast_proto::rpc::lsarpc::SidUse;
 use holdfast_proto::types::{FoldedName, Sid};
 use parking_lot::Mutex;
 
-/// How long an answer of a domain controller is used.
+/// How long a user or group that was found stays cached.
 const POSITIVE_TTL: Duration = Duration::from_secs(600);
-/// How long it is believed that a domain has no such user or group. The reason may be that no controller answers.
+/// How long a failed lookup stays cached. Shorter, because the reason may be that no controller
+/// replies.
 const NEGATIVE_TTL: Duration = Duration::from_secs(60);
-/// The most answers that are kept.
+/// Maximum number of cached results.
 const CACHE_ENTRIES_MAX: usize = 4096;
-/// The most questions of one request. Those beyond it stay without an answer.
+/// Maximum number of lookups for one request. Further queries stay unresolved.
 const QUERIES_MAX: usize = 64;
 
-/// A user or group that is wanted.
+/// A user or group to look up.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DomainQuery {
     Sid(Sid),
@@ -50,14 +51,14 @@ pub struct DomainPrincipal {
 /// Asks domain controllers for users and groups.
 #[async_trait]
 pub trait DomainDirectory: Send + Sync + fmt::Debug {
-    /// Finds a user or group. None if there is none, or if no controller answers.
+    /// Finds a user or group. None if there is none, or if no controller replies.
     async fn find(&self, query: &DomainQuery) -> Option<DomainPrincipal>;
 
-    /// Finds a user with all groups. None if there is none, or if no controller answers.
+    /// Finds a user with all groups. None if there is none, or if no controller replies.
     async fn account(&self, user: &Sid) -> Option<DomainAccount>;
 }
 
-/// A user of a domain, with the groups that a domain controller tells.
+/// A user of a domain, with the groups that a domain controller reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DomainAccount {
     pub user: LogonInformation,
@@ -65,7 +66,7 @@ pub struct DomainAccount {
     pub realm: String,
 }
 
-/// The directory of a domain, with the answers that it has given lately.
+/// The directory of a domain, with a cache of its recent results.
 #[derive(Default, Debug)]
 pub struct DomainNameCache {
     directory: OnceLock<Arc<dyn DomainDirectory>>,
@@ -75,7 +76,7 @@ pub struct DomainNameCache {
 #[derive(Debug)]
 struct CacheEntry {
     principal: Option<DomainPrincipal>,
-    /// When the answer is forgotten, by the boot clock.
+    /// When the entry expires, by the boot clock.
     expires_at: Duration,
 }
 
@@ -100,9 +101,9 @@ impl CachedLookup {
 }
 
 impl DomainNameCache {
-    /// Sets whom to ask. May be called once; without it, nothing is found.
+    /// Sets the directory to query. May be called once; without it, nothing is found.
     pub fn set_directory(&self, directory: Arc<dyn DomainDirectory>) {
-        assert!(self.directory.set(directory).is_ok(), "a node asks one directory");
+        assert!(self.directory.set(directory).is_ok(), "the domain directory is set once");
     }
 
     /// The cached result of a query.
@@ -118,7 +119,8 @@ impl DomainNameCache {
         }
     }
 
-    /// Asks the directory what it was not asked lately. The answers are then [known](DomainNames::known).
+    /// Looks up the queries that are not cached. [`DomainNameCache::cached`] then returns the
+    /// results.
     pub async fn look_up(&self, queries: Vec<DomainQuery>, now: Duration) {
         self.evict_expired(now);
         let Some(directory) = self.directory.get() else { return };
@@ -132,7 +134,7 @@ impl DomainNameCache {
         self.entries.lock().extend(entries);
     }
 
-    /// Forgets old answers, and all of them if there are too many.
+    /// Removes expired entries, and all of them if there are too many.
     pub fn evict_expired(&self, now: Duration) {
         let mut entries = self.entries.lock();
         entries.retain(|_, entry| entry.expires_at > now);

@@ -10,13 +10,13 @@ use super::domain_names::DomainAccount;
 /// Has a domain controller verify passwords.
 #[async_trait]
 pub trait DomainPasswordVerifier: Send + Sync + fmt::Debug {
-    /// Verifies the response of a client. The error says why it is refused, in words for administrators.
+    /// Verifies the response of a client. The error explains a refusal to administrators.
     async fn verify(
         &self,
         request: PasswordRequest,
     ) -> Result<VerifiedPassword, DomainServiceError>;
 
-    /// NetBIOS name of the domain whose controllers are asked.
+    /// NetBIOS name of the domain whose controllers are queried.
     async fn domain(&self) -> Result<String, DomainServiceError>;
 }
 

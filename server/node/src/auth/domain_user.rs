@@ -22,14 +22,15 @@ pub struct DomainUser {
 }
 
 impl DomainUser {
-    /// Derives the user from what a domain controller tells without a ticket.
+    /// Derives the user from what a domain controller reports without a ticket.
     pub fn from_account(account: DomainAccount, domain: &DomainSettings) -> DomainUser {
         let is_own_domain = account.realm.eq_ignore_ascii_case(&domain.realm);
         DomainUser::new(account.user, is_own_domain, &domain.administrators)
     }
 
-    /// Derives the user from the data in a ticket. `is_own_domain`: the user belongs to the domain of the cluster, whose Domain
-    /// Admins are administrators here. `administrators` are further groups with this right.
+    /// Derives the user from the data in a ticket. `is_own_domain`: the user belongs to the domain
+    /// of the cluster, whose Domain Admins are administrators here. `administrators` are further
+    /// groups with this right.
     pub fn new(info: LogonInformation, is_own_domain: bool, administrators: &[Sid]) -> DomainUser {
         let mut groups = Vec::new();
         let mut deny_only = Vec::new();
@@ -60,8 +61,8 @@ impl DomainUser {
     }
 }
 
-/// True for groups that have another meaning on each machine: the built-in ones, and those of Unix hosts. A domain cannot
-/// make its users members of them here.
+/// True for groups that have another meaning on each machine: the built-in ones, and those of Unix
+/// hosts. A domain cannot make its users members of them here.
 fn is_machine_local_group(group: &Sid) -> bool {
     matches!((group.authority, group.sub_authorities.first()), (5, Some(32)) | (22, _))
 }

@@ -1,4 +1,5 @@
-//! The host's users, as its name service has them: `/etc/passwd`, LDAP, or whatever `nsswitch.conf` names.
+//! The host's users, as its name service has them: `/etc/passwd`, LDAP, or whatever `nsswitch.conf`
+//! names.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -16,7 +17,8 @@ use super::unix_ids::{HostUsers, NameServiceError, UnixIds};
 use super::winbind::{WinbindSeparator, with_separator};
 use crate::limits::LOGON_TIME_MAX;
 
-/// How long a logon waits for the name service. The refusal must reach the client before its connection is closed.
+/// How long a logon waits for the name service. The refusal must reach the client before its
+/// connection is closed.
 const LOOKUP_TIMEOUT: Duration = LOGON_TIME_MAX.saturating_sub(Duration::from_secs(10));
 /// The most threads that wait for the name service.
 const LOOKUPS_MAX: usize = 16;
@@ -32,8 +34,8 @@ pub struct NameService {
     lookup: BlockingLookup,
     threads: Arc<Semaphore>,
     lookup_timeout: Duration,
-    /// Lookups for which logons wait, by name. Logons of one user share a lookup. No result outlives its logons, so that
-    /// changes on the host apply from the next logon.
+    /// Lookups for which logons wait, by name. Logons of one user share a lookup. No result
+    /// outlives its logons, so that changes on the host apply from the next logon.
     in_progress: Mutex<BTreeMap<String, Weak<OnceCell<LookupResult>>>>,
 }
 
@@ -94,7 +96,8 @@ impl HostUsers for NameService {
     }
 }
 
-/// Finds a user. If winbind provides the users of a domain, the host spells them with its separator.
+/// Finds a user. If winbind provides the users of a domain, the host spells them with its
+/// separator.
 fn look_up(name: &str, separator: &WinbindSeparator) -> LookupResult {
     let mut user = user_in_either_case(name)?;
     // Without winbind there is no other spelling.
@@ -114,7 +117,8 @@ fn look_up(name: &str, separator: &WinbindSeparator) -> LookupResult {
     Ok(Some(UnixIds { user: user.uid(), groups: groups.collect() }))
 }
 
-/// The user with exactly this name, or else with its lower-case form. Most Unix names are in lower case.
+/// The user with exactly this name, or else with its lower-case form. Most Unix names are in lower
+/// case.
 fn user_in_either_case(name: &str) -> Result<Option<User>, NameServiceError> {
     let lower_case = name.to_lowercase();
     match user_by_name(name)? {
@@ -148,7 +152,8 @@ mod tests {
 
     use super::*;
 
-    /// A name service in which user `N` has the id N. It answers only while nobody has locked `stall` for writing.
+    /// A name service in which user `N` has the id N. It answers only while nobody has locked
+    /// `stall` for writing.
     #[derive(Default)]
     struct SlowHost {
         stall: RwLock<()>,

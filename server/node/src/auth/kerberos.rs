@@ -18,7 +18,8 @@ pub trait KerberosVerifier: Send + Sync + fmt::Debug {
     /// Why tickets cannot be verified now, if that is so.
     fn unavailable_reason(&self) -> Option<String>;
 
-    /// Verifies the first token of a client. Replays are not detected: the caller must record the authenticator.
+    /// Verifies the first token of a client. Replays are not detected: the caller must record the
+    /// authenticator.
     async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError>;
 }
 
@@ -28,13 +29,13 @@ pub enum TicketStep {
     Verified(AuthenticatorId, KerberosTicket),
     /// The client has to answer this token. Remote procedure calls need that.
     Unfinished(AuthenticatorId, Vec<u8>, Box<dyn UnfinishedTicket>),
-    /// The ticket is genuine, but its times or the client's clock are wrong. With this error token the client can try
-    /// again ([MS-KILE] 3.4.5).
+    /// The ticket is genuine, but its times or the client's clock are wrong. With this error token
+    /// the client can try again ([MS-KILE] 3.4.5).
     Recoverable(TicketError, Vec<u8>),
 }
 
-/// Identifies one use of a ticket (RFC 4120 5.5.1). Derived from decrypted content only, so that every copy of a token
-/// has the same value.
+/// Identifies one use of a ticket (RFC 4120 5.5.1). Derived from decrypted content only, so that
+/// every copy of a token has the same value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AuthenticatorId {
     /// The client's time, in seconds since 1970.
@@ -56,7 +57,8 @@ pub struct KerberosTicket {
     pub session_key: SessionKey,
     /// Authorization data of a Windows domain, whose signature was verified.
     pub pac: Option<Vec<u8>>,
-    /// When the ticket expires, since 1970. This may have been some minutes ago, because clocks differ.
+    /// When the ticket expires, since 1970. This may have been some minutes ago, because clocks
+    /// differ.
     pub expires_at: Duration,
     /// The token that proves the server's identity to the client.
     pub reply: Vec<u8>,
@@ -71,8 +73,8 @@ pub trait TicketSigner: Send + Sync + fmt::Debug {
     /// True if the client has signed the message.
     fn verify(&mut self, message: &[u8], signature: &[u8]) -> bool;
 
-    /// Encrypts a part of a message for the client, and returns a signature of the whole plain text. None if the key
-    /// cannot encrypt.
+    /// Encrypts a part of a message for the client, and returns a signature of the whole plain
+    /// text. None if the key cannot encrypt.
     fn seal(&mut self, _message: &mut [u8], _part: Range<usize>) -> Option<Vec<u8>> {
         None
     }

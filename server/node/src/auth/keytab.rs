@@ -1,18 +1,21 @@
-//! Keytab files of MIT krb5, format 2: the keys in them, and the expiry of keys that a later keytab has replaced.
+//! Keytab files of MIT krb5, format 2: the keys in them, and the expiry of keys that a later keytab
+//! has replaced.
 //!
-//! The replicated keytab has the keys of the last handover, followed by replaced keys. Each replaced key ends with a trailer
-//! that records its expiry. Readers of the format skip what follows the known fields of an entry, so that every version of
-//! Holdfast can use the replicated keytab, and an export keeps the expiry.
+//! The replicated keytab has the keys of the last handover, followed by replaced keys. Each
+//! replaced key ends with a trailer that records its expiry. Readers of the format skip what
+//! follows the known fields of an entry, so that every version of Holdfast can use the replicated
+//! keytab, and an export keeps the expiry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// First bytes of every file.
 pub(crate) const FORMAT: [u8; 2] = [5, 2];
-/// Start of the trailer of a replaced key: an empty field that Heimdal reads as flags, and a tag. The expiry follows, in
-/// seconds since 1970.
+/// Start of the trailer of a replaced key: an empty field that Heimdal reads as flags, and a tag.
+/// The expiry follows, in seconds since 1970.
 const EXPIRY_TAG: &[u8] = b"\0\0\0\0HFEX";
-/// How long a key is kept after a handover has replaced it. No ticket lives longer in a domain with usual settings.
+/// How long a key is kept after a handover has replaced it. No ticket lives longer in a domain with
+/// usual settings.
 const REPLACED_KEY_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Encryption types with AES (RFC 3962, RFC 8009). Windows 11 refuses tickets with older ones.
 const AES: std::ops::RangeInclusive<u16> = 17..=20;
@@ -44,10 +47,12 @@ pub struct KeytabEntry<'a> {
     /// Name of the principal without its realm, such as `cifs/files.example.org` or `FILES$`.
     pub principal: String,
     pub realm: String,
-    /// Key version number. It does not order keys: an account that is created again starts at 1, and Samba may write -1.
+    /// Key version number. It does not order keys: an account that is created again starts at 1,
+    /// and Samba may write -1.
     pub version: u32,
     pub encryption: u16,
-    /// When the key was stored, since 1970, as the program that wrote the file claims. `ktpass` writes 0.
+    /// When the key was stored, since 1970, as the program that wrote the file claims. `ktpass`
+    /// writes 0.
     pub created: Duration,
     /// When a replaced key expires, since 1970. None for the keys of the last handover.
     pub expires: Option<Duration>,
@@ -181,8 +186,9 @@ fn encode<'a>(entries: impl IntoIterator<Item = KeytabEntry<'a>>) -> Vec<u8> {
     keytab
 }
 
-/// The replicated keytab after `new` was handed over at `now`: every key of `new`, and the keys of `stored` that clients may
-/// still have tickets for. Versions and times in the files decide nothing.
+/// The replicated keytab after `new` was handed over at `now`: every key of `new`, and the keys of
+/// `stored` that clients may still have tickets for. Versions and times in the files decide
+/// nothing.
 pub fn hand_over(
     stored: &[u8],
     new: &[u8],
@@ -220,7 +226,8 @@ pub fn valid_entries(stored: &[u8], now: Duration) -> Result<Vec<KeytabEntry<'_>
     Ok(valid)
 }
 
-/// The file for the Kerberos library: the keys of the replicated keytab that have not expired at `now`.
+/// The file for the Kerberos library: the keys of the replicated keytab that have not expired at
+/// `now`.
 pub fn valid_file(stored: &[u8], now: Duration) -> Result<Vec<u8>, KeytabError> {
     let valid = valid_entries(stored, now)?.into_iter();
     Ok(encode(valid.map(|entry| KeytabEntry { expires: None, ..entry })))

@@ -1,7 +1,8 @@
 //! Authentication of clients: SPNEGO, Kerberos and NTLMv2, as exchanges with typed steps.
 //!
-//! No exchange searches for users or waits. It returns a [`NtlmClaim`] or a ticket. Its caller finds the hash of the password
-//! and verifies the claim with it, or has the ticket verified by [`KerberosVerifier`].
+//! No exchange searches for users or waits. It returns a [`NtlmClaim`] or a ticket. Its caller
+//! finds the hash of the password and verifies the claim with it, or has the ticket verified by
+//! [`KerberosVerifier`].
 //!
 //! Guests, LM and NTLMv1 are refused here. Callers refuse anonymous logons, except when a session
 //! authenticates again.

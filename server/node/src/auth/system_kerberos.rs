@@ -24,12 +24,12 @@ use super::kerberos::{
 
 /// The most threads that verify tickets at the same time. Each takes less than a millisecond.
 const VERIFICATIONS_MAX: usize = 8;
-/// How long a logon waits for the key of its ticket. While the password of the cluster's account is changed, clients get
-/// tickets for the new key some seconds before the nodes have it.
+/// How long a logon waits for the key of its ticket. While the password of the cluster's account is
+/// changed, clients get tickets for the new key some seconds before the nodes have it.
 const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Types of authorization data that may stand outside AD-IF-RELEVANT. Any other type there may restrict the ticket, which
-/// must then be refused (RFC 4120 5.2.6).
+/// Types of authorization data that may stand outside AD-IF-RELEVANT. Any other type there may
+/// restrict the ticket, which must then be refused (RFC 4120 5.2.6).
 const KNOWN_AUTHORIZATION_TYPES: [i32; 9] = [
     1,   // AD-IF-RELEVANT
     4,   // AD-KDCIssued, which only grants rights
@@ -59,7 +59,8 @@ impl KerberosUnavailableError {
 #[derive(Debug)]
 pub struct SystemKerberos {
     library: Result<GssLibrary, GssLoadError>,
-    /// Verifies tickets, or the reason why none can be verified. Logons wait here for another keytab.
+    /// Verifies tickets, or the reason why none can be verified. Logons wait here for another
+    /// keytab.
     acceptor: watch::Sender<Result<Arc<TicketAcceptor>, KerberosUnavailableError>>,
     verifications: Arc<Semaphore>,
 }
@@ -168,8 +169,8 @@ fn ticket_step(
     }
 }
 
-/// Passes an error token on only if the library has decrypted ticket and authenticator. Other error tokens would show
-/// strangers which names and key versions the keytab has.
+/// Passes an error token on only if the library has decrypted ticket and authenticator. Other error
+/// tokens would show strangers which names and key versions the keytab has.
 fn rejection_step(error: GssError) -> Result<TicketStep, TicketError> {
     if error.is_clock_skew() {
         let cause = TicketError(format!(
@@ -222,7 +223,8 @@ fn ticket(mut accepted: EstablishedContext) -> Result<KerberosTicket, TicketErro
     })
 }
 
-/// The lock lets references to a ticket pass between threads, which the library does not allow otherwise.
+/// The lock lets references to a ticket pass between threads, which the library does not allow
+/// otherwise.
 #[derive(Debug)]
 struct GssapiSigner(Mutex<EstablishedContext>);
 

@@ -37,6 +37,7 @@ pub trait HostUsers: Send + Sync + fmt::Debug {
     /// The user with this name. `None` if the host has none.
     ///
     /// # Errors
-    /// The name service gives no answer. The user must not act without the ids: they grant rights, and also deny them.
+    /// The name service gives no answer. The user must not act without the ids: they grant rights,
+    /// and also deny them.
     async fn find(&self, name: &str) -> Result<Option<UnixIds>, NameServiceError>;
 }

@@ -8,8 +8,8 @@ pub fn sid_of_user(cluster_id: Guid, user: &UserRecord) -> Sid {
     user.settings.sid.clone().unwrap_or_else(|| cluster_sid(cluster_id, user.rid))
 }
 
-/// The groups of a user: those in the settings, and those of the cluster. A group with a SID from elsewhere counts by
-/// this SID, too.
+/// The groups of a user: those in the settings, and those of the cluster. A group with a SID from
+/// elsewhere counts by this SID, too.
 pub fn groups_of_user(state: &ClusterState, cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
     let mut groups = groups_in_settings(cluster_id, user);
     let of_user = |group: &&GroupRecord| user.member_of.binary_search(&group.rid).is_ok();
@@ -20,8 +20,8 @@ pub fn groups_of_user(state: &ClusterState, cluster_id: Guid, user: &UserRecord)
     groups
 }
 
-/// The groups in the settings of a user. A user with a SID from elsewhere keeps the one of the cluster as a group, and
-/// with it the files and rights from before.
+/// The groups in the settings of a user. A user with a SID from elsewhere keeps the one of the
+/// cluster as a group, and with it the files and rights from before.
 pub fn groups_in_settings(cluster_id: Guid, user: &UserRecord) -> Vec<Sid> {
     let own = user.settings.sid.as_ref().map(|_| cluster_sid(cluster_id, user.rid));
     user.settings.groups.iter().cloned().chain(own).collect()
@@ -32,13 +32,15 @@ pub fn sid_of_group(cluster_id: Guid, group: &GroupRecord) -> Sid {
     group.sid.clone().unwrap_or_else(|| cluster_sid(cluster_id, group.rid))
 }
 
-/// `S-1-5-21-<cluster>-<rid>`: the same on every node, and different from those of other clusters' users.
+/// `S-1-5-21-<cluster>-<rid>`: the same on every node, and different from those of other clusters'
+/// users.
 pub fn cluster_sid(cluster_id: Guid, rid: u32) -> Sid {
     let word = |at: usize| {
         let bytes = &cluster_id.0[at..at + 4];
         u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
     };
-    // The SID of a domain has room for 96 bits of the id. The last quarter is XORed to the third one.
+    // The SID of a domain has room for 96 bits of the id. The last quarter is XORed to the third
+    // one.
     let sub_authorities = vec![21, word(0), word(4), word(8) ^ word(12), rid];
     Sid { authority: 5, sub_authorities }
 }

@@ -1,5 +1,5 @@
-//! Verification of passwords, and names of users and groups, by Samba's winbind. Its programs `ntlm_auth` and `wbinfo` are
-//! run, which ask a domain controller.
+//! Verification of passwords, and names of users and groups, by Samba's winbind. Its programs
+//! `ntlm_auth` and `wbinfo` are run, which query a domain controller.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -23,9 +23,10 @@ use super::domain_passwords::{
 
 /// The most logons that wait for winbind at the same time.
 const LOGONS_MAX: usize = 4;
-/// The most questions for names that wait for winbind at the same time.
+/// The most name lookups that wait for winbind at the same time.
 const LOOKUPS_MAX: usize = 4;
-/// How long a program may run, in seconds. On a busy host, winbind needs several seconds to connect to a controller.
+/// How long a program may run, in seconds. On a busy host, winbind needs several seconds to connect
+/// to a controller.
 const PROGRAM_TIMEOUT_SECONDS: &str = "15";
 /// How long the separator that winbind has reported is used.
 const SEPARATOR_TTL: Duration = Duration::from_secs(60);
@@ -58,12 +59,12 @@ impl Default for WinbindClient {
 /// The character that winbind puts between a domain and a name: `winbind separator` in smb.conf.
 #[derive(Debug, Default)]
 pub(super) struct WinbindSeparator {
-    /// The last answer, and when it was given.
+    /// The last result, and when it was read.
     cached: Mutex<Option<(char, Instant)>>,
 }
 
 impl WinbindSeparator {
-    /// Blocks while winbind is asked.
+    /// Blocks while winbind is queried.
     pub(super) fn get(&self) -> Result<char, DomainServiceError> {
         let cached = *self.cached.lock();
         if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_TTL) {
@@ -142,8 +143,8 @@ impl DomainDirectory for WinbindClient {
     }
 }
 
-/// Checks what the verification of a password needs from a running winbind: access to its privileged socket, and an account
-/// that a domain controller accepts.
+/// Checks what the verification of a password needs from a running winbind: access to its
+/// privileged socket, and an account that a domain controller accepts.
 fn check_secret() -> Result<(), DomainServiceError> {
     let output = run_with_timeout("wbinfo", &["--check-secret".to_owned()], "")?;
     if output.status.success() {
@@ -160,7 +161,7 @@ fn check_secret() -> Result<(), DomainServiceError> {
     }
 }
 
-/// Does work that waits for other programs on a thread for that.
+/// Runs `work` on a blocking thread, once one of the `permits` is free.
 async fn run_blocking<T: Send + 'static>(
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, DomainServiceError> + Send + 'static,
@@ -173,7 +174,7 @@ async fn run_blocking<T: Send + 'static>(
     done.await.map_err(|error| DomainServiceError::new(error.to_string()))?
 }
 
-/// Asks `wbinfo` one question.
+/// Runs `wbinfo` with one option, and returns its output.
 fn wbinfo(option: &str, argument: &str) -> Result<String, DomainServiceError> {
     run("wbinfo", &[format!("{option}={argument}")], "")
 }
@@ -182,7 +183,7 @@ fn first_word(output: &str) -> String {
     output.split_whitespace().next().unwrap_or_default().to_owned()
 }
 
-/// The SIDs in the lines of an answer.
+/// The SIDs in the lines of a program's output.
 fn sids(output: &str) -> impl Iterator<Item = Sid> + '_ {
     output.lines().filter_map(|line| line.trim().parse().ok())
 }
@@ -234,7 +235,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Asks a domain controller whether the response is right, and returns the key that follows from the password.
+/// Asks a domain controller whether the response is right, and returns the key that follows from
+/// the password.
 fn password_key(request: &PasswordRequest) -> Result<Key128, DomainServiceError> {
     let PasswordRequest { user, domain, challenge, response } = request;
     // A line break would begin another field.
@@ -251,7 +253,7 @@ fn password_key(request: &PasswordRequest) -> Result<Key128, DomainServiceError>
     parse_session_key(&output)
 }
 
-/// Reads the answer of `ntlm_auth`.
+/// Parses the output of `ntlm_auth`.
 fn parse_session_key(output: &str) -> Result<Key128, DomainServiceError> {
     let field = |name: &str| {
         let mut lines = output.lines().filter_map(|line| line.split_once(": "));
@@ -284,7 +286,8 @@ fn account(sid: &str, separator: char) -> Result<DomainAccount, DomainServiceErr
     Ok(DomainAccount { user, realm })
 }
 
-/// Reads a SID and the name that `wbinfo` tells for it: `DOMAIN\name 2`. The number is the type, as in [MS-LSAT] 2.2.13.
+/// Reads a SID and the name that `wbinfo` prints for it: `DOMAIN\name 2`. The number is the type,
+/// as in [MS-LSAT] 2.2.13.
 fn principal(
     sid: &str,
     full_name: &str,
@@ -303,7 +306,8 @@ fn principal(
     Ok(DomainPrincipal { sid, kind, domain: domain.to_owned(), name: name.to_owned() })
 }
 
-/// The DNS name of the user's domain, if `wbinfo` has described this domain. Others may have the same short name.
+/// The DNS name of the user's domain, if `wbinfo` has described this domain. Others may have the
+/// same short name.
 fn realm_of(user: &LogonInformation, description: &str) -> String {
     let field = |name: &str| {
         let mut fields = description.lines().filter_map(|line| line.split_once(':'));
@@ -316,11 +320,13 @@ fn realm_of(user: &LogonInformation, description: &str) -> String {
     }
 }
 
-/// Adds the answer of `wbinfo --user-sids`, a SID in each line: the user, the primary group, and the other groups.
+/// Adds the output of `wbinfo --user-sids`, a SID in each line: the user, the primary group, and
+/// the other groups.
 fn with_groups(user: DomainPrincipal, listed: &str) -> LogonInformation {
     let DomainPrincipal { sid, domain, name, .. } = user;
     let groups: Vec<Sid> = sids(listed).filter(|group| *group != sid).collect();
-    // The primary group grants rights, so it must be a listed one. The user's own SID grants no further right.
+    // The primary group grants rights, so it must be a listed one. The user's own SID grants no
+    // further right.
     let primary_group = groups.iter().find(|group| group.parent() == sid.parent());
     let primary_group = primary_group.unwrap_or(&sid).clone();
     let membership = |sid| GroupMembership { sid, enabled: true, deny_only: false };

@@ -1,9 +1,9 @@
-//! The grant barrier. It is for grants that limit plain I/O of other opens. Such a grant is
-//! answered only after every node with an open on the file has applied it, and has drained the I/O
-//! that began before. A fenced node is not waited for.
+//! The grant barrier, for grants that restrict the I/O of other opens: leases and byte-range locks.
+//! The response with such a grant is sent only after every node with an open on the file has
+//! applied it, and has drained the I/O that began before. A fenced node is not waited for.
 //!
-//! Each node decides about reads and writes by its own replica, and a replica lags. Without the
-//! barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
+//! Each node checks reads and writes against its own replica, which may lag behind the log. Without
+//! the barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -23,15 +23,15 @@ use crate::ports::{PeerReply, PeerRequest};
 use crate::request::RequestContext;
 use crate::{Node, storage_health};
 
-/// A grant is withdrawn if a node has neither answered nor been fenced for this long. A node that waits for its
-/// storage answers "not now", and is waited for without a limit.
+/// A grant is withdrawn if a node has neither replied nor been fenced for this long. A node that
+/// waits for its storage replies "not now", and is waited for without a limit.
 pub const WITHDRAW_AFTER: Duration = Duration::from_secs(15);
 /// Timeout of one request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a node is asked again that answered "not now", or not at all.
+/// Pause before the request is repeated after a timeout or [`PeerReply::NotNow`].
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a node did not answer, for the log.
+/// Names the request in the warning about a node that does not reply.
 const REQUEST_DESCRIPTION: &str = "the confirmation of a grant";
 
 /// Why the barrier was not passed: the grant has to be withdrawn.
@@ -57,7 +57,7 @@ pub async fn wait(ctx: &RequestContext, barrier: &GrantBarrier) -> Result<(), Ba
     }
 }
 
-/// Like [`pass`], for a change that a CANCEL must not undo.
+/// Like [`wait`], for a change that a CANCEL must not undo.
 pub async fn wait_ignoring_cancel(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     gap::pass(Gap::GrantToBarrier).await;
     wait_for_all_nodes(node, barrier).await
@@ -81,11 +81,13 @@ async fn cancelled(ctx: &RequestContext) {
     }
 }
 
-/// Waits for this node's own operations. The grant comes from its own replica, which has therefore applied it.
+/// Waits for this node's own operations. The grant comes from its own replica, which has therefore
+/// applied it.
 async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
     while timeout(REQUEST_TIMEOUT, &mut drained).await.is_err() {
-        // A stall ends by itself, or with the client's connection. Only a hung call is a reason to refuse.
+        // A stall ends by itself, or with the client's connection. Only a hung call is a reason to
+        // refuse.
         if !storage_health::should_peers_keep_waiting(node)
             && !node.storage_health.is_slow(node.clock.boot())
         {
@@ -95,6 +97,7 @@ async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), Ba
     Ok(())
 }
 
+/// Waits until `peer` has confirmed the barrier, or is fenced on the volume of the file.
 async fn wait_for_node(
     node: &Node,
     peer: NodeIncarnation,

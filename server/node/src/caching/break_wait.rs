@@ -1,6 +1,6 @@
 //! Waits until clients were notified of lease breaks. An operation that changes what other clients
-//! may have cached is answered only after that. Clients that are away, or whose node is fenced, are
-//! not waited for.
+//! may have cached gets its response only after that. Clients that are disconnected, or whose node
+//! is fenced, are not waited for.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ use crate::session::LocalOpen;
 
 /// Timeout of one request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an asked node tries to send a notification before it answers "not now".
+/// How long the receiver of `AwaitBreakSent` tries to send the notification before it replies "not
+/// now".
 pub const SEND_TIMEOUT: Duration = Duration::from_millis(700);
 /// Pause between two requests to a node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,15 +35,17 @@ pub async fn wait_for_directory_breaks(node: &Node, dir: FileKey) {
     wait_until_breaks_sent(node, node.cluster.applied_index(), &pending_breaks).await;
 }
 
-/// Waits until every client that keeps a file open under a lease was asked to close it. The file is
-/// to be removed or renamed. This node must have applied the entry that broke the leases.
+/// Waits until every client that keeps a file open under a lease was sent a break of its handle
+/// caching. The file is to be removed or renamed. This node must have applied the entry that broke
+/// the leases.
 pub async fn wait_for_handle_breaks(node: &Node, file: FileKey) {
     let pending_breaks = node.cluster.state().unsent_handle_breaks(file);
     wait_until_breaks_sent(node, node.cluster.applied_index(), &pending_breaks).await;
 }
 
-/// Breaks the leases on the directory of an open whose size, times or attributes were changed. The
-/// log's end is read first, because this replica may not have applied the newest leases.
+/// Breaks the leases on the directory of an open whose size, times or attributes were changed.
+/// Without a delegation, a read index comes first, because this replica may not have applied the
+/// newest leases.
 pub async fn break_directory_leases(node: &Node, open: &LocalOpen) -> Result<(), RequestFailure> {
     open.descriptor.clear_listing_stale();
     let breaks_sent = async {
@@ -72,6 +75,7 @@ pub async fn wait_until_breaks_sent(node: &Node, index: u64, broken: &[BrokenLea
     waits.collect::<Vec<()>>().await;
 }
 
+/// Waits until the node that serves the client of a lease has sent its break, or cannot send it.
 async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
     let Some(notifier) = lease.notifier else { return };
     let request = PeerRequest::AwaitBreakSent {
@@ -82,8 +86,8 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
     };
     let mut silence = PeerSilenceTracker::new(node, notifier);
     while !cannot_notify(&node.cluster.state(), lease, notifier) {
-        // This node is asked in the same way if it has to send the notification itself.
-        // Another reply than this one: the client's socket does not take the notification yet.
+        // The notifier may be this node. Any reply but `Done` means that the client's socket does
+        // not accept the notification yet.
         let description = "whether a lease break was sent";
         let reply = silence.request(node, request.clone(), REQUEST_TIMEOUT, description).await;
         if reply == Some(PeerReply::Done) {
@@ -94,8 +98,8 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
     sometimes!("teller_of_a_break_is_fenced");
 }
 
-/// True if the node need not be waited for: it has ended, or it is fenced from the volume of the
-/// lease's file.
+/// True if the notifier need not be waited for: its incarnation has ended, or it is fenced from the
+/// volume of the lease's file.
 fn cannot_notify(state: &ClusterState, lease: &BrokenLease, notifier: NodeIncarnation) -> bool {
     let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
     let is_fenced_on_volume = |(file, _): (FileKey, _)| state.is_fenced_on(notifier, file.volume);

@@ -42,10 +42,13 @@ const DELIVERY_TIMEOUT: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Durat
 /// Maximum number of notifications whose arrival is watched at the same time.
 const MONITORED_DELIVERIES_MAX: usize = 16_384;
 
-/// Sends the break notifications of one node. Which client was notified is recorded in the replicated
-/// state alone. A record here could belong to an earlier lease of that name, or to a closed connection.
+/// Sends the break notifications of one node. Which client was notified is recorded in the
+/// replicated state alone. A record here could belong to an earlier lease of that name, or to a
+/// closed connection.
 pub struct BreakSender {
+    /// Signalled whenever the log has recorded that a notification was sent.
     delivered: Notify,
+    /// Limits the notifications that [`BreakSender::resend_if_connection_closes`] monitors.
     monitor_permits: Semaphore,
 }
 
@@ -103,8 +106,8 @@ impl BreakSender {
         }
     }
 
-    /// Waits until the log records that the notification of `epoch` was sent. Also returns when there is
-    /// nothing left to send, or when the client has no connection to this node.
+    /// Waits until the log records that the notification of `epoch` was sent. Also returns when
+    /// there is nothing left to send, or when the client has no connection to this node.
     pub async fn wait_until_sent(
         &self,
         node: &Arc<Node>,
@@ -136,8 +139,8 @@ async fn send(node: &Node, notification: &BreakNotification) -> Option<Arc<Conne
     None
 }
 
-/// Waits until the connection closes or [`DELIVERY_TIMEOUT`] has passed. True if it closed early, so
-/// that data may be lost, and `is_still_needed` still holds.
+/// Waits until the connection closes or [`DELIVERY_TIMEOUT`] has passed. True if it closed early,
+/// so that data may be lost, and `is_still_needed` still holds.
 async fn closes_early(connection: &Connection, is_still_needed: impl Fn() -> bool) -> bool {
     for _ in 0..DELIVERY_TIMEOUT.as_secs() {
         if !is_still_needed() {
@@ -171,8 +174,8 @@ fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epo
 /// True if this node still has to send the notification. False if its lease was acknowledged or
 /// changed, if it was sent since the client last connected, or if the client has left this node.
 ///
-/// The log cannot tell whether a copy was sent before or after an open was reclaimed, because its record may be late. A
-/// client may ignore a copy from before, so it gets another one.
+/// The log does not show whether a copy was sent before or after an open was reclaimed, because its
+/// record may be late. A client may ignore a copy from before, so it gets another one.
 fn is_still_due(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
@@ -215,7 +218,7 @@ pub fn routes(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connect
 }
 
 /// Waits until the responses that granted the lease were queued, for all of its opens on this node.
-/// An open that is being closed no longer counts as answered: for such an open this waits until the
+/// An open that is being closed has left its session's table: for such an open this waits until the
 /// log has removed it.
 pub async fn wait_for_grant_responses(node: &Arc<Node>, notification: &BreakNotification) {
     let incarnation = node.cluster.incarnation();
@@ -308,8 +311,7 @@ fn oplock_message(notification: &BreakNotification, session: &Session, open: &Lo
     encode_unsolicited(session.id, body, protection)
 }
 
-/// Encodes a message that answers no request, without the transport prefix, which the connection
-/// adds.
+/// Encodes an unsolicited message, without the transport prefix, which the connection adds.
 fn encode_unsolicited(
     session: SessionId,
     body: OplockBreakResponse,

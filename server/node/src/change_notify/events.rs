@@ -114,8 +114,8 @@ fn of_stream(change: &DirectoryChange) -> Vec<NotifyEvent<'_>> {
     }
 }
 
-/// The directories above a place, from the root of the volume down, each with the path from there
-/// to the place. Components are separated by `/`.
+/// The directories above a location, from the root of the volume down, each with the path from
+/// there to the location. Components are separated by `/`.
 pub(super) fn ancestors_with_paths(
     location: &FileLocation,
 ) -> impl Iterator<Item = (FileKey, &str)> {

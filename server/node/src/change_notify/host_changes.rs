@@ -1,8 +1,9 @@
-//! Changes that programs make on the host beside the server: by FTP, by cron, in a shell.
+//! Changes that programs make directly on the host, bypassing the server: by FTP, by cron, in a
+//! shell.
 //!
-//! The storage reports every change in a directory that a client watches or has leased. Changes that were made through
-//! the server are dropped ([`echo_filter`]). The others are reported to watching clients, and break the leases on the
-//! directory ([`directory_leases`]).
+//! The storage reports every change in a directory that a client watches or has leased. Changes
+//! that were made through the server are dropped ([`echo_filter`]). The others are reported to
+//! watching clients, and break the leases on the directory ([`directory_leases`]).
 
 pub mod directory_leases;
 mod echo_filter;
@@ -27,10 +28,10 @@ use self::echo_filter::{EchoFilter, LoggedAction};
 use crate::session::LocalOpen;
 use crate::{Node, locations};
 
-/// How often the storage is asked for changes.
+/// How often the storage is polled for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of directories that a node watches for each [`WatchPurpose`]. In others, clients are notified only of
-/// changes made through the server, and get no lease.
+/// Maximum number of directories that a node watches for each [`WatchPurpose`]. In others, clients
+/// are notified only of changes made through the server, and get no lease.
 const DIRS_MAX: usize = 4096;
 /// Maximum number of files that are examined to find the directories below a watched one. In
 /// directories that are not found, clients are notified only of changes made through the server.
@@ -60,7 +61,8 @@ struct MonitorState {
     registrations: u64,
 }
 
-/// Why a directory is watched. Each purpose has its own limit, so that one cannot crowd out the other.
+/// Why a directory is watched. Each purpose has its own limit, so that one cannot crowd out the
+/// other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum WatchPurpose {
     Notification,
@@ -87,7 +89,8 @@ struct WatchedDir {
     leases: BTreeSet<LeaseId>,
     /// The leases have to be broken.
     is_stale: bool,
-    /// Number of the last registration. A directory that is registered again is not removed for an earlier finding.
+    /// Number of the last registration. A directory that is registered again is not removed for an
+    /// earlier finding.
     registration: u64,
 }
 
@@ -183,7 +186,8 @@ impl HostChangeMonitor {
         }
     }
 
-    /// Registers a directory for notifications. False if it is watched that way already, or if there are too many.
+    /// Registers a directory for notifications. False if it is watched that way already, or if
+    /// there are too many.
     fn add(&self, dir: &DirRef, depth: WatchDepth) -> bool {
         let recursive = depth == WatchDepth::Tree;
         let mut state = self.state.lock();
@@ -197,7 +201,7 @@ impl HostChangeMonitor {
     }
 }
 
-/// Lets the watches on a directory also report changes made beside the server, if the volume
+/// Lets the watches on a directory also report changes made directly on the host, if the volume
 /// supports that.
 pub fn watch_host_changes(
     node: &Arc<Node>,
@@ -267,7 +271,8 @@ async fn stop_watch(node: &Node, volume: &dyn Vfs, key: FileKey) {
     monitor.mark_stale(key);
 }
 
-/// Starts to watch a directory in the storage, and the directories below it for [`WatchDepth::Tree`].
+/// Starts to watch a directory in the storage, and the directories below it for
+/// [`WatchDepth::Tree`].
 async fn start_watches(node: &Node, volume: &dyn Vfs, dir: DirRef, depth: WatchDepth) {
     let mut dirs = VecDeque::from([dir]);
     let mut scan_budget = if depth == WatchDepth::Tree { SCANNED_ENTRIES_MAX } else { 0 };
@@ -389,7 +394,8 @@ async fn report_change(node: &Node, volume: &dyn Vfs, change: HostChange) {
             DirectoryChange::Modified { location: locations::child(&dir, &name), filter }
         }
         HostChangeKind::Metadata { name } => {
-            // Watches get no notification, because it is unknown which of their filters would apply.
+            // Watches get no notification, because it is unknown which of their filters would
+            // apply.
             if is_cached && !is_reported_elsewhere(node, volume, &dir, &name).await {
                 monitor.mark_stale(dir.key);
             }
@@ -405,8 +411,8 @@ async fn report_change(node: &Node, volume: &dyn Vfs, change: HostChange) {
     node.watches.table.lock().record_change(&change);
 }
 
-/// True if the name is gone, which is a change of its own, or if a client has the file or one of its streams open for
-/// changes. The change is then taken for that client's, which the log reports.
+/// True if the name is gone, which is a change of its own, or if a client has the file or one of
+/// its streams open for changes. The change is then taken for that client's, which the log reports.
 async fn is_reported_elsewhere(node: &Node, volume: &dyn Vfs, dir: &DirRef, name: &str) -> bool {
     let key = match volume.lookup(node.issuer(), dir, name).await {
         Ok(Some(found)) => found.stat.key,
@@ -418,8 +424,8 @@ async fn is_reported_elsewhere(node: &Node, volume: &dyn Vfs, dir: &DirRef, name
     files.flat_map(|file| file.opens()).any(|open| open.access.intersects(MODIFYING_ACCESS))
 }
 
-/// Forgets leases that have ended, and stops watching directories that no client watches or has leased. False if the
-/// volume has no other watched directory.
+/// Forgets leases that have ended, and stops watching directories that no client watches or has
+/// leased. False if the volume has no other watched directory.
 async fn remove_unneeded_watches(node: &Node, volume: &dyn Vfs) -> bool {
     let id = volume.volume();
     let monitor = &node.watches.host_changes;

@@ -170,7 +170,7 @@ impl DirectoryWatches {
             let key = (open.file, open.open_ref);
             let watch = self.update_table(key, |table| table.remove(key, open.session));
             for waiter in watch.into_iter().flat_map(DirectoryWatch::into_waiters) {
-                // A request that no longer receives has given up.
+                // A request that has dropped its receiver has given up.
                 if waiter.result_sender.send(NotifyResult::Closed).is_ok() {
                     notified.push(waiter.pending);
                 }

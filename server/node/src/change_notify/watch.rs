@@ -61,8 +61,8 @@ impl DirectoryWatch {
         self.overflowed
     }
 
-    /// Records changes that belong together. `node_capacity` is the number of further bytes that the node
-    /// may keep.
+    /// Records changes that belong together. `node_capacity` is the number of further bytes that
+    /// the node may keep.
     pub fn record(&mut self, changes: Vec<FileNotifyInformation>, node_capacity: usize) {
         let limit = self.limit.min(self.buffered.len().saturating_add(node_capacity));
         for change in changes {
@@ -97,7 +97,7 @@ impl DirectoryWatch {
     pub fn notify_delete_pending(&mut self) {
         self.take_buffer();
         for waiter in self.waiters.drain(..) {
-            // A request that no longer receives needs no answer.
+            // A request that has dropped its receiver needs no result.
             let _ = waiter.result_sender.send(NotifyResult::DeletePending);
         }
     }
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(
             names(watch.take_result(usize::MAX)),
             ["a", "b"],
-            "what is said twice is no news"
+            "a repeated change is dropped"
         );
         watch.record(vec![added("a"), added("b")], 100);
         assert_eq!(watch.take_result(29), Some(NotifyResult::Enumerate), "the request has no room");

@@ -1,8 +1,8 @@
 //! The work that all connections of a node have under way, and what each may add to it.
 //!
-//! Below [`timeouts::NODE_CHARGES_MAX`], only the limits of each connection apply. Above it, the node is overloaded: more
-//! requests at a time would finish no sooner, and would only make all others wait longer. Each connection then gets an equal
-//! share.
+//! Below [`limits::NODE_CHARGES_MAX`], only the limits of each connection apply. Above it, the node
+//! is overloaded: more requests at a time would finish no sooner, and would only make all others
+//! wait longer. Each connection then gets an equal share.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -27,7 +27,8 @@ impl NodeLoad {
         };
     }
 
-    /// The charges that each connection may have under way, at least 1. None unless the node is overloaded.
+    /// The charges that each connection may have under way, at least 1. None unless the node is
+    /// overloaded.
     pub(super) fn fair_share(&self) -> Option<u32> {
         let is_overloaded = self.charges.load(Ordering::Relaxed) >= limits::NODE_CHARGES_MAX;
         let busy = || self.busy_connections.load(Ordering::Relaxed).max(1);

@@ -111,7 +111,8 @@ struct ConnectionOutbox {
     bytes: usize,
 }
 
-/// Requests that were begun and not yet answered, by message id, which is also their AsyncId.
+/// Requests that have started and have no final response yet, by message id, which is also their
+/// AsyncId.
 #[derive(Debug, Default)]
 struct ActiveRequests {
     pending: BTreeMap<u64, Arc<PendingRequest>>,
@@ -269,8 +270,8 @@ impl Connection {
     }
 
     /// Waits until another request may be read: few enough requests run, and few enough bytes wait
-    /// for the socket. A connection without a running request never waits for other connections. Only the reader may
-    /// call this.
+    /// for the socket. A connection without a running request never waits for other connections.
+    /// Only the reader may call this.
     pub async fn wait_for_capacity(&self) {
         loop {
             let outbox_has_capacity = self.outbox.lock().bytes <= limits::OUTBOX_PAUSE;
@@ -338,9 +339,10 @@ impl Connection {
 
     /// Handles CANCEL ([MS-SMB2] 3.3.5.16): cancels the request that it names, if that still runs.
     ///
-    /// Unless it signs with AES-GMAC, Samba's client (seen with 4.17) sends MessageId 0 for a request
-    /// whose interim response it has not read yet, and then waits for ever. That id belongs to
-    /// NEGOTIATE, so it is taken for the connection's only request. Among several, none is guessed.
+    /// Unless it signs with AES-GMAC, Samba's client (seen with 4.17) sends MessageId 0 for a
+    /// request whose interim response it has not read yet, and then waits for ever. That id belongs
+    /// to NEGOTIATE, so it is taken for the connection's only request. Among several, none is
+    /// guessed.
     pub fn cancel(&self, header: &Header) {
         let requests = self.requests.lock();
         let pending = match header.form {
@@ -357,8 +359,8 @@ impl Connection {
         }
     }
 
-    /// Number of credits that a response grants, at most `requested`. An overloaded node grants none until the unused
-    /// credits and the running requests of the client are within its share.
+    /// Number of credits that a response grants, at most `requested`. An overloaded node grants
+    /// none until the unused credits and the running requests of the client are within its share.
     pub fn grant_credits(&self, requested: u16) -> u16 {
         let unused_max = self.load.fair_share().and_then(|share| {
             let window = share.max(limits::CREDITS_MIN_OVERLOADED);

@@ -1,4 +1,5 @@
-//! Limits of a connection: bytes in its outbox, running requests, waiting requests, its share of an overloaded node.
+//! Limits of a connection: bytes in its outbox, running requests, waiting requests, its share of an
+//! overloaded node.
 
 use std::time::Duration;
 

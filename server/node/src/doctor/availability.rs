@@ -2,8 +2,8 @@
 
 use super::finding::DoctorFinding;
 
-/// Judges a volume. `unfit` is the log's reason against the volume, if there is one. `shares` are
-/// those that are to be continuously available.
+/// Evaluates a volume. `unfit` is the log's reason against the volume, if there is one. `shares`
+/// are those that are to be continuously available.
 pub fn evaluate(volume: u64, unfit: Option<&str>, shares: &[&str]) -> DoctorFinding {
     let figure = match shares {
         [] => "no share needs it".to_owned(),

@@ -65,7 +65,7 @@ pub async fn probe(clock: &dyn Clock) -> ClockMeasurement {
     }
 }
 
-/// Judges both clocks.
+/// Evaluates both clocks.
 pub fn evaluate(measurement: &ClockMeasurement) -> Vec<DoctorFinding> {
     vec![evaluate_boot_clock(measurement), evaluate_wall_clock(measurement)]
 }

@@ -14,7 +14,7 @@ use crate::ports::{Clock, Cluster, PeerReply, PeerRequest};
 
 /// Time between two readings.
 const READING_INTERVAL: Duration = Duration::from_millis(1200);
-/// Number of requests for one reading: the fastest answer counts.
+/// Number of requests for one reading: the fastest reply counts.
 const REQUEST_COUNT: usize = 8;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Node leases tolerate a difference of a fiftieth; half of that is reported.
@@ -24,7 +24,7 @@ const RATE_DIFFERENCE_MAX: f64 = 0.01;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClockRateMeasurement {
     pub node: NodeId,
-    /// None if the node did not answer.
+    /// None if the node did not reply.
     pub advance: Option<ClockAdvance>,
 }
 
@@ -70,14 +70,14 @@ async fn read(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Option<
         let Ok(PeerReply::Examined(bytes)) = reply else { continue };
         let theirs = peer_requests::decode_clocks(&bytes)?.boot;
         if best.as_ref().is_none_or(|best| round_trip < best.round_trip) {
-            // The clock was read at some time between request and answer.
+            // The clock was read at some time between request and reply.
             best = Some(ClockReading { ours: ours + round_trip / 2, theirs, round_trip });
         }
     }
     best
 }
 
-/// Judges the speed. None if the node did not answer.
+/// Evaluates the speed. None if the node did not reply.
 pub fn evaluate(measurement: &ClockRateMeasurement) -> Option<DoctorFinding> {
     let ClockAdvance { ours, theirs, uncertainty } = measurement.advance?;
     let finding = DoctorFinding::ok(

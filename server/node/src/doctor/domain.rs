@@ -1,5 +1,5 @@
-//! Tests whether users of the cluster's domain can log on: the clock, the keytab, and the names of the cluster. Kerberos
-//! refuses tickets if two clocks differ by more than 5 minutes.
+//! Tests whether users of the cluster's domain can log on: the clock, the keytab, and the names of
+//! the cluster. Kerberos refuses tickets if two clocks differ by more than 5 minutes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,9 +21,9 @@ use crate::ports::{Clock, RandomSource};
 
 /// Port of Kerberos servers.
 const PORT: u16 = 88;
-/// How long a domain controller may take to answer.
+/// How long a domain controller may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest answer. An error has some hundred bytes.
+/// The longest reply. An error has some hundred bytes.
 const REPLY_MAX: u32 = 16 << 10;
 /// The most keys that one check tries.
 const CHECKED_KEYS_MAX: usize = 8;
@@ -49,8 +49,8 @@ impl ControllerError {
     }
 }
 
-/// Sends a request to a domain controller, and returns its answer. Controllers of a Windows domain have the name of the
-/// domain in DNS.
+/// Sends a request to a domain controller, and returns its reply. Controllers of a Windows domain
+/// have the name of the domain in DNS.
 async fn query_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, ControllerError> {
     let host = realm.to_lowercase();
     let exchange = async {
@@ -80,8 +80,8 @@ pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, Controlle
     Ok(Duration::from_nanos(own.0.abs_diff(theirs.0).saturating_mul(100)))
 }
 
-/// Asks a domain controller whether one of the keys is still that of the cluster's account. Only keys of a computer account
-/// are tried: failed attempts could lock the account of a user.
+/// Asks a domain controller whether one of the keys is still that of the cluster's account. Only
+/// keys of a computer account are tried: failed attempts could lock the account of a user.
 pub async fn check_keys(
     entries: &[KeytabEntry<'_>],
     clock: &dyn Clock,
@@ -115,7 +115,7 @@ pub async fn check_keys(
     verdict
 }
 
-/// Judges the difference of the clocks.
+/// Evaluates the difference of the clocks.
 pub fn evaluate_clock(skew: &Result<Duration, ControllerError>) -> DoctorFinding {
     const REMEDY: &str = "set the clock by the same time service as the domain controllers";
     let check = "domain: clock";
@@ -140,7 +140,7 @@ pub fn evaluate_clock(skew: &Result<Duration, ControllerError>) -> DoctorFinding
     finding
 }
 
-/// Judges the keytab and the names by the troubles that the node reports.
+/// Evaluates the keytab and the names by the problems that the node reports.
 pub fn evaluate_account(realm: &str, problems: &[String]) -> Vec<DoctorFinding> {
     let finding = DoctorFinding::ok("domain: account", realm);
     let failure = |why: &String| {

@@ -1,11 +1,11 @@
-//! Judges a file system by its type and options.
+//! Evaluates a file system by its type and options.
 
 use holdfast_vfs::MountReport;
 
 use super::finding::DoctorFinding;
 pub use holdfast_vfs::mount_table::{MountInfo, mount_of};
 
-/// Groups of file systems that are judged alike.
+/// Groups of file systems that are evaluated alike.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FileSystemClass {
     /// On a disk of this host.
@@ -117,7 +117,7 @@ fn unsafe_sync_finding(finding: DoctorFinding, option: &str) -> DoctorFinding {
     )
 }
 
-/// Judges the file system that contains a node's log.
+/// Evaluates the file system that contains a node's log.
 pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
     let finding = DoctorFinding::ok("log: file system", describe_mount(mount));
     const REMEDY: &str = "put the data directory ([node] folder) on a disk of this host";
@@ -143,8 +143,8 @@ pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
     }
 }
 
-/// Judges the file system of a volume. `subject` names the volume, such as "volume 1". `is_fenced_by_command` is
-/// set if the site's fence command fences every node.
+/// Evaluates the file system of a volume. `subject` names the volume, such as "volume 1".
+/// `is_fenced_by_command` is set if the site's fence command fences every node.
 pub fn evaluate_volume(
     subject: &str,
     mount: &MountInfo,
@@ -189,7 +189,8 @@ pub fn evaluate_volume(
     }
 }
 
-/// Warns of a mount with which this host would miss changes of other hosts. Nodes on one host can use it.
+/// Warns of a mount with which this host would miss changes of other hosts. Nodes on one host can
+/// use it.
 pub fn evaluate_caches(subject: &str, report: MountReport) -> Option<DoctorFinding> {
     let finding =
         DoctorFinding::ok(format!("{subject}: caches"), "this host misses changes of other hosts");
@@ -205,7 +206,7 @@ pub fn evaluate_watches(subject: &str, mount: &MountInfo) -> Option<DoctorFindin
     is_shared.then(|| {
         finding.note(
             "if a program on another host changes files directly, and not through Holdfast, \
-             clients that watch the folder are not notified",
+             clients that watch the directory are not notified",
         )
     })
 }

@@ -1,5 +1,5 @@
-//! Examines this host alone: clocks, the log's disk, and the volumes as far as one node can judge
-//! them. A node may be running, but is not needed.
+//! Examines this host alone: clocks, the log's disk, and the volumes as far as one node can
+//! evaluate them. A node may be running, but is not needed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,8 +20,8 @@ use super::{DoctorFinding, Severity, clock, mac_metadata, space};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 
-/// Examines this host. `is_trial_cluster` is set if no important data depends on the cluster. Storage that
-/// loses data is then only a warning.
+/// Examines this host. `is_trial_cluster` is set if no important data depends on the cluster.
+/// Storage that loses data is then only a warning.
 pub async fn examine(config: &NodeConfig, is_trial_cluster: bool) -> Vec<DoctorFinding> {
     let mut findings = clock::evaluate(&clock::probe(&HostClock).await);
     let mut durable = examine_log(config).await;
@@ -90,7 +90,7 @@ async fn examine_log(config: &NodeConfig) -> Vec<DoctorFinding> {
 /// The finding for an empty mount point. Nothing is tested there, and nothing written.
 fn unmounted_finding(id: VolumeId, path: &Path) -> DoctorFinding {
     DoctorFinding::ok(format!("volume {}: needs", id.0), path.display().to_string()).fail(
-        "the volume has no mark, so this is not the storage that the node has served",
+        "the volume has no volume id file, so this is not the storage that the node has served",
         "mount the storage of this volume; if it is mounted, see `holdfast status`",
     )
 }
@@ -182,7 +182,7 @@ fn has_volatile_cache(mount: &MountInfo) -> bool {
     write_cache.is_some_and(|cache| cache.trim() == "write back")
 }
 
-/// Timeout for an answer of the cluster that does not wait for storage, by the number of its nodes.
+/// Timeout for a reply of the cluster that does not wait for storage, by the number of its nodes.
 pub fn reply_timeout(config: &NodeConfig) -> Duration {
     Duration::from_secs(30) * u32::try_from(config.peers.len() + 1).unwrap_or(u32::MAX)
 }

@@ -2,10 +2,11 @@
 //! to clients.
 //!
 //! Each check has a file of its own, with two independent parts. A probe measures through a port: a
-//! clock, a disk, the cluster, a volume. A judge is pure, and turns the figures into [`DoctorFinding`]s.
+//! clock, a disk, the cluster, a volume. An `evaluate` function is pure, and turns the measurement
+//! into [`DoctorFinding`]s.
 //!
-//! The command itself examines its host. What concerns the cluster is examined by the node that the
-//! command asks, with help of the others ([`answering`]).
+//! The command itself examines its host. What concerns the cluster is examined by the node to which
+//! the command connects, with help of the others ([`peer_requests`]).
 
 pub mod availability;
 #[cfg(not(madsim))]

@@ -29,9 +29,9 @@ const OFFSET_FAIL: Duration = Duration::from_secs(60);
 pub struct PathMeasurement {
     pub node: NodeId,
     pub requests_sent: usize,
-    /// Round-trip times of the requests that were answered, shortest first.
+    /// Round-trip times of the requests that got a reply, shortest first.
     pub round_trips: Vec<Duration>,
-    /// Offset of the node's wall clock, from its fastest answer; none without an answer.
+    /// Offset of the node's wall clock, from its fastest reply; none without a reply.
     pub wall: Option<WallOffset>,
 }
 
@@ -79,7 +79,7 @@ pub async fn probe(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Pa
         };
         timeouts = 0;
         if measurement.round_trips.iter().all(|other| round_trip < *other) {
-            // The clock was read at some time between request and answer.
+            // The clock was read at some time between request and reply.
             let middle = (wall + round_trip / 2).as_nanos() as i128;
             let ahead_nanos = their_wall.as_nanos() as i128 - middle;
             measurement.wall = Some(WallOffset { ahead_nanos, uncertainty: round_trip / 2 });
@@ -90,7 +90,7 @@ pub async fn probe(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Pa
     measurement
 }
 
-/// Judges the connection and the wall clock.
+/// Evaluates the connection and the wall clock.
 pub fn evaluate(measurement: &PathMeasurement, limits: &PathLimits) -> Vec<DoctorFinding> {
     let clock = measurement.wall.map(|offset| evaluate_wall_clock(measurement.node, offset));
     [Some(evaluate_path(measurement, limits)), clock].into_iter().flatten().collect()

@@ -1,4 +1,6 @@
-//! The requests that nodes send each other during an examination of the cluster, and their answers.
+//! Requests between nodes for `holdfast doctor` and other administrative commands, carried in
+//! `PeerRequest::Examine`. Each request has an encoder, and a decoder that returns `None` for a
+//! reply of another kind.
 
 use std::io;
 use std::net::IpAddr;
@@ -41,7 +43,7 @@ pub struct PeerClocks {
     pub boot: Duration,
 }
 
-/// The clocks in an answer to [`read_clocks_request`]; none if it is another answer.
+/// Decodes the reply to [`read_clocks_request`].
 pub fn decode_clocks(encoded: &[u8]) -> Option<PeerClocks> {
     match decode_reply(encoded)? {
         reply::Kind::Clocks(clocks) => Some(PeerClocks {
@@ -86,7 +88,7 @@ pub fn serving_request() -> Bytes {
     encode_request(request::Kind::AskServing(pb::AskServing {}))
 }
 
-/// The content of an answer to [`serving_request`]; none if it is another answer.
+/// Decodes the reply to [`serving_request`].
 pub fn decode_serving(encoded: &[u8]) -> Option<pb::Serving> {
     match decode_reply(encoded)? {
         reply::Kind::Serving(serving) => Some(serving),
@@ -99,7 +101,7 @@ pub fn list_clients_request() -> Bytes {
     encode_request(request::Kind::ListClients(pb::ListClients {}))
 }
 
-/// The clients in an answer to [`list_clients_request`]; none if it is another answer.
+/// Decodes the reply to [`list_clients_request`].
 pub fn decode_clients(encoded: &[u8]) -> Option<pb::Clients> {
     match decode_reply(encoded)? {
         reply::Kind::Clients(clients) => Some(clients),
@@ -112,18 +114,19 @@ pub fn close_session_request(session: SessionId) -> Bytes {
     encode_request(request::Kind::CloseSession(pb::CloseSession { session: session.0 }))
 }
 
-/// True if an answer to [`close_session_request`] reports success.
+/// True if the reply to [`close_session_request`] reports success.
 pub fn is_session_closed(encoded: &[u8]) -> bool {
     matches!(decode_reply(encoded), Some(reply::Kind::SessionClosed(_)))
 }
 
-/// The request to send a client from one node to another, if it has registered with the asked node.
+/// The request to send a client from one node to another, if it has registered with the receiver as
+/// its witness.
 pub fn move_client_request(client: IpAddr, from: NodeId, to: NodeId) -> Bytes {
     let address = client.to_string();
     encode_request(request::Kind::MoveClient(pb::MoveClient { address, from: from.0, to: to.0 }))
 }
 
-/// The number of registrations in an answer to [`move_client`]; none if it is another answer.
+/// Decodes the reply to [`move_client_request`]: the number of registrations that were moved.
 pub fn decode_moved_registrations(encoded: &[u8]) -> Option<u64> {
     match decode_reply(encoded)? {
         reply::Kind::ClientMoved(moved) => Some(moved.registrations),
@@ -131,13 +134,14 @@ pub fn decode_moved_registrations(encoded: &[u8]) -> Option<u64> {
     }
 }
 
-/// The request to let a fault happen to a node. [`pb::NodeFault::None`] only asks whether the node allows faults.
+/// The request to inject a fault into a node. [`pb::NodeFault::None`] only queries whether the node
+/// allows faults.
 pub fn fault_request(fault: pb::NodeFault, duration: Duration) -> Bytes {
     let lasts_millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     encode_request(request::Kind::BeginFault(pb::BeginFault { fault: fault.into(), lasts_millis }))
 }
 
-/// The content of an answer to [`fault_request`]; none if it is another answer.
+/// Decodes the reply to [`fault_request`].
 pub fn decode_fault_reply(encoded: &[u8]) -> Option<pb::FaultAnswer> {
     match decode_reply(encoded)? {
         reply::Kind::FaultAnswer(status) => Some(status),
@@ -181,7 +185,7 @@ fn encode_request(kind: request::Kind) -> Bytes {
     pb::Request { kind: Some(kind) }.encode_to_vec().into()
 }
 
-/// Answers a request. If this version does not know the request, the answer is "not now".
+/// Handles a request. If this version does not support it, the reply is "not now".
 pub async fn handle_request(
     node: &Arc<Node>,
     sides: &ExaminationSides,
@@ -237,7 +241,7 @@ pub async fn handle_request(
     PeerReply::Examined(pb::Reply { kind: Some(kind) }.encode_to_vec().into())
 }
 
-/// Lets a fault begin, if this node allows faults.
+/// Injects a fault, if this node allows faults.
 fn inject_fault(node: &Node, request: pb::BeginFault) -> pb::FaultAnswer {
     let applied = node.cluster.applied_index();
     let Some(injector) = node.faults() else {
@@ -382,8 +386,8 @@ mod tests {
             lease: Duration::from_secs(30),
         };
         let levels = async |clock: &dyn Clock, id| {
-            let figures = network::probe(&*node.cluster, clock, NodeId(id)).await;
-            let found = network::evaluate(&figures, &limits);
+            let measurement = network::probe(&*node.cluster, clock, NodeId(id)).await;
+            let found = network::evaluate(&measurement, &limits);
             found.into_iter().map(|finding| finding.level).collect::<Vec<_>>()
         };
         use super::super::Severity::{Fail, Ok};

@@ -1,5 +1,5 @@
 //! Tests whether the addresses of other nodes can be reached while no node runs on this host that
-//! could ask them.
+//! could send them requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ pub async fn probe(node: NodeId, address: SocketAddr) -> ConnectResult {
     ConnectResult { node, address, connected }
 }
 
-/// Judges the connection. A node that does not listen may just not have been started yet.
+/// Evaluates the connection. A node that does not listen may just not have been started yet.
 pub fn evaluate(result: &ConnectResult) -> DoctorFinding {
     let check = format!("node {}: address", result.node.0);
     match &result.connected {

@@ -1,4 +1,4 @@
-//! Judges the free space on disks.
+//! Evaluates the free space on disks.
 
 use super::finding::{DoctorFinding, format_bytes};
 
@@ -9,7 +9,7 @@ const LOG_GROWTH: u64 = 300 << 20;
 /// With less free space on a volume, clients will soon be refused.
 const VOLUME_FREE_LOW: u64 = 1 << 30;
 
-/// Judges the free space for a node's log.
+/// Evaluates the free space for a node's log.
 pub fn evaluate_log(free: u64) -> DoctorFinding {
     let finding = DoctorFinding::ok("log: space", format!("{} free", format_bytes(free)));
     if free < LOG_FREE_MIN {
@@ -30,7 +30,7 @@ pub fn evaluate_log(free: u64) -> DoctorFinding {
     finding
 }
 
-/// Judges the free space on a volume. `subject` names it, such as "volume 1".
+/// Evaluates the free space on a volume. `subject` names it, such as "volume 1".
 pub fn evaluate_volume(subject: &str, free: u64, total: u64) -> DoctorFinding {
     let figure = format!("{} of {} free", format_bytes(free), format_bytes(total));
     let finding = DoctorFinding::ok(format!("{subject}: space"), figure);

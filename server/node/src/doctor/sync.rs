@@ -1,7 +1,7 @@
 //! Tests whether a disk really makes synced data stable, and how long a sync takes.
 //!
-//! What clients are promised was synced to a log or a volume. A disk that answers a sync from a
-//! volatile cache loses both in a power cut, and only its speed reveals that. A slow disk delays
+//! What clients are promised was synced to a log or a volume. A disk that acknowledges a sync from
+//! a volatile cache loses both in a power cut, and only its speed reveals that. A slow disk delays
 //! every create, lock and close, and finally makes leaders lose their leadership.
 
 use std::io;
@@ -19,7 +19,7 @@ const BLOCKS: u64 = 256;
 /// Maximum number of syncs, and maximum time for them.
 const SYNCS_MAX: usize = 200;
 const TIME_MAX: Duration = Duration::from_secs(3);
-/// With fewer syncs, the slowest in a hundred would mean nothing.
+/// With fewer syncs, p99 would mean nothing.
 const SYNCS_MIN: usize = 8;
 const NAME: &str = "doctor-sync";
 
@@ -45,7 +45,7 @@ impl SyncMeasurement {
     }
 }
 
-/// Properties of the disk and the cluster that the figures are judged by.
+/// Properties of the disk and the cluster that the measurement is evaluated against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SyncLimits {
     /// The block device reports a volatile cache.
@@ -87,7 +87,7 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncMeasure
     Ok(SyncMeasurement { syncs })
 }
 
-/// Judges a disk's syncs. `subject` names it, such as "log" or "volume 1".
+/// Evaluates a disk's syncs. `subject` names it, such as "log" or "volume 1".
 pub fn evaluate(
     subject: &str,
     measurement: &SyncMeasurement,

@@ -57,8 +57,9 @@ impl MessageWindow {
         true
     }
 
-    /// Grants the requested number of ids, but leaves at most `limit` unused. A client that has none
-    /// left always gets one, so that it can send another request. Returns the number of granted ids.
+    /// Grants the requested number of ids, but leaves at most `limit` unused. A client that has
+    /// none left always gets one, so that it can send another request. Returns the number of
+    /// granted ids.
     pub fn grant(&mut self, requested: u16, limit: u16) -> u16 {
         let room = usize::from(limit).saturating_sub(self.available);
         let span = SPAN_MAX.saturating_sub(self.used.len());

@@ -1,6 +1,7 @@
 //! Conversion of a frame to requests: decryption, compounds, headers ([MS-SMB2] 3.3.5.2).
 //!
-//! Signatures are checked later for each request, because a related request takes its session from the one before it.
+//! Signatures are checked later for each request, because a related request takes its session from
+//! the one before it.
 
 use bytes::{Bytes, BytesMut};
 use holdfast_proto::crypto::Sender;
@@ -28,8 +29,9 @@ pub enum InboundProtection {
 #[derive(Clone, Debug)]
 pub struct InboundRequest {
     pub header: Header,
-    /// Header, body and padding. Offsets count from its beginning, and signatures cover all of it. It has
-    /// an allocation of its own, so that a waiting request keeps no other part of the frame in memory.
+    /// Header, body and padding. Offsets count from its beginning, and signatures cover all of it.
+    /// It has an allocation of its own, so that a waiting request keeps no other part of the frame
+    /// in memory.
     pub message: Bytes,
     pub protection: InboundProtection,
 }
@@ -140,7 +142,8 @@ fn requests(
     Ok(InboundFrame::Requests(requests))
 }
 
-/// Checks the length of a message ([MS-SMB2] 3.3.5.2). Each message of a compound is checked separately.
+/// Checks the length of a message ([MS-SMB2] 3.3.5.2). Each message of a compound is checked
+/// separately.
 fn check_length(opcode: Opcode, length: usize) -> Result<(), ProtocolViolation> {
     let limit = match opcode {
         Opcode::READ
@@ -155,8 +158,9 @@ fn check_length(opcode: Opcode, length: usize) -> Result<(), ProtocolViolation> 
     if length > limit { Err(ProtocolViolation::TooLong(opcode, length)) } else { Ok(()) }
 }
 
-/// Checks the session of a message in an encrypted frame ([MS-SMB2] 3.3.5.2.1.1). Every message must
-/// belong to the session of the frame. The first one must not be related, because there is none before it.
+/// Checks the session of a message in an encrypted frame ([MS-SMB2] 3.3.5.2.1.1). Every message
+/// must belong to the session of the frame. The first one must not be related, because there is
+/// none before it.
 fn check_session(
     header: &Header,
     session: SessionId,

@@ -2,7 +2,7 @@
 
 use holdfast_proto::wire::DecodeError;
 
-/// A mistake of a client that is answered with a status. Clients that work as intended hardly ever
+/// A mistake of a client that gets an error response. Clients that work as intended hardly ever
 /// make it. The text describes the mistake, and never contains parts of the message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientMisuse {
@@ -32,7 +32,8 @@ pub enum ClientMisuse {
 }
 
 impl ClientMisuse {
-    /// A bit for each kind of mistake, whatever its details. A connection records the kinds that it has seen.
+    /// A bit for each kind of mistake, whatever its details. A connection records the kinds that it
+    /// has seen.
     pub fn bit(self) -> u32 {
         match self {
             ClientMisuse::Malformed(_) => 1,

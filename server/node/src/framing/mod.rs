@@ -1,7 +1,7 @@
 //! The sans-IO half of a connection: frames, decryption, signatures, credits, message ids,
 //! compounds. It turns bytes and facts into decisions and bytes.
 //!
-//! This module does not know tokio, sockets, the storage, the cluster or any clock.
+//! This module must not depend on tokio, sockets, the storage, the cluster or any clock.
 
 mod credits;
 mod inbound;

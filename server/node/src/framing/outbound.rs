@@ -1,4 +1,5 @@
-//! Conversion of responses to frames: compounds, signatures, encryption, the transport's prefix ([MS-SMB2] 3.3.4.1).
+//! Conversion of responses to frames: compounds, signatures, encryption, the transport's prefix
+//! ([MS-SMB2] 3.3.4.1).
 
 use bytes::{Bytes, BytesMut};
 use holdfast_proto::crypto::Sender;
@@ -32,8 +33,9 @@ pub struct OutgoingResponse<'a> {
     pub protection: OutgoingProtection<'a>,
 }
 
-/// Creates the frames, in order. Each consists of pieces, so that file data is not copied. The first piece
-/// is the transport's prefix. Usually there is one frame. Responses that are too long for one are split.
+/// Creates the frames, in order. Each consists of pieces, so that file data is not copied. The
+/// first piece is the transport's prefix. Usually there is one frame. Responses that are too long
+/// for one are split.
 #[must_use]
 pub fn encode_frames(outgoing: Vec<OutgoingResponse<'_>>) -> Vec<Vec<Bytes>> {
     let mut frames = Vec::with_capacity(1);

@@ -44,7 +44,8 @@ impl ConnectionParameters {
         self.dialect >= Dialect::SMB_2_1
     }
 
-    /// How keys are derived from the result of an authentication. `preauth` is the hash of its messages.
+    /// How keys are derived from the result of an authentication. `preauth` is the hash of its
+    /// messages.
     pub fn key_schedule(self, preauth: &PreauthHash) -> KeySchedule<'_> {
         match self.dialect {
             Dialect::SMB_3_1_1 => KeySchedule::Smb311(preauth),
@@ -54,7 +55,8 @@ impl ConnectionParameters {
     }
 }
 
-/// The values that FSCTL_VALIDATE_NEGOTIATE_INFO must repeat, and the response to it ([MS-SMB2] 3.3.5.15.12).
+/// The values that FSCTL_VALIDATE_NEGOTIATE_INFO must repeat, and the response to it
+/// ([MS-SMB2] 3.3.5.15.12).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NegotiateValidation {
     pub offered: ValidateNegotiateInfoRequest,
@@ -152,7 +154,8 @@ impl ProtocolState {
         Err(ProtocolViolation::MessageId { id, charge })
     }
 
-    /// Credits for the response to a request that asked for `requested`. The client is left with at most `unused_max`.
+    /// Credits for the response to a request that asked for `requested`. The client is left with at
+    /// most `unused_max`.
     pub fn grant_credits(&mut self, requested: u16, unused_max: u16) -> u16 {
         let limit = match self.authenticated {
             true => unused_max,

@@ -1,4 +1,4 @@
-//! Reasons to close a connection: violations of the protocol that no status can answer.
+//! Reasons to close a connection: violations of the protocol for which there is no error response.
 
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;

@@ -1,4 +1,5 @@
-//! Logons of domain users with NTLM, where that is allowed: a domain controller verifies the password.
+//! Logons of domain users with NTLM, where that is allowed: a domain controller verifies the
+//! password.
 
 use super::{CompletedLogon, domain_user};
 use crate::Node;

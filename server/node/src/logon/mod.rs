@@ -1,5 +1,5 @@
-//! Logons: who the user of a verified token is, and whether the cluster accepts the user. SMB sessions
-//! and remote procedure calls over TCP use the same rules.
+//! Logons: who the user of a verified token is, and whether the cluster accepts the user. SMB
+//! sessions and remote procedure calls over TCP use the same rules.
 
 mod domain_password;
 mod refusal;
@@ -21,7 +21,7 @@ use crate::request::RequestFailure;
 use crate::server_identity::ServerIdentity;
 use crate::session::{AccountKind, LoggedOnUser};
 pub use replay::LocalReplayCache;
-pub use ticket::authenticate_ticket as judge_ticket;
+pub use ticket::authenticate_ticket;
 
 /// A user who has proven to know the password, or to own the ticket.
 #[derive(Debug)]

@@ -30,7 +30,8 @@ pub(super) fn names_domain(state: &ClusterState, claim: &NtlmClaim) -> bool {
 }
 
 fn is_name_of(state: &ClusterState, domain: &DomainSettings, name: &str) -> bool {
-    // The settings have the NetBIOS name only with winbind. It usually is the first label of the realm, and tickets have it.
+    // The settings have the NetBIOS name only with winbind. It usually is the first label of the
+    // realm, and tickets have it.
     let first_label = domain.realm.split('.').next();
     let of_tickets = state.domain_users().filter_map(|(_, user)| Some(user.split_once('\\')?.0));
     let names = [domain.realm.as_str(), domain.short_name.as_str()].into_iter();

@@ -10,11 +10,13 @@ use crate::Node;
 use crate::auth::{AuthError, AuthenticatorId};
 use crate::request::RequestFailure;
 
-/// Authenticators that this node has accepted while other nodes ran a program without the replicated cache.
+/// Authenticators that this node has accepted while other nodes ran a program without the
+/// replicated cache.
 #[derive(Debug, Default)]
 pub struct LocalReplayCache(Mutex<ReplayCache>);
 
-/// Records the authenticator, unless it is a replay. Of several nodes that get the same one, the log lets one succeed.
+/// Records the authenticator, unless it is a replay. Of several nodes that get the same one, the
+/// log lets one succeed.
 pub(super) async fn record(
     node: &Node,
     AuthenticatorId { time, digest }: AuthenticatorId,

@@ -15,14 +15,15 @@ use crate::request::RequestFailure;
 use crate::server_identity::ServerIdentity;
 use crate::session::LoggedOnUser;
 
-/// The longest time until a client has to authenticate again, so that changes of groups take effect.
+/// The longest time until a client has to authenticate again, so that changes of groups take
+/// effect.
 const LOGON_VALIDITY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How long after its end a ticket is accepted, unless `krb5.conf` says otherwise.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 
-/// Has a ticket verified, and continues the authentication. Its authenticator is recorded first, so that a replay has no
-/// effect, whatever the purpose of the authentication.
+/// Has a ticket verified, and continues the authentication. Its authenticator is recorded first, so
+/// that a replay has no effect, whatever the purpose of the authentication.
 pub(super) async fn verify(
     node: &Node,
     acceptor: &mut AuthAcceptor,
@@ -45,8 +46,8 @@ pub(super) async fn verify(
     })
 }
 
-/// Finds the user of a valid ticket with this node's replica. Before the user is refused, the replica has to catch up with
-/// the leader.
+/// Finds the user of a valid ticket with this node's replica. Before the user is refused, the
+/// replica has to catch up with the leader.
 pub async fn authenticate_ticket(
     node: &Node,
     identity: &ServerIdentity,
@@ -63,7 +64,8 @@ pub async fn authenticate_ticket(
     Ok(found.map(|user| CompletedLogon { user, verified }))
 }
 
-/// Time until the client has to authenticate again. A client whose clock is behind may still use an expired ticket.
+/// Time until the client has to authenticate again. A client whose clock is behind may still use an
+/// expired ticket.
 fn remaining_validity(ticket: &KerberosTicket, wall: Duration) -> Duration {
     let remaining = ticket.expires_at.saturating_sub(wall);
     if remaining.is_zero() { CLOCK_SKEW_MAX } else { remaining.min(LOGON_VALIDITY_MAX) }

@@ -1,4 +1,5 @@
-//! What a node counts for monitoring. Without a `[metrics]` section in the configuration file, nothing is counted.
+//! What a node counts for monitoring. Without a `[metrics]` section in the configuration file,
+//! nothing is counted.
 //!
 //! Requests are counted in shards, so that threads do not wait for each other's cache lines.
 
@@ -86,7 +87,7 @@ impl NodeMetrics {
         self.0.get_or_init(Box::default);
     }
 
-    /// Notes the beginning of a request.
+    /// Records the start of a request.
     pub fn begin_request(&self) -> RequestStart {
         RequestStart(self.0.get().map(|_| Instant::now()))
     }
@@ -108,7 +109,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Notes that a client was asked to give up a lease.
+    /// Records that a lease break was sent.
     pub fn break_sent(&self, client: ClientGuid, lease: LeaseName) {
         let Some(counters) = self.0.get() else { return };
         let mut breaks = counters.breaks_sent_at.lock();

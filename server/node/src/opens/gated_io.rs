@@ -12,11 +12,12 @@ use crate::request::submit::{FinalOutcome, submit_and_wait};
 use crate::request::{RequestContext, RequestFailure};
 use crate::session::LocalOpen;
 
-/// Leases that an operation has broken. Their clients have to be notified before the operation is
-/// answered.
+/// Leases that an operation has broken. Their clients have to be notified before its response is
+/// sent.
 #[derive(Debug, Default)]
-#[must_use = "the clients have to be told before the operation is answered"]
+#[must_use = "the clients have to be notified before the response is sent"]
 pub struct PendingBreaks {
+    /// The broken leases, each group with the log index that their notifiers must have applied.
     by_log_index: Vec<(u64, Vec<BrokenLease>)>,
 }
 
@@ -69,8 +70,8 @@ pub async fn begin_io<'a>(
                 }
             }
             Err(FileAccessError::Gate(GateError::Locked)) if !has_read_index => {
-                // A lock conflict counts only once the replica has applied every unlock that was
-                // answered.
+                // A lock conflict counts only once the replica has applied every unlock whose
+                // response was sent.
                 ctx.node.cluster.read_index().await?;
                 has_read_index = true;
             }

@@ -1,8 +1,8 @@
 //! Makes data stable that was written through an open.
 //!
 //! A sync can comprise gigabytes, which take a slow disk minutes. Other nodes may wait for the end
-//! of the open, or of its session. They get the answer "not now" meanwhile, because only a node
-//! that does not answer at all is reported.
+//! of the open, or of its session. They get the reply "not now" meanwhile, because only a node that
+//! does not reply at all is reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ struct SyncTable {
 pub struct SyncTracker(Mutex<SyncTable>);
 
 /// A sync in progress, until this is dropped.
-#[must_use = "it is over at once"]
+#[must_use = "dropping the guard ends the record of the sync"]
 pub struct SyncGuard {
     tracker: Arc<SyncTracker>,
     id: u64,

@@ -1,5 +1,5 @@
-//! The end of opens on this node: no storage operation begins any more, those under way end, written data is
-//! synced, and descriptors are closed.
+//! The end of opens on this node: no storage operation begins any more, those under way end,
+//! written data is synced, and descriptors are closed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,12 +75,13 @@ pub async fn release(
 /// The session and another node may end the open at the same time. Both get the result of one sync,
 /// because none may reach the storage after either of them has recorded the end.
 async fn final_sync(node: &Node, open: &LocalOpen) -> bool {
-    // Other nodes that wait for the open get the answer "not now" between two attempts, too.
+    // Other nodes that wait for the open get the reply "not now" between two attempts, too.
     let _sync_guard = node.syncs.begin(open.session, node.clock.boot());
     *open.final_sync.get_or_init(|| sync_with_retries(node, open)).await
 }
 
-/// False if the sync fails. A node that no longer owns the open cannot judge that, and returns true.
+/// False if the sync fails. A node that no longer owns the open cannot determine that, and returns
+/// true.
 ///
 /// A storage that cannot be reached has lost nothing yet, so the sync is repeated for a while. The
 /// open would otherwise end with its connection although its client was promised that it stays.
@@ -92,7 +93,8 @@ async fn sync_with_retries(node: &Node, open: &LocalOpen) -> bool {
         drop(permit);
         match synced {
             Ok(()) => return true,
-            // Every write that was acknowledged is stable. The sync was for one that failed, which the client repeats.
+            // Every write that was acknowledged is stable. The sync was for one that failed, which
+            // the client repeats.
             Err(_) if open.stable_writes && node.storage_health.is_missing(open.file.volume) => {
                 sometimes!("open_outlives_its_mount");
                 return true;
@@ -116,7 +118,8 @@ async fn sync_with_retries(node: &Node, open: &LocalOpen) -> bool {
     }
 }
 
-/// True if a sync that has had no answer since `started_at` is tried again. There is no limit while the whole volume is stalled.
+/// True if a sync that has found the storage unavailable since `started_at` is tried again. There
+/// is no limit while the whole volume is stalled.
 fn may_retry(node: &Node, started_at: Duration) -> bool {
     let now = node.clock.boot();
     now.saturating_sub(started_at) < UNREACHABLE_TIMEOUT || node.storage_health.is_slow(now)

@@ -1,4 +1,4 @@
-//! Asks the node that serves an open to release or to close it.
+//! Requests the release or the close of an open from the node that serves it.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct BoundOpen {
     pub session: SessionId,
 }
 
-/// Answer of the node that serves the open.
+/// Reply of the node that serves the open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReleaseReply {
     /// The open is released, or its node is fenced: submit the command again.
@@ -27,10 +27,11 @@ pub enum ReleaseReply {
     InUse,
 }
 
-/// Asks the node that serves an open until it has answered, or is known to have ended. A node that
-/// does not answer is reported, and its fence is waited for; none if even that takes too long.
+/// Repeats `request` until the owner of the open gives a final reply, or no longer has the open. An
+/// owner that does not reply is reported, and its fence is waited for. `None` if even that takes
+/// too long.
 ///
-/// A node that answers "not now" may be syncing data. It is waited for as long as a CREATE waits
+/// A node that replies "not now" may be syncing data. It is waited for as long as a CREATE waits
 /// for other clients. `on_wait` is called before each pause.
 pub async fn request_release(
     node: &Node,
@@ -46,7 +47,7 @@ pub async fn request_release(
         if !is_still_bound(node, &bound) {
             return Some(ReleaseReply::Released);
         }
-        // This node is asked in the same way: its storage may hang, too.
+        // The owner may be this node, whose storage may hang, too.
         match silence
             .request(node, request.clone(), limits::PEER_REPLY_TIMEOUT, "the end of an open")
             .await
@@ -68,6 +69,7 @@ pub async fn request_release(
     }
 }
 
+/// False once the open has left its session, or may be reclaimed before its owner is fenced.
 fn is_still_bound(node: &Node, bound: &BoundOpen) -> bool {
     let state = node.cluster.state();
     let open = state.open(bound.open.open);

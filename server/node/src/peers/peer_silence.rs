@@ -1,11 +1,11 @@
-//! Reports a node that does not answer requests of this one.
+//! Reports a node that does not reply to requests of this one.
 //!
-//! A node that hangs may still renew its lease. Only the nodes that wait for its answer can notice
+//! A node that hangs may still renew its lease. Only the nodes that wait for its reply can notice
 //! the fault. They report it to the leader, which fences the node.
 //!
-//! Any answer proves that the node works; only silence counts. A node that waits for its storage
-//! answers "not now" as long as a fence would not help. Time during which this node itself stood
-//! still, or had no lease, does not count.
+//! Any reply proves that the node works; only silence counts. A node that waits for its storage
+//! replies "not now" as long as a fence would not help. Time during which this node itself was
+//! suspended, or had no node lease, does not count.
 
 use std::time::Duration;
 
@@ -16,13 +16,16 @@ use tracing::warn;
 use crate::Node;
 use crate::ports::{PeerReply, PeerRequest};
 
-/// Most time that counts between two timeouts. If more has passed, this node stood still.
+/// Maximum time between two timeouts that counts as silence. If more has passed, this node was
+/// suspended.
 const TIMEOUT_GAP_MAX: Duration = Duration::from_secs(2);
 
-/// How long an incarnation has not answered one request. This node's own is never reported.
+/// Measures how long an incarnation has not replied to one request. This node's own is never
+/// reported.
 #[derive(Debug)]
 pub struct PeerSilenceTracker {
     peer: NodeIncarnation,
+    /// Silence since the last reply, or since the last report to the leader.
     silent_for: Duration,
     /// Time of the last timeout or reply, on the boot clock.
     last_event_at: Duration,
@@ -34,7 +37,7 @@ impl PeerSilenceTracker {
         PeerSilenceTracker { peer, silent_for: Duration::ZERO, last_event_at: node.clock.boot() }
     }
 
-    /// Sends a request to the node, and records whether it answered. `description` is for the log.
+    /// Sends a request to the node, and records whether it replied. `description` is for the log.
     pub async fn request(
         &mut self,
         node: &Node,
@@ -54,7 +57,7 @@ impl PeerSilenceTracker {
         }
     }
 
-    /// Records an answer, even if it is only "not now".
+    /// Records a reply, even if it is only "not now".
     pub fn record_reply(&mut self, node: &Node) {
         *self = PeerSilenceTracker::new(node, self.peer);
     }
@@ -90,7 +93,8 @@ impl PeerSilenceTracker {
         if peer_version >= Some(version::VOLUME_HEALTH) {
             return true;
         }
-        // An older version is silent while it waits for its storage, which may be slow for all nodes.
+        // An older version is silent while it waits for its storage, which may be slow for all
+        // nodes.
         node.storage_health.request_probe();
         !node.storage_health.is_slow(now)
     }

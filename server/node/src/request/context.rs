@@ -39,7 +39,7 @@ pub enum CompoundOpenUse {
     Other,
     /// Queries it and closes it.
     Queried,
-    /// Closes it, after no other queries than those that the file's directory entry answers.
+    /// Closes it, after no other queries than those that need only the file's directory entry.
     EntryQueried,
 }
 
@@ -93,7 +93,7 @@ pub struct RequestContext {
 
 impl RequestContext {
     /// Announces that the request is about to wait for other clients. Its interim response is then
-    /// sent at once, and not only after [`crate::timeouts::INTERIM_AFTER`].
+    /// sent at once, and not only after [`crate::limits::INTERIM_AFTER`].
     pub fn announce_wait(&self) {
         self.pending.announce_wait();
     }

@@ -72,7 +72,8 @@ pub enum RequestFailure {
     /// An error response ([MS-SMB2] 2.2.2) with this status and, if there is any, ErrorData, which
     /// may be empty.
     Status { status: NtStatus, data: Option<Bytes> },
-    /// The cluster has no leader, or has not answered: the connection is closed, so that the client tries elsewhere.
+    /// The cluster has no leader, or has not replied: the connection is closed, so that the client
+    /// tries elsewhere.
     NotReady,
     /// The storage refuses this incarnation: a fencer has acted, even if the log does not record
     /// that yet.
@@ -144,7 +145,7 @@ impl From<GateError> for RequestFailure {
         match error {
             GateError::Locked => NtStatus::FILE_LOCK_CONFLICT.into(),
             GateError::Closed => NtStatus::FILE_CLOSED.into(),
-            // The open was taken over during the request. The node that owns it now answers.
+            // The open was taken over during the request. The node that owns it now responds.
             GateError::Lost => RequestFailure::Disconnect("another node serves the open now"),
             GateError::Ended => {
                 RequestFailure::Disconnect("this incarnation of the node has ended")

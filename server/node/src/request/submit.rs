@@ -35,9 +35,9 @@ pub async fn submit_and_wait(
     submit_and_wait_unless(node, pending, command, pending.cancelled()).await
 }
 
-/// Like [`submit_and_wait`], for a CREATE that makes an open. A CREATE that the client can send again
-/// outlives its connection. If the client repeats it over another connection of the session, it
-/// learns that the first one is in progress, and finds its open later.
+/// Like [`submit_and_wait`], for a CREATE that makes an open. A CREATE that the client can send
+/// again outlives its connection. If the client repeats it over another connection of the session,
+/// it learns that the first one is in progress, and finds its open later.
 pub async fn submit_create_and_wait(
     ctx: &RequestContext,
     command: Command,
@@ -96,8 +96,8 @@ pub async fn record_use_if_used(node: &Node, open: OpenRef) -> Result<(), Reques
     Ok(())
 }
 
-/// Submits a command until the cluster has decided about it, for what must not get lost because there is no
-/// leader. `description` is for the log. None if this incarnation has ended.
+/// Submits a command until the cluster has decided about it, for what must not get lost because
+/// there is no leader. `description` is for the log. None if this incarnation has ended.
 pub async fn submit_until_decided(
     node: &Node,
     command: Command,
@@ -105,8 +105,8 @@ pub async fn submit_until_decided(
 ) -> Option<Outcome> {
     loop {
         match node.cluster.submit(command.clone()).await {
-            // The cluster no longer knows whether it has applied the command. Submitted again, the command gets
-            // a new number, and is applied.
+            // The cluster no longer knows whether it has applied the command. Submitted again, the
+            // command gets a new number, and is applied.
             Ok(Outcome::Refused(CommandRefusal::InsufficientResources)) => {
                 warn!(
                     what = description,

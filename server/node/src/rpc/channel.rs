@@ -24,7 +24,7 @@ pub(super) enum CallResult {
     Ready(Vec<u8>),
     /// After this open is closed.
     AfterClose(OpenId),
-    /// After a domain controller was asked for these names and SIDs.
+    /// After a domain controller was queried for these names and SIDs.
     AfterLookUp(Vec<DomainQuery>),
 }
 
@@ -43,7 +43,7 @@ pub struct DeferredClose {
     context_id: u16,
 }
 
-/// A call that is answered after a domain controller was asked.
+/// A call that is answered after a domain controller was queried.
 #[derive(Debug)]
 pub struct DeferredLookup {
     pub queries: Vec<DomainQuery>,
@@ -59,7 +59,8 @@ pub struct PipeChannel {
     /// The largest packet that the client accepts.
     fragment_max: u16,
     inbound: BytesMut,
-    /// Packets that the client has not read, the oldest first. The first one may have been read in part.
+    /// Packets that the client has not read, the oldest first. The first one may have been read in
+    /// part.
     outbound: VecDeque<Bytes>,
     outbound_bytes: usize,
     deferred: VecDeque<DeferredCall>,
@@ -113,8 +114,8 @@ impl PipeChannel {
         Some((part, more))
     }
 
-    /// Takes the next call that waits. The caller does the work, and then calls [`PipeChannel::complete_close`]
-    /// or [`PipeChannel::complete_lookup`].
+    /// Takes the next call that waits. The caller does the work, and then calls
+    /// [`PipeChannel::complete_close`] or [`PipeChannel::complete_lookup`].
     pub fn next_deferred(&mut self) -> Option<DeferredCall> {
         self.deferred.pop_front()
     }

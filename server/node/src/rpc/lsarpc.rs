@@ -14,10 +14,11 @@ use super::channel::CallResult;
 use super::principals::{self, SecurityPrincipal};
 use crate::auth::DomainQuery;
 
-/// The handle that every client gets. Nothing is stored for it, so that one handle is enough for all.
+/// The handle that every client gets. Nothing is stored for it, so that one handle is enough for
+/// all.
 const POLICY: PolicyHandle = PolicyHandle(*b"\0\0\0\0holdfast, policy");
 
-/// Returns the encoded results of one call, or what a domain controller must be asked first.
+/// Returns the encoded results of one call, or what a domain controller must be queried for first.
 pub(super) fn handle_call(
     opnum: u16,
     stub: &[u8],

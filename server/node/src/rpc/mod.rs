@@ -1,7 +1,8 @@
 //! Named pipes of IPC$, and the services behind them. With `srvsvc` and `wkssvc`, clients list
 //! shares ([MS-SRVS], [MS-WKST]). With `lsarpc`, they translate between SIDs and names ([MS-LSAT]).
 //!
-//! Pipes exist on one node only: they are never durable, are not in the replicated state, and end with their session.
+//! Pipes exist on one node only: they are never durable, are not in the replicated state, and end
+//! with their session.
 
 pub mod channel;
 mod lsarpc;
@@ -29,7 +30,8 @@ pub const IPC_SHARE: &str = "IPC$";
 pub struct PipeOpen {
     /// FileId.Volatile.
     pub volatile: u64,
-    /// FileId.Persistent. Pipes are not in the replicated state, so that all of them have the same one.
+    /// FileId.Persistent. Pipes are not in the replicated state, so that all of them have the same
+    /// one.
     pub persistent: OpenId,
     /// The tree connect to IPC$.
     pub tree: u32,
@@ -45,7 +47,8 @@ pub enum PipeService {
 }
 
 impl PipeService {
-    /// Finds a service by the name of its pipe, without case, and with or without a leading separator.
+    /// Finds a service by the name of its pipe, without case, and with or without a leading
+    /// separator.
     pub fn by_name(name: &str) -> Option<PipeService> {
         let name = name.strip_prefix('\\').unwrap_or(name);
         let all = [PipeService::Lsarpc, PipeService::Srvsvc, PipeService::Wkssvc];

@@ -75,7 +75,8 @@ fn matches_filters(file: &FileInfo, request: &FileEnumRequest) -> bool {
         && request.user_name.as_ref().is_none_or(is_user)
 }
 
-/// The user's name. That of a domain user has the domain in front, because the cluster may have a user of the same name.
+/// The user's name. That of a domain user has the domain in front, because the cluster may have a
+/// user of the same name.
 fn name_of(context: &RpcContext<'_>, owner: &Sid) -> String {
     if let Some(name) = context.state.domain_user(owner) {
         return name.to_owned();
@@ -111,7 +112,8 @@ pub(super) fn find_open_to_close(id: u32, context: &RpcContext<'_>) -> Result<Op
         context.state.opens().map(|(_, open)| open.id).filter(|open| file_id(*open) == id);
     match (matching.next(), matching.next()) {
         (Some(open), None) => Ok(open),
-        // Several opens may have the same number. None is closed then, because it could be the wrong one.
+        // Several opens may have the same number. None is closed then, because it could be the
+        // wrong one.
         _ => Err(NetStatus::FILE_ID_NOT_FOUND),
     }
 }

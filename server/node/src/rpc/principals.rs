@@ -1,5 +1,5 @@
-//! Users and groups by SID or name: those of the cluster, domain users who have logged on, and those of every Windows
-//! machine ([MS-DTYP] 2.4.2.4).
+//! Users and groups by SID or name: those of the cluster, domain users who have logged on, and
+//! those of every Windows machine ([MS-DTYP] 2.4.2.4).
 
 use holdfast_cluster::state::{GroupRecord, UserRecord};
 use holdfast_proto::rpc::lsarpc::{Domain, SidUse};
@@ -10,7 +10,8 @@ use crate::auth::{
     CachedLookup, DomainPrincipal, DomainQuery, cluster_sid, sid_of_group, sid_of_user,
 };
 
-/// Last part of the SID of the group that contains all users of the cluster, as in [`crate::access::Token`].
+/// Last part of the SID of the group that contains all users of the cluster, as in
+/// [`crate::access::AccessToken`].
 const USERS_GROUP: u32 = 513;
 
 /// Domain, authority, further parts of the domain's SID, last part of the SID, type and name.
@@ -73,11 +74,12 @@ pub fn by_sid(context: &RpcContext<'_>, sid: &Sid) -> Option<SecurityPrincipal> 
     if let Some(name) = context.state.domain_user(sid) {
         return Some(of_domain_user(sid, name));
     }
-    let found = known().find(|principal| principal.sid == *sid);
+    let found = well_known().find(|principal| principal.sid == *sid);
     found.or_else(|| from_domain_cache(context, &DomainQuery::Sid(sid.clone())))
 }
 
-/// The question for a domain controller about a SID that is unknown here. None if it is answered, or no SID of a domain.
+/// The query for a SID that is unknown here. None if its result is cached, or if it is no SID of a
+/// domain.
 pub fn query_for_sid(context: &RpcContext<'_>, sid: &Sid) -> Option<DomainQuery> {
     let is_of_domain = sid.authority == 5 && matches!(sid.sub_authorities[..], [21, _, _, _, _]);
     let is_own = sid.parent() == Some(own_domain(context).sid);
@@ -87,7 +89,8 @@ pub fn query_for_sid(context: &RpcContext<'_>, sid: &Sid) -> Option<DomainQuery>
     if_uncached(context, DomainQuery::Sid(sid.clone()))
 }
 
-/// The question for a domain controller about a name that is unknown here. None if it is answered, or has no domain.
+/// The query for a name that is unknown here. None if its result is cached, or if the name has no
+/// domain.
 pub fn query_for_name(context: &RpcContext<'_>, name: &str) -> Option<DomainQuery> {
     let (domain, name) = parts(name);
     let domain = domain.filter(|domain| !domain.is_empty() && !name.is_empty())?;
@@ -103,7 +106,7 @@ fn if_uncached(context: &RpcContext<'_>, query: DomainQuery) -> Option<DomainQue
     (context.domain_names?.cached(&query) == CachedLookup::Miss).then_some(query)
 }
 
-/// Finds what a domain controller has answered.
+/// Finds a cached result of a domain controller.
 fn from_domain_cache(context: &RpcContext<'_>, query: &DomainQuery) -> Option<SecurityPrincipal> {
     let DomainPrincipal { sid, kind, domain, name } =
         context.domain_names?.cached(query).found()?;
@@ -111,7 +114,8 @@ fn from_domain_cache(context: &RpcContext<'_>, query: &DomainQuery) -> Option<Se
     Some(SecurityPrincipal { sid, used_for: kind, name, domain })
 }
 
-/// Splits a name from its domain, which is before it (`FILES\jane`), after it (`jane@files`) or missing.
+/// Splits a name from its domain, which is before it (`FILES\jane`), after it (`jane@files`) or
+/// missing.
 fn parts(name: &str) -> (Option<&str>, &str) {
     match (name.split_once('\\'), name.rsplit_once('@')) {
         (Some((domain, name)), _) => (Some(domain), name),
@@ -142,7 +146,7 @@ pub fn by_name(context: &RpcContext<'_>, name: &str) -> Option<SecurityPrincipal
     let is_known = |known: &SecurityPrincipal| {
         known.name.eq_ignore_ascii_case(name) && matches_domain(&known.domain.name)
     };
-    let found = of_domain.or_else(|| known().find(is_known));
+    let found = of_domain.or_else(|| well_known().find(is_known));
     found.or_else(|| from_domain_cache(context, &DomainQuery::name(domain?, name)))
 }
 
@@ -163,7 +167,8 @@ fn of_domain_user(sid: &Sid, full_name: &str) -> SecurityPrincipal {
     SecurityPrincipal { sid: sid.clone(), used_for: SidUse::USER, name: name.to_owned(), domain }
 }
 
-/// The user's SID may be of another domain. The name of that domain is unknown, so that of the cluster is used.
+/// The user's SID may be of another domain. The name of that domain is unknown, so that of the
+/// cluster is used.
 fn of_user(context: &RpcContext<'_>, user: &UserRecord) -> SecurityPrincipal {
     let sid = sid_of_user(context.identity.cluster_id, user);
     let mut domain = own_domain(context);
@@ -184,7 +189,7 @@ fn users_group(own: Domain) -> SecurityPrincipal {
     principal(own, USERS_GROUP, SidUse::GROUP, "Domain Users")
 }
 
-fn known() -> impl Iterator<Item = SecurityPrincipal> {
+fn well_known() -> impl Iterator<Item = SecurityPrincipal> {
     WELL_KNOWN_PRINCIPALS.iter().map(|(domain, authority, parts, last, used_for, name)| {
         let domain = Domain { name: (*domain).to_owned(), sid: Sid::new(*authority, parts) };
         principal(domain, *last, *used_for, name)

@@ -21,10 +21,10 @@ pub struct ChannelSequenceState {
     previous: u32,
 }
 
-/// Receipt of a counted request. It is returned to [`ChannelSequenceState::leave`] when the response is
-/// sent.
+/// Receipt of a counted request. It is returned to [`ChannelSequenceState::leave`] when the
+/// response is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[must_use = "a counted request has to be taken off again"]
+#[must_use = "a counted request has to be passed to `leave`"]
 pub struct OutstandingRequest {
     sequence: u16,
 }
@@ -41,8 +41,8 @@ impl ChannelSequenceState {
         self.sequence
     }
 
-    /// Counts a request. `is_modifying` is set for WRITE, SET_INFO and IOCTL, the only ones that are
-    /// ever refused. Another request with an outdated sequence runs without being counted.
+    /// Counts a request. `is_modifying` is set for WRITE, SET_INFO and IOCTL, the only ones that
+    /// are ever refused. Another request with an outdated sequence runs without being counted.
     pub fn enter(
         &mut self,
         sequence: u16,

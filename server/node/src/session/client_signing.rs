@@ -31,7 +31,7 @@ impl ClientSigning {
         self.0.load(Ordering::Relaxed) == UNSIGNED
     }
 
-    /// Decides the question unless it is decided already. Returns the decision.
+    /// Stores `decision` unless there is one already. Returns the one that applies.
     fn decide(&self, decision: u8) -> u8 {
         let before =
             self.0.compare_exchange(UNDECIDED, decision, Ordering::Relaxed, Ordering::Relaxed);

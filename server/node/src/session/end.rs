@@ -96,8 +96,8 @@ pub async fn end_tree(node: &Arc<Node>, session: &Arc<Session>, tree: u32) -> bo
     true
 }
 
-/// Closes one open without a request of its client ([MS-SMB2] 3.3.4.17). If its CREATE was never
-/// answered, the session does not have the open in its table.
+/// Closes one open without a request of its client ([MS-SMB2] 3.3.4.17). If its CREATE never got a
+/// response, the session does not have the open in its table.
 pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef) {
     let local = session.and_then(|session| session.file_open(open));
     match &local {

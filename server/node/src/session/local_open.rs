@@ -24,7 +24,7 @@ use crate::opens::descriptors::OpenDescriptor;
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
 #[derive(Debug)]
 pub struct LocalOpen {
-    /// FileId.Volatile: a number from [`crate::Node::next_volatile`].
+    /// FileId.Volatile: a number from [`crate::Node::next_volatile_id`].
     pub volatile: u64,
     /// FileId.Persistent and the generation in which this node holds it.
     pub open_ref: OpenRef,
@@ -38,7 +38,8 @@ pub struct LocalOpen {
     pub file: FileKey,
     /// Used only through [`crate::opens::descriptors`].
     pub descriptor: OpenDescriptor,
-    /// Only for a transient open: the file's entry at the moment of the open. Queries then need no call to the storage.
+    /// Only for a transient open: the file's entry at the moment of the open. Queries then need no
+    /// call to the storage.
     pub entry: Option<DirEntry>,
     pub directory: bool,
     /// GrantedAccess.
@@ -49,7 +50,7 @@ pub struct LocalOpen {
     pub create_guid: Option<CreateGuid>,
     /// Key of the lease that the open belongs to.
     pub lease_key: Option<LeaseKey>,
-    /// Every write is synced before it is answered, because of a continuously available share or
+    /// Every write is synced before its response, because of a continuously available share or
     /// FILE_WRITE_THROUGH.
     pub stable_writes: bool,
     /// Open.ChannelSequence and the counts of outstanding requests.
@@ -88,7 +89,7 @@ impl LocalOpen {
         }
     }
 
-    /// Updates the open's place if a directory above it was renamed while it was open.
+    /// Updates the open's location if a directory above it was renamed while it was open.
     pub fn follow_directory_renames(&self, state: &ClusterState) {
         let Some(record) = state.open_by_ref(self.open_ref) else { return };
         if record.former_path.is_none() {
@@ -116,7 +117,7 @@ impl LocalOpen {
 /// Fields of an open that requests change.
 #[derive(Clone, Debug, Default)]
 pub struct LocalOpenState {
-    /// Place of the file, which a rename changes.
+    /// Location of the file, which a rename changes.
     pub location: FileLocation,
     /// FilePositionInformation.
     pub position: u64,

@@ -1,8 +1,8 @@
 //! Whether the logon of a session's user is still valid: Session.State and Session.SecurityContext
 //! ([MS-SMB2] 3.3.1.8, 3.3.5.2.9, 3.3.6.3).
 //!
-//! A logon with Kerberos expires with its ticket. NTLM has no such time. A logon also expires as soon
-//! as the user is disabled or removed, or the cluster leaves the domain of the user. A changed
+//! A logon with Kerberos expires with its ticket. NTLM has no such time. A logon also expires as
+//! soon as the user is disabled or removed, or the cluster leaves the domain of the user. A changed
 //! password does not end it, because existing opens were promised to last.
 
 use std::sync::Arc;
@@ -50,8 +50,8 @@ impl LogonState {
         self.is_anonymous = false;
     }
 
-    /// True if the user has to authenticate again. Every request asks this; the replicated state is
-    /// read only if the last result is too old.
+    /// True if the user has to authenticate again. Every request checks this; the replicated state
+    /// is read only if the last result is too old.
     pub(super) fn is_expired(
         &mut self,
         user: &str,

@@ -8,7 +8,7 @@ use holdfast_proto::types::Sid;
 
 use super::SessionFullError;
 
-/// The most different sets of groups that one session has in its life.
+/// The most different sets of groups that one session has while it lasts.
 const VERSIONS_MAX: usize = 64;
 
 /// The groups that one authentication has named.
@@ -20,8 +20,8 @@ pub(super) struct GroupMemberships {
     pub(super) primary_group: Option<Sid>,
 }
 
-/// The current memberships of a session. Earlier ones stay until the session ends, because requests in progress borrow
-/// them without a lock.
+/// The current memberships of a session. Earlier ones stay until the session ends, because requests
+/// in progress borrow them without a lock.
 #[derive(Debug)]
 pub(super) struct MembershipHistory {
     first: MembershipVersion,

@@ -206,8 +206,9 @@ impl Session {
         same && self.logon.lock().account() == user.account
     }
 
-    /// Records that the user has authenticated again. New requests are judged by the groups of this authentication.
-    /// Opens keep the access that they were granted. Fails if the groups have changed too often.
+    /// Records that the user has authenticated again. New requests are checked against the groups
+    /// of this authentication. Opens keep the access that they were granted. Fails if the groups
+    /// have changed too often.
     pub fn reauthenticate(&self, user: LoggedOnUser) -> Result<(), SessionFullError> {
         let LoggedOnUser { groups, deny_only, primary_group, expires, .. } = user;
         let mut logon = self.logon.lock();
@@ -271,8 +272,9 @@ impl Session {
         self.tables.lock().trees.get(&id).cloned()
     }
 
-    /// Returns a tree connect with the rights that its share grants now. They are evaluated again only after somebody
-    /// has changed who may use a share, or a reauthentication has changed the user's groups.
+    /// Returns a tree connect with the rights that its share grants now. They are evaluated again
+    /// only after somebody has changed who may use a share, or a reauthentication has changed the
+    /// user's groups.
     pub fn with_current_access(&self, tree: Arc<DiskTree>, state: &ClusterState) -> Arc<DiskTree> {
         let access_changed = state.access_changed_index();
         if tree.access_changed == access_changed && !self.memberships.has_changed() {

@@ -28,7 +28,7 @@ pub struct PendingRenames {
 
 /// One rename in progress, until this is dropped.
 #[derive(Debug)]
-#[must_use = "the name is taken for settled at once"]
+#[must_use = "dropping the guard marks the rename as settled"]
 pub struct PendingRenameGuard<'a> {
     renames: &'a PendingRenames,
     name: RenameTarget,

@@ -41,7 +41,8 @@ pub fn maximal_access(
     if settings.read_only { granted & access::SHARE_READ } else { granted }
 }
 
-/// Kinds of events that are written to the audit log for a share: those of the share and of the whole cluster.
+/// Kinds of events that are written to the audit log for a share: those of the share and of the
+/// whole cluster.
 pub fn audit_mask(state: &ClusterState, share: &ShareRecord) -> u32 {
     state.cluster().map_or(0, |cluster| cluster.audit) | share.audit
 }

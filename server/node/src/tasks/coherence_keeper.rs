@@ -1,5 +1,5 @@
-//! Tests each volume against another host when this node joins, and withholds it from clients while the cluster does not
-//! let this node serve it ([`ClusterState::may_serve_volume`]).
+//! Tests each volume against another host when this node joins, and withholds it from clients while
+//! the cluster does not let this node serve it ([`ClusterState::may_serve_volume`]).
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else 
 /// Pause after a failed test. An administrator may change the storage's settings at any time.
 const RETEST_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 30_000 });
 
-/// Withholds the volumes that this node may not serve yet, and starts the task that tests all volumes.
+/// Withholds the volumes that this node may not serve yet, and starts the task that tests all
+/// volumes.
 pub fn start(node: &Arc<Node>) -> JoinHandle<()> {
     start_with(node, Arc::new(PairExamination))
 }
@@ -60,7 +61,7 @@ enum CoherenceTestResult {
     Passed,
     /// The remedy, and what was wrong.
     Failed(String),
-    /// Why the test could not be completed. This says nothing about the storage.
+    /// Why the test could not be completed. This reveals nothing about the storage.
     Incomplete(String),
 }
 
@@ -114,7 +115,8 @@ struct VolumeKeeper {
     node: Arc<Node>,
     volume: VolumeId,
     test: Arc<dyn CoherenceTest>,
-    /// The newest result of this incarnation that counts. An incomplete test does not replace a complete one.
+    /// The newest result of this incarnation that counts. An incomplete test does not replace a
+    /// complete one.
     last_result: Mutex<Option<CoherenceTestResult>>,
 }
 
@@ -178,7 +180,7 @@ impl VolumeKeeper {
         }
     }
 
-    /// The live nodes on other hosts that serve the volume and know the test.
+    /// The live nodes on other hosts that serve the volume and support the test.
     fn partners(&self, state: &ClusterState) -> Vec<NodeId> {
         let Some(own) = state.node(self.own_id()) else { return Vec::new() };
         let can_record = state.version() >= version::COHERENCE;
@@ -195,9 +197,9 @@ impl VolumeKeeper {
         state.nodes().filter(is_partner).map(|(id, _)| id).collect()
     }
 
-    /// Runs the test; none if there is no partner. A result that reverses the previous one counts only if a second test
-    /// confirms it, with another partner if there is one: a cache can be missed by chance, and a mistake can be the
-    /// partner's.
+    /// Runs the test; none if there is no partner. A result that reverses the previous one counts
+    /// only if a second test confirms it, with another partner if there is one: a cache can be
+    /// missed by chance, and a fault can be the partner's.
     async fn test_and_confirm_reversal(
         &self,
         schedule: &mut TestSchedule,
@@ -245,7 +247,8 @@ impl VolumeKeeper {
         }
     }
 
-    /// Writes a result to the log if that is possible and changes something. One that the log refuses does not count.
+    /// Writes a result to the log if that is possible and changes something. One that the log
+    /// refuses does not count.
     async fn record(
         &self,
         partner: NodeId,
@@ -310,7 +313,7 @@ struct TestSchedule {
     due_at: Option<Instant>,
     /// Selects the partners in turn.
     tests_started: usize,
-    /// What the log recorded at the last look.
+    /// What the log recorded at the last poll.
     was_passed: bool,
     was_unfit: bool,
 }

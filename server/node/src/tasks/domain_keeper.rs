@@ -1,4 +1,5 @@
-//! Keeps this node's keytab file equal to the unexpired keys in the replicated state, and the Kerberos library informed.
+//! Keeps this node's keytab file equal to the unexpired keys in the replicated state, and passes it
+//! to the Kerberos library.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use tracing::{error, info, warn};
 use crate::Node;
 use crate::auth::{SystemKerberos, keytab};
 
-/// How often the replicated state is compared. Until then, a node that has not seen a new key refuses its tickets.
+/// How often the replicated state is compared. Until then, a node that has not seen a new key
+/// refuses its tickets.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// State of the keytab file in the data directory.
@@ -29,7 +31,7 @@ pub struct DomainKeeper {
     kerberos: Arc<SystemKerberos>,
     data_directory: DataDirectory,
     file: KeytabFile,
-    /// The trouble that was logged last.
+    /// The error that was logged last, so that it is not repeated at every poll.
     last_logged_error: Option<String>,
 }
 
@@ -49,7 +51,7 @@ impl DomainKeeper {
         }
     }
 
-    /// Follows until the task is aborted.
+    /// Updates the keytab periodically, until the task is aborted.
     pub async fn run(mut self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -57,7 +59,8 @@ impl DomainKeeper {
         }
     }
 
-    /// Writes or removes the file if the valid keys differ from it. Both are rare, and the file is small.
+    /// Writes or removes the file if the valid keys differ from it. Both are rare, and the file is
+    /// small.
     pub fn sync_keytab(&mut self) {
         match self.update(self.node.clock.wall()) {
             Ok(()) => self.last_logged_error = None,

@@ -33,14 +33,14 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
             let node = Arc::clone(node);
             tokio::spawn(async move { duties::resolve_intent(&node, intent).await });
         }
-        // The cluster handle processes `Settled`, and raft `Fence` and `NodeEnded`. The rest is for
-        // other nodes.
+        // The cluster handle processes outcomes of waits, and the Raft layer processes fences and
+        // ends of incarnations. The rest is for other nodes.
         _ => {}
     }
 }
 
-/// Carries out all effects that the state says are due to this node, whichever it has missed.
-/// Called after a start.
+/// Carries out all effects that are due to this node according to the state, whichever it has
+/// missed. Called after a start.
 pub fn start_due(node: &Arc<Node>) {
     let state = node.cluster.state();
     let index = node.cluster.applied_index();

@@ -1,4 +1,5 @@
-//! Background work of a node: effects of log entries, answers to other nodes, floating addresses, probes of the storage and repair.
+//! Background work of a node: effects of log entries, replies to other nodes, the keytab, probes of
+//! the storage and repair.
 
 pub mod coherence_keeper;
 #[cfg(not(madsim))]

@@ -1,4 +1,4 @@
-//! Answers requests of other nodes.
+//! Handles requests of other nodes.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -23,16 +23,15 @@ use crate::request::submit;
 use crate::session::{end_open, end_session};
 use crate::{Node, duties, service, storage_health};
 
-/// How long a withdrawal may take before the answer is "not now".
+/// How long a withdrawal may take before the reply is "not now".
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the answer waits for clients to be able to connect again.
+/// How long the reply waits for clients to be able to connect again.
 const LISTEN_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often this node checks why an answer takes so long. Shorter than the timeout of the node
-/// that asks.
+/// How often this node checks why a reply takes so long. Shorter than the requester's timeout.
 const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Answers requests for one node. Before the node serves, and after its end, every answer is "not
+/// Handles requests for one node. Before the node serves, and after its end, every reply is "not
 /// now".
 #[derive(Default)]
 pub struct PeerResponder {
@@ -42,7 +41,7 @@ pub struct PeerResponder {
 }
 
 impl PeerResponder {
-    /// Answers for `node` from now on.
+    /// Handles requests for `node` from now on.
     pub fn serve(&self, node: &Arc<Node>) {
         *self.node.lock() = Arc::downgrade(node);
     }
@@ -86,7 +85,7 @@ impl PeerHandler for PeerResponder {
                     node.cluster.wait_applied(index).await;
                 }
                 let sent = node.break_sender.wait_until_sent(&node, client_guid, key, epoch);
-                // A client whose socket takes nothing must not make this node look dead.
+                // A client whose socket accepts no data must not make this node look dead.
                 match timeout(break_wait::SEND_TIMEOUT, sent).await {
                     Ok(()) => PeerReply::Done,
                     Err(_) => PeerReply::NotNow,
@@ -99,7 +98,7 @@ impl PeerHandler for PeerResponder {
             PeerRequest::ResumeServing => {
                 info!("this node serves clients again");
                 node.service.resume();
-                // If the node cannot listen, its status says so.
+                // If the node cannot listen, its status shows that.
                 let _ = timeout(LISTEN_TIMEOUT, service::wait_until_listening(&node)).await;
                 PeerReply::Done
             }
@@ -111,7 +110,8 @@ impl PeerHandler for PeerResponder {
                 match node.cluster.return_delegation(dir).await {
                     Ok(()) => PeerReply::Done,
                     Err(_) if storage_health::should_peers_keep_waiting(&node) => PeerReply::NotNow,
-                    // The return waits for storage steps. Silence has this node fenced.
+                    // The return waits for storage steps. Without a reply, the requester reports
+                    // this node, which is then fenced.
                     Err(_) => std::future::pending().await,
                 }
             }
@@ -122,7 +122,7 @@ impl PeerHandler for PeerResponder {
     }
 }
 
-/// Returns the answer, or "not now" while this node waits for its storage. It stays silent, and is
+/// Returns the reply, or "not now" while this node waits for its storage. It stays silent, and is
 /// fenced, only if that helps. Work that was begun goes on.
 async fn unless_waiting_for_storage(
     node: &Node,
@@ -156,7 +156,7 @@ async fn handle_end_session(node: &Arc<Node>, session: SessionId) -> PeerReply {
     {
         return PeerReply::Done;
     }
-    // The session is in the log but in no table: its logon was never answered.
+    // The session is in the log but in no table: its logon never got a response.
     let reason = SessionEndReason::ConnectionLost;
     match node.cluster.submit(Command::EndSession { session, reason }).await {
         Ok(_) => PeerReply::Done,
@@ -164,8 +164,8 @@ async fn handle_end_session(node: &Arc<Node>, session: SessionId) -> PeerReply {
     }
 }
 
-/// Closes an open for good, because its application continues at another client or an administrator
-/// requests it.
+/// Closes an open permanently, because its application continues at another client or an
+/// administrator requests it.
 async fn handle_close_open(node: &Arc<Node>, open: OpenRef, session: SessionId) -> PeerReply {
     // A repeated request waits for what the first one began.
     let end_guard = node.active_work.claim(WorkItem::End(open)).await;

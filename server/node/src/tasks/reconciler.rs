@@ -1,15 +1,15 @@
 //! Finishes what the log has decided for this node although no task works on it.
 //!
-//! A command whose submit timed out may still be applied later. Its session, intent, duty or open then
-//! belongs to this node, but no request waits for it. Other clients would wait as long as the node
-//! lives, because only its end gives the work to another node.
+//! A command whose submit timed out may still be applied later. Its session, intent, duty or open
+//! then belongs to this node, but no request waits for it. Other clients would wait as long as the
+//! incarnation lasts, because only its end gives the work to another node.
 //!
-//! The reconciler therefore regularly compares the replicated state with this node's tables. It finishes
-//! whatever no task has worked on in two successive scans. An open that its client can request
-//! again gets more time, and so does an intent whose request has not given up.
+//! The reconciler therefore regularly compares the replicated state with this node's tables. It
+//! finishes whatever no task has worked on in two successive scans. An open that its client can
+//! request again gets more time, and so does an intent whose request has not given up.
 //!
-//! On an overloaded node a request can get its turn seconds after the decision, so that the reconciler
-//! comes first. The request must cope with that.
+//! On an overloaded node a request can get its turn seconds after the decision, so that the
+//! reconciler comes first. The request must cope with that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,10 +31,11 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 const SCANS_BEFORE_ACTION: u32 = 2;
 /// Number of scans for an open that its client can request again. The client has given up by then.
 const SCANS_BEFORE_REPLAYABLE_OPEN: u32 = 15;
-/// Number of scans for an intent of a session in which no CREATE has given up. Its request is most likely only late.
+/// Number of scans for an intent of a session in which no CREATE has given up. Its request is most
+/// likely only late.
 const SCANS_BEFORE_AWAITED_INTENT: u32 = 15;
 
-/// Scans regularly, as long as the node lives.
+/// Scans regularly, as long as the incarnation lasts.
 pub async fn run(node: Arc<Node>) {
     let mut reconciler = WorkReconciler::default();
     loop {
@@ -66,8 +67,8 @@ impl WorkReconciler {
     }
 }
 
-/// Ends the sessions of users who were disabled or removed, and closes what they have open. Their requests are refused
-/// already, but others would wait for files that they keep open.
+/// Ends the sessions of users who were disabled or removed, and closes what they have open. Their
+/// requests are refused already, but others would wait for files that they keep open.
 fn end_revoked_sessions(node: &Arc<Node>) {
     let state = node.cluster.state();
     for session in node.sessions.all() {
@@ -148,14 +149,14 @@ async fn finish(node: Arc<Node>, item: WorkItem) {
     }
 }
 
-/// Releases a durable open for which its client can ask again, so that it waits for the client.
-/// Closes any other.
+/// Releases a durable open that its client can reclaim, so that it waits for the client. Closes any
+/// other.
 async fn close_or_detach(node: &Arc<Node>, open: OpenRef) {
     let state = node.cluster.state();
     let Some(record) = state.open_by_ref(open) else { return };
     let Some((_, session)) = record.bound_to() else { return };
     if node.sessions.get(session).is_some_and(|session| session.file_open(open).is_some()) {
-        // The client has asked for the open since the scan.
+        // The client has reclaimed the open since the scan.
         return;
     }
     let can_be_reclaimed =

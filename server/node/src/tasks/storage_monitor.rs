@@ -1,7 +1,9 @@
-//! Probes this node's volumes, records their health in the log, and compares it with that of the other nodes.
+//! Probes this node's volumes, records their health in the log, and compares it with that of the
+//! other nodes.
 //!
-//! A probe that only reads may be answered from a cache. As soon as anything is slow, here or on another node, probes
-//! therefore write. A node that reports no outage while another one does has thus shown that it reaches the storage.
+//! A probe that only reads may be answered from a cache. As soon as anything is slow, here or on
+//! another node, probes therefore write. A node that reports no outage while another one does has
+//! thus shown that it reaches the storage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub async fn run(node: Arc<Node>) {
     join3(probes, reviews, reports).await;
 }
 
-/// Probes a volume until its mount is dead, or this life has ended.
+/// Probes a volume until its mount is dead, or this incarnation has ended.
 async fn probe_periodically(node: &Node, id: VolumeId, volume: &dyn Vfs) {
     let mut depth = ProbeDepth::Write;
     while node.gate.wait_until_may_send().await.is_ok() && !node.storage_health.is_missing(id) {
@@ -62,7 +64,7 @@ async fn probe_periodically(node: &Node, id: VolumeId, volume: &dyn Vfs) {
     }
 }
 
-/// Probes a volume once, and records the result. True if the storage has answered.
+/// Probes a volume once, and records the result. True if the probe has succeeded.
 pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
     let id = volume.volume();
     node.storage_health.record_probe_started(id, node.clock.boot());
@@ -80,7 +82,8 @@ pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
     result.is_ok()
 }
 
-/// Submits this node's troubles if the log has others. A report whose outcome is unknown is corrected by a later one.
+/// Submits this node's volume troubles if they differ from those in the log. A report whose outcome
+/// is unknown is corrected by a later one.
 pub async fn report(node: &Node) {
     let troubles = node.storage_health.troubles(node.clock.boot());
     let incarnation = node.cluster.incarnation();
@@ -95,18 +98,22 @@ pub async fn report(node: &Node) {
     }
 }
 
-/// Since when this node and each other one have differed in the health of their storage, without interruption.
+/// Since when this node and each other one have differed in the health of their storage, without
+/// interruption.
 #[derive(Default)]
 pub struct HealthComparison {
     /// Nodes that reach the storage that this one does not.
     healthier_since: BTreeMap<NodeIncarnation, Duration>,
     /// Nodes that do not reach storage that this one does.
     less_healthy_since: BTreeMap<NodeIncarnation, Duration>,
+    /// The troubles at the last review, so that only changes are logged.
     logged: Vec<VolumeTrouble>,
 }
 
 impl HealthComparison {
-    /// Compares once, and draws the consequences.
+    /// Disconnects clients of unserved volumes, and compares this node's health with that of the
+    /// others. Marks this node as replaceable if another one has been healthier for
+    /// `timers.failover`. Reports a less healthy node that blocks this one, so that it is fenced.
     pub fn review(&mut self, node: &Node) {
         let now = node.clock.boot();
         let timers = node.storage_health.timers();
@@ -151,7 +158,8 @@ impl HealthComparison {
         }
         for (incarnation, since) in &mut self.less_healthy_since {
             let is_due = *since + timers.failover + timers.peer_silence <= now;
-            // On a cluster file system, a host that hangs keeps locks for which calls of other hosts wait.
+            // On a cluster file system, a host that hangs keeps locks for which calls of other
+            // hosts wait.
             if is_due
                 && (has_blocked_storage_steps(&state, *incarnation)
                     || storage_health::has_operation_older_than(node, timers.stall))
@@ -201,8 +209,8 @@ fn update_start_times(
         .collect();
 }
 
-/// True if a life has to finish a create, rename or deletion on storage that it does not reach. The names stay reserved
-/// until then.
+/// True if an incarnation has to finish a create, rename or deletion on storage that it does not
+/// reach. The names stay reserved until then.
 fn has_blocked_storage_steps(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
     let intents =
         state.intents().filter(|(_, it)| it.owner == incarnation).map(|(_, it)| it.volume());
@@ -213,8 +221,8 @@ fn has_blocked_storage_steps(state: &ClusterState, incarnation: NodeIncarnation)
         .is_some_and(|record| volumes.any(|volume| record.has_outage_of(volume)))
 }
 
-/// Closes the connections of sessions that use a dead or withheld volume, so that their clients reclaim their opens on
-/// another node.
+/// Closes the connections of sessions that use a dead or withheld volume, so that their clients
+/// reclaim their opens on another node.
 fn disconnect_clients_of_unserved_volumes(node: &Node, troubles: &[VolumeTrouble]) {
     for trouble in troubles.iter().filter(|trouble| !node.storage_health.serves(trouble.volume)) {
         let sessions = node.sessions.all();

@@ -61,6 +61,12 @@ impl TestLog {
     }
 }
 
+impl Default for SingleNodeCluster {
+    fn default() -> SingleNodeCluster {
+        SingleNodeCluster::new()
+    }
+}
+
 impl SingleNodeCluster {
     /// Creates a cluster that its node has joined.
     pub fn new() -> SingleNodeCluster {
@@ -124,7 +130,7 @@ impl SingleNodeCluster {
         self.apply_after(Duration::ZERO, command)
     }
 
-    /// Lets another node begin a life. It never answers requests.
+    /// Lets another node join with a new incarnation. That node never replies to requests.
     pub fn join(&self, node: NodeId) {
         self.join_on(node, "boot");
     }
@@ -175,8 +181,8 @@ impl SingleNodeCluster {
         self.leaderless.store(leaderless, Ordering::Relaxed);
     }
 
-    /// Sets whether commands are accepted, but not answered in time. [`SingleNodeCluster::apply_late`]
-    /// applies them.
+    /// Sets whether commands are accepted, but their submits time out.
+    /// [`SingleNodeCluster::apply_late`] applies them.
     pub fn set_late(&self, replies_late: bool) {
         self.replies_late.store(replies_late, Ordering::Relaxed);
     }
@@ -186,7 +192,7 @@ impl SingleNodeCluster {
         self.ended.store(true, Ordering::Relaxed);
     }
 
-    /// Applies the commands that were accepted and not answered.
+    /// Applies the commands whose submits have timed out.
     pub fn apply_late(&self) {
         let unapplied = std::mem::take(&mut self.log.lock().unapplied);
         for command in unapplied {
@@ -196,7 +202,7 @@ impl SingleNodeCluster {
 
     /// Sets the handler of requests that this node sends to itself.
     pub fn set_peers(&self, peers: Arc<dyn PeerHandler>) {
-        assert!(self.peers.set(peers).is_ok(), "a node answers in one way");
+        assert!(self.peers.set(peers).is_ok(), "the peer handler is set once");
     }
 
     fn require_leader(&self) -> Result<(), SubmitError> {

@@ -1,4 +1,5 @@
-//! The addresses at which clients reach the cluster, and the state of their nodes ([MS-SWN] 3.1.1.2).
+//! The addresses at which clients reach the cluster, and the state of their nodes
+//! ([MS-SWN] 3.1.1.2).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +10,7 @@ use holdfast_proto::types::{Incarnation, NodeId};
 /// What a node reports about itself to the other nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WitnessReport {
-    /// The life of the node that the report is about.
+    /// The incarnation of the node that the report is about.
     pub incarnation: Incarnation,
     /// Clients can register with the node.
     pub accepts_registrations: bool,
@@ -25,7 +26,8 @@ pub enum NodeAvailability {
     Serving,
     /// The node has announced that it stops serving clients.
     Leaving,
-    /// The node does not respond, or its life is over. Floating addresses without a holder are lost, too.
+    /// The node does not respond, or its incarnation has ended. Floating addresses without a holder
+    /// are lost, too.
     Lost,
 }
 

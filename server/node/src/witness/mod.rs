@@ -1,5 +1,5 @@
-//! Clients that want to be told when their node is lost ([MS-SWN] 3.1.1). Each registers with a node
-//! that it does not use. This table belongs to that node, and ends with it.
+//! Clients that have registered for a notification when their node is lost ([MS-SWN] 3.1.1). Each
+//! registers with a node that it does not use. This table belongs to that node, and ends with it.
 
 mod interfaces;
 mod registration;
@@ -94,7 +94,8 @@ impl WitnessRegistry {
         interfaces::of_cluster(state, &self.table.lock().reports)
     }
 
-    /// Adds a connection to an association group, or to a new one if it is 0 or unknown. Returns the group.
+    /// Adds a connection to an association group, or to a new one if it is 0 or unknown. Returns
+    /// the group.
     pub fn join_group(&self, group: u32) -> u32 {
         let mut table = self.table.lock();
         let group = match table.groups.contains_key(&group) {
@@ -188,8 +189,8 @@ impl WitnessRegistry {
         }
     }
 
-    /// Compares the cluster with what clients know, and ends registrations that are over. Wakes the
-    /// calls of clients for which there is something new.
+    /// Compares the cluster with what was reported to clients, and ends registrations that are
+    /// over. Wakes the calls of clients for which there is something new.
     pub fn update_registrations(&self, state: &ClusterState, now: Duration) {
         let mut table = self.table.lock();
         if table.registrations.is_empty() {

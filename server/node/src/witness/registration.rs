@@ -1,4 +1,4 @@
-//! One client that has registered, and what it has not been told yet ([MS-SWN] 3.1.1.3).
+//! One client that has registered, and its pending notifications ([MS-SWN] 3.1.1.3).
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct WitnessClient {
     pub address: IpAddr,
     /// How long a call may wait. None: without end.
     pub keep_alive: Option<Duration>,
-    /// The client wants to know of new addresses of its node.
+    /// The client has requested notifications of new addresses of its node.
     pub wants_addresses: bool,
 }
 
@@ -41,19 +41,24 @@ pub(super) struct WitnessRegistration {
     pub(super) registrant: WitnessClient,
     /// The node that the client uses.
     pub(super) node: Option<NodeId>,
-    /// The address is or was one of the cluster. Nothing is known of others, such as one in front of NAT.
+    /// The address is or was one of the cluster. Nothing is known of others, such as one in front
+    /// of NAT.
     is_cluster_address: bool,
     /// Whether the address was last reported as available. True at first.
     available: bool,
-    /// The fixed addresses of the node that the client knows.
+    /// The fixed addresses of the node that were last reported to the client.
     known_addresses: Vec<IpAddr>,
+    /// Changes of the availability of the address that were not sent yet, oldest first.
     availability_changes: Vec<bool>,
+    /// Where the client is to move. Empty once the notification was taken.
     moves_to: Option<Vec<IpAddr>>,
+    /// Addresses that were added (true) or removed (false), and not reported yet.
     address_changes: Vec<(IpAddr, bool)>,
     /// Calls that wait for notifications.
     pub(super) waiting_calls: usize,
     /// When the last such call ended, on the boot clock.
     pub(super) last_used_at: Duration,
+    /// Set once the client was sent elsewhere, on the boot clock.
     expires_at: Option<Duration>,
 }
 
@@ -70,7 +75,7 @@ impl WitnessRegistration {
             registrant,
             node,
             is_cluster_address: interface.is_some(),
-            // A client that registers for a node that was just lost is told so at once.
+            // A client that registers for a node that was just lost is notified at once.
             available: true,
             known_addresses,
             availability_changes: Vec::new(),
@@ -88,8 +93,8 @@ impl WitnessRegistration {
             || (self.waiting_calls == 0 && now >= self.last_used_at + UNUSED_MAX)
     }
 
-    /// Compares the cluster with what the client knows. `destination` chooses where a client of a
-    /// node goes that stops serving. True if there is something new for the client.
+    /// Compares the cluster with what was reported to the client. `destination` chooses where a
+    /// client of a node goes that stops serving. True if there is something new for the client.
     pub(super) fn compare(
         &mut self,
         interfaces: &[WitnessInterface],

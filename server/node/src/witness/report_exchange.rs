@@ -1,5 +1,5 @@
-//! Exchange of [`WitnessReport`]s between nodes. A request carries the report of its sender, and the
-//! reply carries that of the receiver.
+//! Exchange of [`WitnessReport`]s between nodes. A request carries the report of its sender, and
+//! the reply carries that of the receiver.
 
 use std::time::Duration;
 

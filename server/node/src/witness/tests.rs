@@ -1,4 +1,4 @@
-//! Clients that register with one node of three, and what they are told.
+//! Clients that register with one node of three, and their notifications.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ fn register(node: &Node, registrant: WitnessClient) -> Result<(), NetStatus> {
     node.witness.register(&node.cluster.state(), KEY, registrant, node.clock.boot())
 }
 
-/// What the client is told, after the node has looked at the cluster.
+/// The client's next notification, after the registrations were updated.
 async fn next_notification(node: &Node) -> Result<Notification, NetStatus> {
     node.witness.update_registrations(&node.cluster.state(), node.clock.boot());
     node.witness.notification(KEY, &Sid::everyone(), &ManualClock).await
@@ -112,7 +112,7 @@ async fn clients_of_a_drained_node_are_spread_over_the_others() {
     assert_eq!(
         availability(OTHER),
         Some((NodeAvailability::Serving, false)),
-        "a new life has not reported yet"
+        "a new incarnation has not reported yet"
     );
     let mut sent = BTreeMap::new();
     let all = node.witness.interfaces(&cluster.state());

@@ -1,7 +1,7 @@
 //! Directory leases on storage that programs on the host change, too.
 //!
-//! A client with a lease does not list the directory again. By default a lease is therefore granted only while its node
-//! watches the directory and sees every change to it.
+//! A client with a lease does not list the directory again. By default a lease is therefore granted
+//! only while its node watches the directory and sees every change to it.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const PATH_CHECKS_PER_POLL: usize = 64;
 /// Number of breaks that are submitted at a time.
 const CONCURRENT_BREAKS: usize = 64;
 
-/// What a client knows of the lease that a CREATE returns.
+/// Whether the lease that a CREATE returns is new to its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseOrigin {
     /// The response grants it.
@@ -32,7 +32,7 @@ pub enum LeaseOrigin {
     Resumed,
 }
 
-/// True if a CREATE may ask the cluster for a lease on a directory of this share.
+/// True if a CREATE may request a lease on a directory of this share.
 pub fn may_request(node: &Node, tree: &DiskTree) -> bool {
     match tree.settings.directory_leases {
         DirectoryLeases::Always => true,
@@ -45,9 +45,9 @@ pub fn may_request(node: &Node, tree: &DiskTree) -> bool {
     }
 }
 
-/// Watches a leased directory. Must be called after this node has applied the grant, and before the response. Returns
-/// false if changes could go unnoticed: the caller then has to withdraw the lease. A resumed lease is broken instead,
-/// because its client may have cached the listing.
+/// Watches a leased directory. Must be called after this node has applied the grant, and before the
+/// response. Returns false if changes could go unnoticed: the caller then has to withdraw the
+/// lease. A resumed lease is broken instead, because its client may have cached the listing.
 pub async fn watch(
     node: &Arc<Node>,
     tree: &DiskTree,
@@ -97,8 +97,9 @@ pub(super) fn caches_listing(state: &ClusterState, dir: FileKey, lease: LeaseId)
     })
 }
 
-/// Marks leased directories as stale that were removed or moved, alone or with a directory above them. Their own watches
-/// do not report that. Checks the directories after `cursor`, and returns the cursor for the next poll.
+/// Marks leased directories as stale that were removed or moved, alone or with a directory above
+/// them. Their own watches do not report that. Checks the directories after `cursor`, and returns
+/// the cursor for the next poll.
 pub(super) async fn check_paths(
     node: &Node,
     volume: &dyn Vfs,
@@ -119,7 +120,8 @@ pub(super) async fn check_paths(
     dirs.get(PATH_CHECKS_PER_POLL - 1).map(|last| last.key)
 }
 
-/// Breaks the leases on stale directories. If that is not possible now, they stay stale for the next poll.
+/// Breaks the leases on stale directories. If that is not possible now, they stay stale for the
+/// next poll.
 pub(super) async fn break_stale(node: &Node, volume: VolumeId) {
     if node.cluster.state().version() < HOST_ACCESS {
         return;

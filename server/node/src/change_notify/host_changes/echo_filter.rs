@@ -1,8 +1,10 @@
-//! Tells changes by programs on the host from echoes: the storage's reports of what SMB clients have changed.
+//! Distinguishes changes by programs on the host from echoes: the storage's reports of what SMB
+//! clients have changed.
 //!
-//! A client's change is first on the storage and then in the log. Each change that the storage reports is therefore held
-//! back, and dropped if the log reports the same change meanwhile. In doubt it is passed on: that costs a lease or a
-//! repeated notification, whereas a dropped change stays invisible.
+//! A client's change is first on the storage and then in the log. Each change that the storage
+//! reports is therefore held back, and dropped if the log reports the same change meanwhile. In
+//! doubt it is passed on: that costs a lease or a repeated notification, whereas a dropped change
+//! stays invisible.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,10 +15,11 @@ use tokio::time::Instant;
 
 /// How long a change waits for the log's report.
 const ECHO_DELAY: Duration = Duration::from_millis(1500);
-/// How long after the log's report the server may still change a file's extended attributes, as it does to remove the
-/// mark of a CREATE.
+/// How long after the log's report the server may still change a file's extended attributes, as it
+/// does to remove the intent marker of a CREATE.
 const METADATA_DELAY: Duration = Duration::from_secs(3);
-/// Maximum number of changes that are held back. Beyond it, their directories count as changed in unknown ways.
+/// Maximum number of changes that are held back. Beyond it, their directories count as changed in
+/// unknown ways.
 const DELAYED_CHANGES_MAX: usize = 16_384;
 /// Maximum number of the log's reports that are kept. Echoes of further ones are passed on.
 const REPORTS_MAX: usize = 4 * DELAYED_CHANGES_MAX;
@@ -91,7 +94,8 @@ impl EchoFilter {
         };
         self.delayed.extend(changes.into_iter().filter(is_new).map(delay));
         if self.delayed.len() > DELAYED_CHANGES_MAX {
-            // The first due time stays, so that a steady overflow cannot postpone the report for ever.
+            // The first due time stays, so that a steady overflow cannot postpone the report for
+            // ever.
             let due_at = self.delayed[0].due_at;
             let dirs: BTreeSet<FileKey> =
                 self.delayed.drain(..).map(|delay| delay.change.dir).collect();
@@ -119,8 +123,8 @@ impl EchoFilter {
         released
     }
 
-    /// True for an echo. The report of an addition or removal explains one change only, so that a program that takes a
-    /// saved file away at once is noticed.
+    /// True for an echo. The report of an addition or removal explains one change only, so that a
+    /// program that takes a saved file away at once is noticed.
     fn match_report(&mut self, delayed: &DelayedChange) -> bool {
         let key = delayed.change.name().map(|name| (delayed.change.dir, name.to_owned()));
         let Some(reports) = key.and_then(|key| self.reports.get_mut(&key)) else { return false };
@@ -159,7 +163,8 @@ mod tests {
         HostChange { dir: DIR, kind }
     }
 
-    /// The changes that are passed on if the storage is read after 1000 and 1500 ms, and reports `stored` the second time.
+    /// The changes that are passed on if the storage is read after 1000 and 1500 ms, and reports
+    /// `stored` the second time.
     fn passed_on(
         logged_at: u64,
         logged: &[LoggedAction],

@@ -1,4 +1,4 @@
-//! Judges the observations of an examination.
+//! Evaluates the observations of an examination.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ pub fn fitness(examination: &CoherenceReport) -> VolumeFitness {
         return VolumeFitness::Unfit(describe_other_storage(*node));
     }
     let violation =
-        examination.results.iter().find_map(|result| Some((result, wrong(result).pop()?)));
+        examination.results.iter().find_map(|result| Some((result, violations(result).pop()?)));
     if let Some((result, why)) = violation {
         return VolumeFitness::Unfit(format!("{}: {why}", result.property.name()));
     }
@@ -91,7 +91,7 @@ pub fn remedy(examination: &CoherenceReport) -> &str {
 
 /// True if an observation was wrong.
 pub(super) fn has_violation(result: &PropertyResult) -> bool {
-    !wrong(result).is_empty()
+    !violations(result).is_empty()
 }
 
 /// What is wrong with the mounts. Nodes with the same problems are named together.
@@ -165,7 +165,7 @@ fn evaluate_shared_tree(subject: &str, examination: &CoherenceReport) -> DoctorF
         .iter()
         .filter_map(|(_, sees_directory)| sees_directory.as_ref().err());
     match errors.max_by_key(|error| matches!(error, StepError::Storage(_))) {
-        Some(error) => troubled(finding, error),
+        Some(error) => with_step_error(finding, error),
         None if !examination.complete => finding.unknown(
             "not every node of the cluster took part",
             "run this again when all nodes are live (`holdfast status`)",
@@ -174,7 +174,7 @@ fn evaluate_shared_tree(subject: &str, examination: &CoherenceReport) -> DoctorF
     }
 }
 
-fn troubled(finding: DoctorFinding, error: &StepError) -> DoctorFinding {
+fn with_step_error(finding: DoctorFinding, error: &StepError) -> DoctorFinding {
     match error {
         StepError::Storage(why) => finding.fail(
             format!("the storage refused an operation: {why}"),
@@ -196,14 +196,14 @@ fn evaluate_property(
     let results = property_results.iter().filter_map(|result| result.result.as_ref().ok());
     let observation_count: usize = results.map(Vec::len).sum();
     let descriptions: BTreeSet<String> =
-        property_results.iter().flat_map(|result| wrong(result)).collect();
+        property_results.iter().flat_map(|result| violations(result)).collect();
     let nodes: BTreeSet<u64> =
         property_results.iter().flat_map(|result| [result.actor.0, result.observer.0]).collect();
     let nodes: Vec<u64> = nodes.into_iter().collect();
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     let check = format!("{subject}: {}", property.name());
     let correct = observation_count
-        - property_results.iter().map(|result| wrong(result).len()).sum::<usize>();
+        - property_results.iter().map(|result| violations(result).len()).sum::<usize>();
     let finding = DoctorFinding::ok(
         check,
         format!("{correct} of {observation_count} correct, {noun} {}", list(&nodes)),
@@ -215,7 +215,7 @@ fn evaluate_property(
     }
     let errors = property_results.iter().filter_map(|result| result.result.as_ref().err());
     if let Some(error) = errors.max_by_key(|error| matches!(error, StepError::Storage(_))) {
-        return troubled(finding, error);
+        return with_step_error(finding, error);
     }
     let mut observations =
         property_results.iter().flat_map(|result| result.result.iter().flatten());
@@ -223,14 +223,14 @@ fn evaluate_property(
         return finding.warn(
             "the storage itself ignores the case of names: clients may see a name in the case of a \
              request, not in the case in which it was created",
-            "switch that off (ext4, f2fs: no casefold on the folder; ZFS: casesensitivity=sensitive)",
+            "switch that off (ext4, f2fs: no casefold on the directory; ZFS: casesensitivity=sensitive)",
         );
     }
     finding
 }
 
 /// What was wrong with one property, in words.
-fn wrong(result: &PropertyResult) -> Vec<String> {
+fn violations(result: &PropertyResult) -> Vec<String> {
     let observations = result.result.iter().flatten();
     observations.filter_map(|observation| describe_violation(result, observation)).collect()
 }

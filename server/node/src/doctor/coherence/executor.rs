@@ -1,4 +1,5 @@
-//! Lets a node carry out steps of an examination. This node and others are asked in the same way.
+//! Lets a node carry out steps of an examination. Steps are sent as peer requests, also to this
+//! node.
 
 use std::time::Duration;
 
@@ -12,20 +13,22 @@ use tokio::time::{Instant, sleep};
 use crate::doctor::peer_requests::{self, ExaminationSide, StepReply};
 use crate::ports::{Cluster, PeerReply, PeerRequest};
 
-/// A step waits for the storage as long as that takes. This is the longest timeout that a request can have.
+/// A step waits for the storage as long as that takes. This is the longest timeout that a request
+/// can have.
 const STEP_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
 /// How often a node is pinged while its step takes long, and how long it has to reply.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a missing change is waited for, to measure its delay.
 const LATE_CHANGE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 1000 });
-/// How long a lock is waited for. FUSE releases one some time after `close`, and other directories share its file.
+/// How long a lock is waited for. FUSE releases one some time after `close`, and other directories
+/// share its file.
 pub const LOCK_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a step was not carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StepError {
-    /// The node did not answer, or cannot carry out steps: this reveals nothing about the storage.
+    /// The node did not reply, or cannot carry out steps: this reveals nothing about the storage.
     NoReply(String),
     /// The storage has refused the step.
     Storage(String),
@@ -87,7 +90,7 @@ impl StepExecutor for NodeStepExecutor<'_> {
 /// Delay after which a change was seen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VisibilityDelay {
-    /// The first look already showed the change.
+    /// The first check already showed the change.
     None,
     After(Duration),
     /// The change was not seen within this time.

@@ -1,10 +1,10 @@
 //! Tests whether a volume is coherent: whatever one node does to it, the others have to see at
-//! their next look. If a node's cache shows old names, sizes or data, handles that move to another
-//! node are broken.
+//! their next access. If a node's cache shows old names, sizes or data, handles that move to
+//! another node are broken.
 //!
-//! The examining node acts and looks itself, and lets every other live node do the same in turn.
-//! They work in a directory of the volume that is hidden from clients. If there is no other node, both
-//! sides are on this one, which tests the storage's general abilities.
+//! The examining node acts and observes itself, and lets every other live node do the same in turn.
+//! They work in a directory of the volume that is hidden from clients. If there is no other node,
+//! both sides are on this one, which tests the storage's general abilities.
 
 mod error;
 mod evaluation;
@@ -57,7 +57,7 @@ pub struct CoherenceReport {
     pub cleanup_error: Option<String>,
 }
 
-/// Result for one property. The first node acts, and the second looks.
+/// Result for one property: `actor` makes changes, and `observer` has to see them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PropertyResult {
     pub property: CoherenceProperty,
@@ -76,7 +76,7 @@ fn storage_node_count(node: &Node) -> usize {
 pub enum ExaminationScope {
     /// Every other live node and every property, for an administrator who follows the progress.
     Cluster,
-    /// One other node, until the first mistake.
+    /// One other node, until the first violation.
     Partner(NodeId),
 }
 
@@ -101,7 +101,7 @@ pub async fn examine(
     let run = node.random.next_u64();
     let own_id = node.cluster.incarnation().node;
     let others = match scope {
-        ExaminationScope::Cluster => others(node, own_id),
+        ExaminationScope::Cluster => other_live_nodes(node, own_id),
         ExaminationScope::Partner(partner) => vec![partner],
     };
     let mut report = CoherenceReport {
@@ -137,7 +137,8 @@ pub async fn examine(
     match own.execute(steps::enter()).await {
         Ok(Kind::Done(_)) => {
             // If there is no other node, both sides are on this one.
-            let partners = if others.is_empty() { vec![(own_id, 1)] } else { with_side(&others) };
+            let partners =
+                if others.is_empty() { vec![(own_id, 1)] } else { on_side_zero(&others) };
             for (partner, side) in partners {
                 let properties = CoherenceProperty::supported_by(supported_version(node, partner));
                 let plan = ExaminationPlan { run, scope, properties, progress: &progress };
@@ -154,7 +155,8 @@ pub async fn examine(
     Ok(report)
 }
 
-/// The newest version of the state machine that a node supports, which also determines the steps that it knows.
+/// The newest version of the state machine that a node supports, which also determines the steps
+/// that it can execute.
 fn supported_version(node: &Node, other: NodeId) -> u32 {
     node.cluster
         .state()
@@ -186,23 +188,23 @@ async fn inspect_mount(examination: &mut CoherenceReport, executor: &NodeStepExe
 }
 
 impl CoherenceReport {
-    /// True if a node did not answer.
+    /// True if a node did not reply.
     fn was_interrupted(&self) -> bool {
         let is_no_reply = |error: &StepError| matches!(error, StepError::NoReply(_));
         self.directory_visibility
             .iter()
             .any(|(_, sees_directory)| sees_directory.as_ref().is_err_and(is_no_reply))
-            || self.results.iter().any(|one| one.result.as_ref().is_err_and(is_no_reply))
+            || self.results.iter().any(|property| property.result.as_ref().is_err_and(is_no_reply))
     }
 }
 
-fn others(node: &Node, own_id: NodeId) -> Vec<NodeId> {
+fn other_live_nodes(node: &Node, own_id: NodeId) -> Vec<NodeId> {
     let state = node.cluster.state();
     let live = state.nodes().filter(|(_, record)| record.status == NodeStatus::Live);
     live.map(|(id, _)| id).filter(|id| *id != own_id).collect()
 }
 
-fn with_side(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
+fn on_side_zero(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
     nodes.iter().map(|node| (*node, 0)).collect()
 }
 
@@ -264,17 +266,17 @@ async fn examine_both_directions(
                 plan.properties.len() * 2
             ));
             let result = match &no_reply {
-                // The node will not answer further steps either.
+                // The node will not reply to further steps either.
                 Some(error) => Err(error.clone()),
                 None => properties::examine(property, &pair).await,
             };
             if let Err(error @ StepError::NoReply(_)) = &result {
                 no_reply = Some(error.clone());
             }
-            let one = PropertyResult { property, actor, observer, result };
+            let outcome = PropertyResult { property, actor, observer, result };
             let is_decided =
-                plan.scope != ExaminationScope::Cluster && evaluation::has_violation(&one);
-            results.push(one);
+                plan.scope != ExaminationScope::Cluster && evaluation::has_violation(&outcome);
+            results.push(outcome);
             if is_decided {
                 return results;
             }
@@ -283,12 +285,12 @@ async fn examine_both_directions(
     results
 }
 
-/// Lets a side close its descriptors. A side that does not answer closes them once it is idle.
+/// Lets a side close its descriptors. A side that does not reply closes them once it is idle.
 async fn leave(executor: &NodeStepExecutor<'_>) {
     if let Err(error) = executor.execute(steps::leave()).await {
         tracing::debug!(
             trouble = ?error, node = %executor.node,
-            "cannot tell a node that its examination has ended"
+            "cannot notify a node that its examination has ended"
         );
     }
 }

@@ -1,6 +1,6 @@
-//! State of one side of an examination: its directory on the volume, and the descriptors that it keeps
-//! open between steps. Steps use the same storage port as clients' requests, so that they test what
-//! clients rely on.
+//! State of one side of an examination: its directory on the volume, and the descriptors that it
+//! keeps open between steps. Steps use the same storage port as clients' requests, so that they
+//! test what clients rely on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const OPEN_FILES_MAX: usize = 32;
 const NAMES_MAX: usize = 512;
 /// Maximum number of lookups in one step.
 const LOOKUPS_MAX: u32 = 10_000;
-/// Time after which a step begins no further lookup. On NFS each lookup asks the server.
+/// Time after which a step begins no further lookup. On NFS each lookup goes to the server.
 pub const WATCH_DURATION_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of sides that a node serves at the same time.
 const SIDES_MAX: usize = 64;
@@ -283,7 +283,7 @@ fn key_bytes(key: FileKey) -> Vec<u8> {
     key.file.to_be_bytes().to_vec()
 }
 
-/// Decodes a mark and sets its highest bit, which the marks of intents never have.
+/// Decodes an intent marker and sets its highest bit, which the markers of real intents never have.
 fn decode_marker(bytes: &[u8]) -> VfsResult<IntentMarker> {
     let bytes: [u8; 16] = bytes.try_into().map_err(|_| VfsError::TooLarge)?;
     Ok(IntentMarker(u128::from_be_bytes(bytes) | 1 << 127))

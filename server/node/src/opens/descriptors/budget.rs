@@ -8,20 +8,21 @@ use std::collections::BTreeMap;
 pub(super) enum Acquisition<F> {
     /// The open's descriptor, which is in use until [`DescriptorBudget::release`].
     Open(F),
-    /// Room for a new descriptor, reserved until [`DescriptorBudget::release`].
+    /// A slot for a new descriptor, reserved until [`DescriptorBudget::release`].
     Reserved,
-    /// There is no room, or the open's descriptor is just being opened.
+    /// There is no free slot, or the open's descriptor is just being opened.
     Unavailable,
 }
 
-/// Result of [`DescriptorBudget::choose_eviction`]: how there can be room again.
+/// Result of [`DescriptorBudget::choose_eviction`]: how a slot can be freed.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Eviction<F> {
     /// The descriptor of this open may be closed. It is in use until [`DescriptorBudget::release`].
     Close(u64, F),
     /// A use has to end first.
     Wait,
-    /// There is no room until an open is closed: all descriptors are idle, and none may be closed.
+    /// No slot becomes free until an open is closed: all descriptors are idle, and none may be
+    /// closed.
     Impossible,
 }
 
@@ -89,14 +90,14 @@ impl<F: Clone> DescriptorBudget<F> {
         }
     }
 
-    /// Puts the descriptor that was opened into the reserved room.
+    /// Puts the descriptor that was opened into the reserved slot.
     pub(super) fn fill(&mut self, open: u64, file: F) {
         if let Some(slot) = self.slots.get_mut(&open) {
             slot.file = Some(file);
         }
     }
 
-    /// Looks for room for an open that got [`Acquisition::Unavailable`].
+    /// Chooses how to free a slot for an open that got [`Acquisition::Unavailable`].
     pub(super) fn choose_eviction(&mut self, open: u64) -> Eviction<F> {
         if !self.slots.contains_key(&open)
             && let Some((_, oldest)) = self.idle.pop_first()

@@ -15,7 +15,7 @@ use crate::request::RequestFailure;
 use crate::session::LocalOpen;
 use crate::{Node, locations};
 
-/// How often a file is looked up that is not at its place, before it counts as gone. It may have
+/// How often a file is looked up that is not at its location, before it counts as gone. It may have
 /// been moved and moved back during the first lookup.
 const LOOKUPS_BEFORE_GONE: u32 = 2;
 
@@ -24,7 +24,7 @@ const LOOKUPS_BEFORE_GONE: u32 = 2;
 pub enum FileAccessError {
     Gate(GateError),
     Storage(VfsError),
-    /// The cluster could not say where the file is.
+    /// The file's location could not be read from the cluster.
     Cluster(RequestFailure),
 }
 
@@ -58,7 +58,7 @@ impl From<FileAccessError> for RequestFailure {
 }
 
 /// An open's descriptor, in use by an operation that has passed the gate.
-#[must_use = "what came of the operation is told only after it has left"]
+#[must_use = "the result may be sent only after `leave`"]
 pub struct FileGuard<'a> {
     gate: &'a IoGate,
     file: Arc<dyn VfsFile>,
@@ -75,7 +75,7 @@ impl Deref for FileGuard<'_> {
 }
 
 impl FileGuard<'_> {
-    /// Ends the use of the descriptor, then leaves the gate as [`Gate::leave`] does. Operations
+    /// Ends the use of the descriptor, then leaves the gate as [`IoGate::leave`] does. Operations
     /// that need a descriptor do not wait for the latter.
     pub async fn leave(self) -> Result<(), GateError> {
         let FileGuard { gate, file, descriptor, permit } = self;
@@ -84,7 +84,7 @@ impl FileGuard<'_> {
     }
 }
 
-/// Passes the gate as [`Gate::enter`] does, and takes the open's descriptor.
+/// Passes the gate as [`IoGate::enter`] does, and takes the open's descriptor.
 pub async fn enter<'a>(
     node: &'a Node,
     open: &'a LocalOpen,
@@ -93,7 +93,7 @@ pub async fn enter<'a>(
     enter_and_open(node, open, io, BreakStatus::NotSubmitted).await
 }
 
-/// Passes the gate as [`Gate::enter_after_break`] does, and takes the open's descriptor.
+/// Passes the gate as [`IoGate::enter_after_break`] does, and takes the open's descriptor.
 pub async fn enter_after_break<'a>(
     node: &'a Node,
     open: &'a LocalOpen,
@@ -120,8 +120,9 @@ pub fn try_enter_nested<'a>(
     Ok(Some(FileGuard { gate, file, descriptor, permit }))
 }
 
-/// Uses `file`, which is open for reading and writing, as the descriptor of a new open. If the open needs less access, or
-/// there is no room, the file is closed, and opened again when it is needed.
+/// Uses `file`, which is open for reading and writing, as the descriptor of a new open. If the open
+/// needs less access, or there is no free slot, the file is closed, and opened again when it is
+/// needed.
 pub fn adopt_file(open: &LocalOpen, file: Arc<dyn VfsFile>) {
     if open.descriptor_access() == OpenAccess::READ_WRITE
         && let Some(mut descriptor) = open.descriptor.try_acquire()
@@ -131,6 +132,7 @@ pub fn adopt_file(open: &LocalOpen, file: Arc<dyn VfsFile>) {
     }
 }
 
+/// Takes the descriptor, passes the gate, and opens the file if it is closed. Follows renames.
 async fn enter_and_open<'a>(
     node: &'a Node,
     open: &'a LocalOpen,
@@ -216,7 +218,7 @@ struct FileLocator<'a> {
     node: &'a Node,
     open: &'a LocalOpen,
     started_at: Duration,
-    /// The place that was tried last, and how often.
+    /// The location that was tried last. `attempts` counts the lookups there.
     last_location: Option<FileLocation>,
     attempts: u32,
 }
@@ -226,7 +228,8 @@ impl<'a> FileLocator<'a> {
         FileLocator { node, open, started_at: node.clock.boot(), last_location: None, attempts: 0 }
     }
 
-    /// The place of the file in this node's replica. The file of a transient open is only sought where it was found.
+    /// The file's location according to this node's replica. The file of a transient open is only
+    /// sought where it was found.
     fn current_file_ref(&mut self) -> Result<holdfast_vfs::FileRef, FileAccessError> {
         if self.open.open_ref.is_transient() {
             return Ok(locations::file_ref(&self.open.state.lock().location, self.open.file)?);

@@ -33,11 +33,11 @@ use unsynced::UnsyncedWrites;
 /// The descriptors of one node's opens.
 pub struct DescriptorPool {
     budget: Mutex<DescriptorBudget<OpenedFile>>,
-    /// Lets one task at a time make room, in the order in which they came.
+    /// Lets one task at a time evict descriptors, in FIFO order.
     eviction_lock: Semaphore,
     /// Signalled when a descriptor was opened, or a use has ended.
     changed: Notify,
-    /// The log contains the warning that there are too few descriptors.
+    /// Set once the warning about too few descriptors was logged.
     exhaustion_logged: AtomicBool,
 }
 
@@ -71,7 +71,7 @@ pub struct OpenDescriptor {
     report_is_queued: AtomicBool,
 }
 
-/// A use of a descriptor, or of the room reserved for one.
+/// A use of a descriptor, or of the slot reserved for one.
 struct DescriptorGuard<'a> {
     pool: &'a DescriptorPool,
     number: u64,
@@ -82,7 +82,7 @@ struct DescriptorGuard<'a> {
 }
 
 impl DescriptorPool {
-    /// Creates a table with at most `limit` open descriptors at a time.
+    /// Creates a pool with at most `limit` open descriptors at a time.
     pub fn new(limit: usize) -> DescriptorPool {
         DescriptorPool {
             budget: Mutex::new(DescriptorBudget::new(limit)),
@@ -111,7 +111,7 @@ impl DescriptorPool {
         }
     }
 
-    /// Begins a use of the descriptor, and waits for room if necessary.
+    /// Begins a use of the descriptor, and waits for a free slot if necessary.
     async fn acquire(&self, number: u64, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
         if let Some(guard) = self.try_acquire(number) {
             return Ok(guard);
@@ -156,7 +156,7 @@ impl DescriptorPool {
 }
 
 impl OpenDescriptor {
-    /// Creates the descriptor of an open that this node knows by `number`. The file is not opened
+    /// Creates the descriptor of an open with the node-local id `number`. The file is not opened
     /// yet. If the open was served before, unknown changes may have been made through it.
     pub fn new(pool: &Arc<DescriptorPool>, number: u64, open: OpenRef) -> OpenDescriptor {
         let listing_is_stale = AtomicBool::new(open.generation > 1);
@@ -202,8 +202,8 @@ impl OpenDescriptor {
         self.listing_is_stale.load(Ordering::Acquire)
     }
 
-    /// Records what the storage has changed, for watches on the directory. Must be called before the
-    /// operation leaves the gate, but after the change: a report may follow at any moment.
+    /// Records what the storage has changed, for watches on the directory. Must be called before
+    /// the operation leaves the gate, but after the change: a report may follow at any moment.
     pub fn record_changes(&self, changed: CompletionFilter) {
         self.changes.fetch_or(changed.0, Ordering::AcqRel);
         self.unreported_changes.fetch_or(changed.0, Ordering::SeqCst);
@@ -242,8 +242,8 @@ impl OpenDescriptor {
         }
     }
 
-    /// Closes the file until its next use, unless it is in use or that would lose something. Fails if the storage cannot be
-    /// reached.
+    /// Closes the file until its next use, unless it is in use or that would lose something. Fails
+    /// if the storage cannot be reached.
     pub async fn close_if_idle(&self, gate: &IoGate) -> VfsResult<()> {
         match self.acquire_if_open() {
             Some(guard) => guard.evict(gate).await,
@@ -269,7 +269,7 @@ impl OpenDescriptor {
         Ok(guard)
     }
 
-    /// Begins a use, if there is room.
+    /// Begins a use, if the file is open or a slot is free.
     fn try_acquire(&self) -> Option<DescriptorGuard<'_>> {
         self.pool.try_acquire(self.number)
     }
@@ -279,7 +279,7 @@ impl OpenDescriptor {
         self.try_acquire().filter(|guard| guard.opened.is_some())
     }
 
-    /// Puts the opened file into the room that was reserved.
+    /// Puts the opened file into the slot that was reserved.
     fn fill(&self, guard: &mut DescriptorGuard<'_>, file: Arc<dyn VfsFile>) {
         let opened = OpenedFile { open: self.open, file, unsynced: Arc::clone(&self.unsynced) };
         self.pool.budget.lock().fill(self.number, opened.clone());
@@ -298,8 +298,8 @@ impl Drop for OpenDescriptor {
 }
 
 impl DescriptorGuard<'_> {
-    /// Closes the descriptor to make room for another one, if its file can be opened again. Fails if
-    /// the storage cannot be reached. The descriptor then stays, and may be closed later.
+    /// Closes the descriptor to free its slot, if its file can be opened again. Fails if the
+    /// storage cannot be reached. The descriptor then stays, and may be closed later.
     async fn evict(mut self, gate: &IoGate) -> VfsResult<()> {
         let Some(opened) = &self.opened else { return Ok(()) };
         let can_close = match gate.enter(opened.open, opened.file.key(), &IoKind::Other).await {
@@ -353,6 +353,6 @@ impl OpenedFile {
 
 impl fmt::Debug for DescriptorPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Descriptors").finish_non_exhaustive()
+        f.debug_struct("DescriptorPool").finish_non_exhaustive()
     }
 }

@@ -14,14 +14,17 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 struct InflightTables {
+    /// Number of the newest ticket. Numbers grow in the order in which operations begin.
     last_ticket: u64,
     /// Tickets in flight for each file, oldest first.
     tickets_by_file: BTreeMap<FileKey, BTreeSet<u64>>,
+    /// Number of operations in flight for each open.
     count_by_open: BTreeMap<OpenId, usize>,
     /// When each ticket in flight began, on the boot clock.
     started_at: BTreeMap<u64, Duration>,
     /// For each barrier that waits, by file and log index: the last ticket before it.
     barriers: BTreeMap<(FileKey, u64), u64>,
+    /// Opens for which no operation may enter any more.
     sealed: BTreeSet<OpenRef>,
     /// Number of tasks that wait for a drain. If there are none, the end of an operation wakes
     /// nothing.
@@ -42,6 +45,7 @@ impl InflightTables {
 #[derive(Default)]
 pub(super) struct InflightOperations {
     tables: Mutex<InflightTables>,
+    /// Signalled when an operation ends while a task waits for a drain.
     ended: Notify,
 }
 
@@ -91,8 +95,8 @@ impl InflightOperations {
         self.wait_until(|tables| !tables.count_by_open.contains_key(&open)).await;
     }
 
-    /// Waits for the operations on the file that began before the first call for the grant at `index`. On slow storage a
-    /// busy file always has newer ones.
+    /// Waits for the operations on the file that began before the first call for the grant at
+    /// `index`. On slow storage a busy file always has newer ones.
     pub(super) async fn drain_file(&self, file: FileKey, index: u64) {
         let last_ticket = {
             let mut tables = self.tables.lock();
@@ -162,7 +166,7 @@ impl Drop for InflightTicket {
     }
 }
 
-/// Counts a waiting task out, however its wait ends.
+/// Decrements the number of waiters when dropped, even if the wait is cancelled.
 struct DrainWaiter<'a> {
     inflight: &'a InflightOperations,
 }

@@ -136,7 +136,8 @@ impl IoGate {
         }
     }
 
-    /// Waits until the node lease holds, then lets an operation pass if it has the rights for `io`.
+    /// Waits until the node lease is valid, then lets an operation pass if it has the rights for
+    /// `io`.
     pub async fn enter(
         &self,
         open: OpenRef,
@@ -146,8 +147,8 @@ impl IoGate {
         self.wait_and_enter(open, file, io, BreakStatus::NotSubmitted).await
     }
 
-    /// Like [`IoGate::enter`], for an operation that has submitted `BreakForIo`. The operation may be
-    /// answered only after the clients named in the outcome were notified.
+    /// Like [`IoGate::enter`], for an operation that has submitted `BreakForIo`. Its response may
+    /// be sent only after the clients named in the outcome were notified.
     pub async fn enter_after_break(
         &self,
         open: OpenRef,
@@ -158,7 +159,7 @@ impl IoGate {
     }
 
     /// Like [`IoGate::enter`], for a caller that is in flight already and so must not wait. None if
-    /// the node lease does not hold at the moment.
+    /// the node lease is not valid at the moment.
     pub fn try_enter_nested(
         &self,
         open: OpenRef,
@@ -168,6 +169,7 @@ impl IoGate {
         self.try_enter(open, file, io, BreakStatus::NotSubmitted)
     }
 
+    /// Repeats [`IoGate::try_enter`] until the node lease is valid during an attempt.
     async fn wait_and_enter(
         &self,
         open: OpenRef,
@@ -188,7 +190,7 @@ impl IoGate {
         }
     }
 
-    /// One attempt to enter. None if the node lease does not hold at the moment.
+    /// One attempt to enter. None if the node lease is not valid at the moment.
     fn try_enter(
         &self,
         open: OpenRef,
@@ -271,7 +273,7 @@ impl IoGate {
     pub async fn leave(&self, permit: IoPermit) -> Result<(), GateError> {
         gap::pass(Gap::StorageToGate).await;
         let open = permit.open;
-        // The storage has answered. The remaining steps concern the response alone.
+        // The storage call has returned. The remaining steps concern the response alone.
         drop(permit);
         self.wait_until_may_respond(open).await?;
         gap::pass(Gap::GateToReply).await;
@@ -316,8 +318,8 @@ impl IoGate {
         }
     }
 
-    /// Seals an open in this generation, for good: no operation enters for it any more. Its end or
-    /// its release is being written to the log, or may be.
+    /// Seals an open in this generation, permanently: no operation enters for it any more. Its end
+    /// or its release is being written to the log, or may be.
     pub fn seal(&self, open: OpenRef) {
         self.inflight.seal(open);
     }
@@ -327,7 +329,7 @@ impl IoGate {
         self.inflight.is_sealed(open)
     }
 
-    /// Forgets the seals of opens that this node no longer owns. They are not needed again: a node
+    /// Removes the seals of opens that this node no longer owns. They are not needed again: a node
     /// that gets one of these opens gets a new generation.
     pub fn prune_seals(&self) {
         let state = self.cluster.state();
@@ -340,9 +342,9 @@ impl IoGate {
         self.inflight.drain_open(open.open).await;
     }
 
-    /// Waits until all operations have ended that were reading or changing the file when this was first
-    /// called for the grant at `index`. Others are not waited for, because locks and leases do not concern them: a sync can
-    /// take minutes.
+    /// Waits until all operations have ended that were reading or changing the file when this was
+    /// first called for the grant at `index`. Others are not waited for, because locks and leases
+    /// do not concern them: a sync can take minutes.
     pub async fn drain_file(&self, file: FileKey, index: u64) {
         self.inflight.drain_file(file, index).await;
     }
@@ -357,6 +359,7 @@ impl IoGate {
         Arc::clone(&self.operation_count)
     }
 
+    /// Fails if the open is sealed, or if this incarnation does not own it.
     fn check_seal_and_owner(&self, open: OpenRef) -> Result<(), GateError> {
         if self.inflight.is_sealed(open) {
             // A CLOSE, or the end of the session, is being written to the log.
@@ -366,6 +369,7 @@ impl IoGate {
         self.check_generation(open)
     }
 
+    /// Fails unless this incarnation owns the open in this generation.
     fn check_generation(&self, open: OpenRef) -> Result<(), GateError> {
         let state = self.cluster.state();
         // No other node can take over a transient open.
@@ -379,6 +383,7 @@ impl IoGate {
         }
     }
 
+    /// Waits until the node lease is valid. Fails once this incarnation is fenced.
     async fn wait_for_node_lease(&self) -> Result<(), GateError> {
         loop {
             if self.node_lease.is_fenced() {

@@ -15,7 +15,8 @@ pub(super) fn owns(state: &ClusterState, open: OpenRef, incarnation: NodeIncarna
         .is_some_and(|(owner, _session)| owner == incarnation)
 }
 
-/// True if another open of the file is served by the same life, and so maybe cached by its client.
+/// True if another open of the file is served by the same incarnation, and so maybe cached by its
+/// client.
 fn is_open_twice_on_same_node(state: &ClusterState, open: OpenId, file: FileKey) -> bool {
     let owner_of = |open: &Open| open.bound_to().map(|(owner, _)| owner);
     let own = state.open(open).and_then(owner_of);

@@ -17,7 +17,11 @@ async fn a_closed_gate_lets_nothing_in() {
     assert_eq!(gate.enter_for_node(|_| false).await.err(), Some(GateError::Lost));
     gate.close();
     assert_eq!(gate.enter_for_node(|_| true).await.err(), Some(GateError::Ended));
-    assert_eq!(gate.operation_count().load(Ordering::Acquire), 1, "who was in is waited for");
+    assert_eq!(
+        gate.operation_count().load(Ordering::Acquire),
+        1,
+        "an operation in flight still counts"
+    );
     drop(inside);
     assert_eq!(gate.operation_count().load(Ordering::Acquire), 0);
 }
@@ -28,7 +32,7 @@ async fn a_seal_applies_to_one_generation_of_an_open() {
     let generation = |generation| OpenRef { open: OpenId(1), generation };
     node.gate.seal(generation(1));
     assert!(node.gate.is_sealed(generation(1)));
-    assert!(!node.gate.is_sealed(generation(2)), "a late question seals no later generation");
+    assert!(!node.gate.is_sealed(generation(2)), "a late request seals no later generation");
     node.gate.prune_seals();
     assert!(!node.gate.is_sealed(generation(1)), "nobody here owns it");
 }

@@ -1,10 +1,11 @@
-//! One node stages a marked file and puts it in place. The other finds the mark until one of them
-//! clears it, and the file never replaces another one. Exactly-once creates rely on this.
+//! One node stages a file with an intent marker and gives it its name. The other finds the marker
+//! until one of them clears it, and the file never replaces another one. Exactly-once creates rely
+//! on this.
 
 use super::{PropertyObservation, SidePair, is_data, is_nothing};
 use crate::doctor::coherence::executor::{StepError, steps};
 
-/// A mark that no other examination uses. Marks of intents never have the highest bit.
+/// A marker that no other examination uses. Markers of real intents never have the highest bit.
 fn unique_marker(pair: &SidePair<'_>, number: u128) -> u128 {
     1 << 127 | u128::from(pair.run) << 8 | number
 }

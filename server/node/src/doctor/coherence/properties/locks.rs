@@ -45,7 +45,8 @@ pub async fn examine(pair: &SidePair<'_>) -> Result<Vec<PropertyObservation>, St
     Ok(seen)
 }
 
-/// Takes a lock. Several directories may share one lock, so another directory can be in the way for a moment.
+/// Takes a lock. Several directories may share one lock, so another directory can be in the way for
+/// a moment.
 async fn acquire(side: TestSide<'_>, lock: Action) -> Result<bool, StepError> {
     let delay = side
         .poll_until_with_timeout(LOCK_TIMEOUT, lock, |seen| matches!(seen, Kind::Done(_)))

@@ -1,8 +1,8 @@
 //! Properties that storage needs if several nodes serve it at the same time. Each has a file, in
-//! which one side acts and the other looks.
+//! which one side acts and the other observes.
 //!
-//! The looking side has looked before, so that its cached data is out of date. Descriptors stay
-//! open during the change, as those of clients do.
+//! The observer has accessed the file before, so that its cached data is out of date. Descriptors
+//! stay open during the change, as those of clients do.
 
 mod append;
 mod attributes;
@@ -24,7 +24,7 @@ use holdfast_proto::pb::doctor::seen::Kind;
 
 use super::executor::{StepError, TestSide, VisibilityDelay};
 
-/// State machine version from which on all nodes know the steps about locks.
+/// State machine version from which on all nodes support the steps about locks.
 const LOCKS_SINCE: u32 = 4;
 
 /// A property that the server relies on.
@@ -50,7 +50,7 @@ pub enum CoherenceProperty {
     Removal,
     /// Extended attributes are up to date.
     Attributes,
-    /// The mark of a file identifies the CREATE that made it.
+    /// The intent marker of a file identifies the CREATE that made it.
     IntentMarkers,
     /// The storage distinguishes names that differ only by case.
     Case,
@@ -100,7 +100,7 @@ impl CoherenceProperty {
     }
 }
 
-/// Result of one look or one race.
+/// Result of one check or one race.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PropertyObservation {
     /// What should be the case.
@@ -138,13 +138,14 @@ impl PropertyObservation {
 pub struct SidePair<'a> {
     /// The side that acts.
     pub actor: TestSide<'a>,
-    /// The side that looks.
+    /// The side that has to see the changes.
     pub observer: TestSide<'a>,
     /// Distinguishes the names of this pair from those of others.
     pub tag: &'a str,
     /// Number of the examination.
     pub run: u64,
-    /// Time after which no further round of racing creates begins. On CephFS, one round can take 5 s.
+    /// Time after which no further round of racing creates begins. On CephFS, one round can take 5
+    /// s.
     pub race_duration: Duration,
 }
 

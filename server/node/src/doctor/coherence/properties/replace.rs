@@ -1,5 +1,5 @@
 //! While one node repeatedly replaces the file of a name, the other finds a file under that name at
-//! every look.
+//! every lookup.
 
 use futures::future::join;
 use holdfast_proto::pb::doctor::seen::Kind;

@@ -33,7 +33,7 @@ impl StepExecutor for DirectExecutor {
     }
 }
 
-/// Runs an examination in which node 1 sees the volume as it is, and node 2 through a lie.
+/// Runs an examination in which node 1 sees the volume as it is, and node 2 with a defect.
 async fn examined_with(defect: CoherenceDefect) -> CoherenceReport {
     let coherent: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
     let defective: Arc<dyn Vfs> = Arc::new(DefectiveVolume::new(Arc::clone(&coherent), defect));
