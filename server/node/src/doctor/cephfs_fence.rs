@@ -1,5 +1,7 @@
 //! Tests the built-in fence for CephFS with a trial client, before a node depends on it.
 
+use std::io;
+
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, fence_trial_client};
 
@@ -12,9 +14,10 @@ pub async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
     for (volume, path) in &config.volumes {
         let Some(fence) = config.fence.cephfs(*volume) else { continue };
         let trial = async {
-            let context = FenceContext::for_checks(config).map_err(|error| error.to_string())?;
+            let context = FenceContext::for_checks(config)?;
             let volumes = [(*volume, path.clone())].into();
-            fence_trial_client(fence, FenceContext { volumes, ..context }, *volume, path).await
+            let context = FenceContext { volumes, ..context };
+            fence_trial_client(fence, context, *volume, path).await.map_err(io::Error::other)
         };
         let check = format!("volume {}: fence", volume.0);
         findings.push(match trial.await {
@@ -25,8 +28,8 @@ pub async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
                     format_millis(took)
                 ),
             ),
-            Err(why) => DoctorFinding::ok(check, "no eviction was proved").fail(
-                why,
+            Err(error) => DoctorFinding::ok(check, "no eviction was proved").fail(
+                error.to_string(),
                 "until this passes, the files of a lost node may stay locked: see docs/cephfs.md",
             ),
         });
