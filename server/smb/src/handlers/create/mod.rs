@@ -12,6 +12,7 @@ pub(super) mod links;
 pub(super) mod name;
 mod open_existing;
 pub(super) mod open_path;
+mod owner_requests;
 mod parameters;
 mod plan;
 mod previous_version;
@@ -21,7 +22,9 @@ mod register_open;
 pub mod replay;
 mod respond;
 pub(super) mod rights;
+mod storage_step;
 mod stream;
+mod submit;
 mod symlink;
 
 use futures::future::BoxFuture;

@@ -16,7 +16,7 @@ use holdfast_vfs::{DirEntry, FileKind, FileStat};
 use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
-use super::{app_instance, register_open, replay};
+use super::{register_open, replay, submit};
 
 /// The file that was found under the name.
 pub(super) struct ExistingFile {
@@ -78,16 +78,12 @@ pub(super) async fn run(
     {
         let grant = open.grant(ctx.node.next_volatile_id());
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
-        return Box::pin(register_open::register_and_respond_with(
-            ctx,
-            grant,
-            plan.response_options,
-            known,
-        ))
+        let options = plan.response_options;
+return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
         .await;
     }
-    let is_replayable = plan.terms.create_guid.is_some();
-    match app_instance::submit_create(ctx, command, is_replayable).await? {
+    
+    match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
             Box::pin(refuse_unless_stale(ctx, refusal, &existing.location, Some(existing.stat.key)))
                 .await
@@ -98,6 +94,6 @@ pub(super) async fn run(
         FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {
             Box::pin(replay::take_over_open(ctx, BoundOpen { open, owner, session })).await
         }
-        FinalOutcome::Decided(other) => Err(register_open::unexpected_outcome("an open", &other)),
+        FinalOutcome::Decided(other) => Err(submit::unexpected_outcome("an open", &other)),
     }
 }

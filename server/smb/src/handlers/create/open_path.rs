@@ -245,7 +245,7 @@ pub(super) async fn open_or_overwrite(
     let existing = ExistingFile { stat: leaf.stat, location, observed };
     if terms.disposition == CreateDisposition::CREATE {
         // Only the cluster knows whether an earlier sending of this request has made the file.
-        if terms.create_guid.is_some() && terms.replay {
+        if plan.is_replayable() && terms.replay {
             return Box::pin(create_or_overwrite::run(ctx, plan, resolved, Some(&existing))).await;
         }
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
@@ -256,7 +256,7 @@ pub(super) async fn open_or_overwrite(
     });
     let plan = match granted {
         Ok(access) => plan.with_access(access),
-        Err(denial) if terms.replay && terms.create_guid.is_some() => {
+        Err(denial) if terms.replay && plan.is_replayable() => {
             return Box::pin(attach_to_replayed_open(ctx, plan, resolved, &existing, denial)).await;
         }
         Err(denial) => return Err(denial),
@@ -354,9 +354,9 @@ pub(super) fn check_creation(
     {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    let directory = plan.terms.create_options.contains(CreateOptions::DIRECTORY_FILE);
+    
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
-    rights.with_privileges(plan.privileges).check_may_add_entry(directory)?;
+    rights.with_privileges(plan.privileges).check_may_add_entry(plan.wants_directory())?;
     Ok(())
 }
 

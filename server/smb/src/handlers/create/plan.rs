@@ -77,11 +77,21 @@ impl OpenPlan {
         is_stream(last).then_some((last, above))
     }
 
+    /// True if FILE_DIRECTORY_FILE is set, by the client or by the stream type in the name.
+    pub fn wants_directory(&self) -> bool {
+        self.terms.create_options.contains(CreateOptions::DIRECTORY_FILE)
+    }
+
+    /// True if the CREATE has a CreateGuid, by which the client can replay it on any node.
+    pub fn is_replayable(&self) -> bool {
+        self.terms.create_guid.is_some()
+    }
+
     /// Refuses a name with a trailing backslash for a file, which exists or is to be created. With
     /// FILE_DIRECTORY_FILE, other rules apply ([MS-FSA] 2.1.5.1, phase 7).
     pub fn check_trailing_backslash(&self) -> Result<(), NtStatus> {
-        let wants_directory = self.terms.create_options.contains(CreateOptions::DIRECTORY_FILE);
-        if self.ending == NameEnding::Backslash && !wants_directory {
+        
+        if self.ending == NameEnding::Backslash && !self.wants_directory() {
             return Err(NtStatus::OBJECT_NAME_INVALID);
         }
         Ok(())
@@ -184,8 +194,12 @@ pub fn plan(
     parameters::check_ending(request, ending)?;
     let durable = contexts.durable_request_v2.as_ref();
     let durable_v1 = contexts.durable_request.is_some() && requests_handle_caching(request, caller);
-    let terms = OpenTerms {
-        session: caller.session,
+    let durable_version = match (durable_v1, durable) {
+        (true, _) => DurableContextVersion::V1,
+        (false, Some(_)) => DurableContextVersion::V2,
+        (false, None) => DurableContextVersion::None,
+    };
+    let terms = OpenTerms { session: caller.session,
         client_guid: caller.client_guid,
         owner: caller.owner.clone(),
         share: tree.share,
@@ -210,34 +224,37 @@ pub fn plan(
         may_read: false,
         has_hard_links: false,
     };
-    let new_file = NewFileContexts {
-        allocation: contexts.allocation_size.map_or(0, |size| size.allocation_size),
-        extended_attributes: contexts.ext_attributes.as_ref().map(|list| list.data.clone()),
-        security: contexts.security_descriptor.as_ref().map(|descriptor| descriptor.data.clone()),
-    };
-    let response_options = ResponseOptions {
-        max_access: contexts.max_access,
-        on_disk_id: contexts.query_on_disk_id.is_some(),
-        durable: match (durable_v1, durable) {
-            (true, _) => DurableContextVersion::V1,
-            (false, Some(_)) => DurableContextVersion::V2,
-            (false, None) => DurableContextVersion::None,
-        },
-        oplock: oplock(request.requested_oplock_level),
-        apple: contexts.apple,
-    };
-    let name = request.name.clone();
     let plan = OpenPlan {
-        name,
+        name: request.name.clone(),
         components,
         ending,
         terms,
         desired_access,
         privileges,
-        new_file,
-        response_options,
+        new_file: new_file_contexts(request),
+        response_options: response_options(request, durable_version),
     };
     Ok(CreatePlan::Open(Box::new(plan)))
+}
+
+fn new_file_contexts(request: &CreateRequest) -> NewFileContexts {
+    let contexts = &request.contexts;
+    NewFileContexts {
+        allocation: contexts.allocation_size.map_or(0, |size| size.allocation_size),
+        extended_attributes: contexts.ext_attributes.as_ref().map(|list| list.data.clone()),
+        security: contexts.security_descriptor.as_ref().map(|descriptor| descriptor.data.clone()),
+    }
+}
+
+fn response_options(request: &CreateRequest, durable: DurableContextVersion) -> ResponseOptions {
+    let contexts = &request.contexts;
+    ResponseOptions {
+        max_access: contexts.max_access,
+        on_disk_id: contexts.query_on_disk_id.is_some(),
+        durable,
+        oplock: oplock(request.requested_oplock_level),
+        apple: contexts.apple,
+    }
 }
 
 /// Plans a reconnect. Of the rest of the request only the lease's key counts, and with it the name

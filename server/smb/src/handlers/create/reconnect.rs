@@ -4,7 +4,7 @@
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
-use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
+use holdfast_node::request::submit::{FinalOutcome};
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
@@ -12,7 +12,7 @@ use holdfast_vfs::name_matches;
 
 use super::open_path::CreateAttempt;
 use super::plan::ReconnectPlan;
-use super::register_open;
+use super::{owner_requests, register_open, submit};
 
 /// How often an open may change its owner before the client has to try again later.
 const OWNER_CHANGES_MAX: usize = 16;
@@ -20,14 +20,11 @@ const OWNER_CHANGES_MAX: usize = 16;
 /// Serves a CREATE that reconnects to an open.
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     for _ in 0..OWNER_CHANGES_MAX {
-        let decision = submit_and_wait(&ctx.node, &ctx.pending, reconnect_command(ctx, plan)).await;
-        // The open may still be given back, and no request would know of it.
-        match decision
-            .inspect_err(|_| ctx.node.active_work.record_unknown_create_outcome(ctx.session.id))?
+        match submit::submit_once(ctx, reconnect_command(ctx, plan)).await?
         {
             FinalOutcome::Refused(refusal) => {
                 if let Some(bound_open) = open_awaiting_fence(ctx, plan) {
-                    register_open::request_release(ctx, bound_open).await?;
+                    owner_requests::request_release(ctx, bound_open).await?;
                 }
                 return Err(refusal.into());
             }
@@ -43,12 +40,12 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
             }
             FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {
                 let bound_open = BoundOpen { open, owner, session };
-                if register_open::request_release(ctx, bound_open).await? == ReleaseReply::InUse {
+                if owner_requests::request_release(ctx, bound_open).await? == ReleaseReply::InUse {
                     return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
                 }
             }
             FinalOutcome::Decided(other) => {
-                return Err(register_open::unexpected_outcome("a reconnect", &other));
+                return Err(submit::unexpected_outcome("a reconnect", &other));
             }
         }
     }

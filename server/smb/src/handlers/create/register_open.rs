@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use holdfast_cluster::command::{Command, LeaseName, OpenRef};
-use holdfast_cluster::outcome::{LeaseGrant, OpenGrant, Outcome};
+use holdfast_cluster::outcome::{LeaseGrant, OpenGrant};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
@@ -15,9 +15,7 @@ use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
 use holdfast_node::opens::descriptors::{FileAccessError, OpenDescriptor};
 use holdfast_node::opens::gate::{GateError, IoKind};
-use holdfast_node::peers::open_owner;
-use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
-use holdfast_node::ports::PeerRequest;
+use holdfast_node::peers::open_owner::{BoundOpen};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{
     ChannelSequenceState, LocalOpen, LocalOpenState, SearchState, SessionOpen,
@@ -30,6 +28,7 @@ use tokio::sync::Semaphore;
 use tracing::{debug, warn};
 
 use super::open_path::CreateAttempt;
+use super::owner_requests;
 use super::plan::ResponseOptions;
 use super::respond::{self, ResponseMetadata};
 
@@ -78,7 +77,7 @@ pub(super) async fn register_and_respond_with(
             owner: node.cluster.incarnation(),
             session: ctx.session.id,
         };
-        return Box::pin(request_release(ctx, bound_open))
+        return Box::pin(owner_requests::request_release(ctx, bound_open))
             .await
             .map(|_| CreateAttempt::RetryLookup);
     }
@@ -332,37 +331,3 @@ fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
     }
 }
 
-/// Asks the owner of an open to release it. An owner that does not answer is reported, and its
-/// fence is waited for.
-pub(super) async fn request_release(
-    ctx: &RequestContext,
-    bound_open: BoundOpen,
-) -> Result<ReleaseReply, RequestFailure> {
-    send_to_owner(
-        ctx,
-        bound_open,
-        PeerRequest::Release { open: bound_open.open, session: bound_open.session },
-    )
-    .await
-}
-
-/// Asks the owner of an open until it has answered, or is known to have ended, or the client
-/// cancels the request.
-pub(super) async fn send_to_owner(
-    ctx: &RequestContext,
-    bound_open: BoundOpen,
-    request: PeerRequest,
-) -> Result<ReleaseReply, RequestFailure> {
-    let on_wait = || ctx.pending.announce_wait();
-    tokio::select! {
-        biased;
-        reply = open_owner::request_release(&ctx.node, bound_open, request, on_wait) => reply.ok_or(RequestFailure::NotReady),
-        () = ctx.cancelled() => Err(NtStatus::CANCELLED.into()),
-    }
-}
-
-/// Reports an outcome that the command cannot have, which is a bug of the server.
-pub(super) fn unexpected_outcome(what: &str, outcome: &Outcome) -> RequestFailure {
-    tracing::error!(what, ?outcome, "the cluster returned an impossible outcome: this is a bug");
-    NtStatus::INTERNAL_ERROR.into()
-}

@@ -13,7 +13,7 @@ use holdfast_proto::types::CreateAction;
 
 use super::open_path::CreateAttempt;
 use super::plan::{OpenPlan, ResponseOptions};
-use super::register_open;
+use super::{owner_requests, register_open};
 
 /// Records in the log which opens of this CreateGuid their client has used. The log decides by that
 /// whether the CREATE is a new one.
@@ -60,7 +60,7 @@ pub(super) async fn take_over_open(
     bound_open: BoundOpen,
 ) -> Result<CreateAttempt, RequestFailure> {
     let open = bound_open.open;
-    if register_open::request_release(ctx, bound_open).await? == ReleaseReply::Released {
+    if owner_requests::request_release(ctx, bound_open).await? == ReleaseReply::Released {
         return Ok(CreateAttempt::RetryLookup);
     }
     // By now the owner has recorded in the log whether the open was used.

@@ -1,0 +1,265 @@
+//! The storage step of a CREATE: creates the file or stream, or overwrites the file, while the intent reserves its name.
+
+use bytes::Bytes;
+use holdfast_cluster::command::{FileLocation, IntentId};
+use holdfast_cluster::gap::{self, Gap};
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::access;
+use holdfast_node::request::{RequestContext, RequestFailure};
+use holdfast_node::{locations};
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::security_descriptor::SecurityDescriptor;
+use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
+use holdfast_vfs::{
+    CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
+    ResolvedPath, VfsError,
+};
+use tracing::warn;
+use super::open_existing::{ExistingFile};
+use super::plan::OpenPlan;
+use super::rights;
+use crate::handlers::extended_attributes;
+
+/// The storage step of a CREATE.
+pub(super) enum CreateStep<'a> {
+    /// Create the file or directory.
+    CreateFile(Box<CreateParams>),
+    /// Create a stream of an existing file.
+    CreateStream,
+    /// Empty the existing file.
+    Overwrite(&'a ExistingFile),
+}
+
+/// Result of the storage step.
+pub(super) enum CreateStepResult {
+    Done {
+        file: CreatedFile,
+        action: CreateAction,
+        location: FileLocation,
+    },
+    /// The name is taken, or denotes another file than the one that the cluster has decided on.
+    NameChanged,
+}
+
+/// The storage step of an intent. After a [`RequestFailure`] it is unknown whether the step has happened:
+/// the intent stays until that is found out.
+pub(super) async fn run_storage_step(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    resolved: &ResolvedPath,
+    step: CreateStep<'_>,
+    intent: IntentId,
+) -> Result<Result<CreateStepResult, VfsError>, RequestFailure> {
+    gap::pass(Gap::DecisionToStorage).await;
+    let incarnation = ctx.node.cluster.incarnation();
+    let entered = ctx.node.gate.enter_for_node(|state| {
+        state.intent(intent).is_some_and(|intent| intent.owner == incarnation)
+    });
+    let permit = entered.await?;
+    let staged = staging_intent(ctx, plan, intent);
+    let result = match step {
+        CreateStep::Overwrite(existing) => overwrite(ctx, plan, existing).await,
+        CreateStep::CreateFile(properties) => create_file(ctx, resolved, &properties, staged).await,
+        CreateStep::CreateStream => create_stream(ctx, resolved, staged).await,
+    };
+    drop(permit);
+    gap::pass(Gap::StorageToDecision).await;
+    match result {
+        Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => Err(error.into()),
+        result => Ok(result),
+    }
+}
+
+pub(super) fn intent_marker(intent: IntentId) -> IntentMarker {
+    IntentMarker(u128::from(intent.0))
+}
+
+/// The intent by which the new file is staged and marked, so that another node can finish the CREATE. None if the log
+/// does not have the intent: no other node would know of it.
+pub(super) fn staging_intent(ctx: &RequestContext, plan: &OpenPlan, intent: IntentId) -> Option<IntentId> {
+    let is_in_log = || !ctx.node.cluster.state().is_delegated_intent(intent);
+    (plan.is_replayable() && is_in_log()).then_some(intent)
+}
+
+/// Properties of the new file. Contexts for new files are only parsed here: for an existing file
+/// they have no meaning, even if they are invalid (3.3.5.9.1, 3.3.5.9.2).
+pub(super) fn new_file_properties(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    resolved: &ResolvedPath,
+) -> Result<CreateParams, NtStatus> {
+    let kind = if plan.wants_directory() { FileKind::Directory } else { FileKind::File };
+    let list = plan.new_file.extended_attributes.as_ref();
+    let mut attributes = plan.terms.file_attributes;
+    if kind == FileKind::File {
+        attributes |= FileAttributes::ARCHIVE;
+    }
+    let state = ctx.node.cluster.state();
+    let delegation = state.delegation(resolved.parent.key);
+    Ok(CreateParams {
+        allocation: if kind == FileKind::File { plan.new_file.allocation } else { 0 },
+        security: Some(new_security_descriptor(ctx, plan, resolved)?),
+        mode: match kind {
+            FileKind::Directory => ctx.tree.settings.directory_mode,
+            _ => ctx.tree.settings.file_mode,
+        },
+        extended_attributes: list.map(extended_attributes::parse).transpose()?.unwrap_or_default(),
+        stable: ctx.tree.settings.continuously_available,
+        in_own_directory: delegation.is_some_and(|it| it.holder == ctx.node.cluster.incarnation()),
+        ..CreateParams::new(kind, attributes)
+    })
+}
+
+/// Security descriptor of the new file: the client's, completed by what is inherited.
+fn new_security_descriptor(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    resolved: &ResolvedPath,
+) -> Result<Bytes, NtStatus> {
+    let parent = rights::parse_descriptor(resolved.security.parent.as_ref())?;
+    let requested =
+        plan.new_file.security.as_ref().map(|requested| SecurityDescriptor::decode(requested));
+    let requested = requested.transpose().map_err(|_| NtStatus::INVALID_SECURITY_DESCR)?;
+    access::descriptor_for_new_file(&parent, requested, ctx.session.token(), plan.wants_directory())
+        .map(|descriptor| descriptor.to_bytes())
+        .map_err(|access::InvalidOwnerError| NtStatus::INVALID_OWNER)
+}
+
+/// Creates the file. `staged` is the intent, if another node could be asked to carry it out.
+async fn create_file(
+    ctx: &RequestContext,
+    resolved: &ResolvedPath,
+    properties: &CreateParams,
+    staged: Option<IntentId>,
+) -> Result<CreateStepResult, VfsError> {
+    let vfs = &ctx.tree.volume;
+    let issuer = ctx.node.issuer();
+    // The name is reserved: no other request of the cluster can take it now, in upper or lower
+    // case.
+    let file = if let Some(intent) = staged {
+        match vfs.lookup(issuer, &resolved.parent, &resolved.name).await {
+            Ok(None) => {}
+            Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
+            Err(error) => return name_changed_or_error(error),
+        }
+        let staged = vfs.stage(issuer, intent_marker(intent), properties).await?;
+        match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
+            Ok(key) => CreatedFile::closed(key),
+            Err(error) => {
+                discard_staged_file(ctx, intent).await;
+                if error != VfsError::LeavesVolume {
+                    return name_changed_or_error(error);
+                }
+                // Nothing can be moved into a subvolume, or below a quota of its own. So the file
+                // is created there without a mark. If the CREATE is repeated after a crash, it
+                // cannot tell that the file is its own.
+                match vfs
+                    .create_exclusive(issuer, &resolved.parent, &resolved.name, properties)
+                    .await
+                {
+                    Ok(key) => CreatedFile::closed(key),
+                    Err(error) => return name_changed_or_error(error),
+                }
+            }
+        }
+    } else {
+        match vfs.create_new(issuer, &resolved.parent, &resolved.name, properties).await {
+            Ok(file) => file,
+            Err(error) => return name_changed_or_error(error),
+        }
+    };
+    sync_new_name(ctx, &resolved.parent).await?;
+    let location = locations::child(&resolved.parent, &resolved.name);
+    if let Some(intent) = staged.filter(|_| planted::is(PlantedBug::MarkRemovedBeforeGrant)) {
+        vfs.clear_marker(issuer, &locations::file_ref(&location, file.key)?, intent_marker(intent))
+            .await?;
+    }
+    Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
+}
+
+/// Creates a stream. Stream and mark appear in one step.
+async fn create_stream(
+    ctx: &RequestContext,
+    resolved: &ResolvedPath,
+    staged: Option<IntentId>,
+) -> Result<CreateStepResult, VfsError> {
+    let vfs = &ctx.tree.volume;
+    let issuer = ctx.node.issuer();
+    let file = &resolved.parent;
+    let name = &resolved.name;
+    let result = match vfs.lookup(issuer, file, name).await {
+        Ok(None) => vfs.create_stream(issuer, file, name, staged.map(intent_marker)).await,
+        Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(key) => {
+            sync_new_name(ctx, file).await?;
+            let location = locations::child(file, name);
+let file = CreatedFile::closed(key);
+            Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
+        }
+        Err(error) => name_changed_or_error(error),
+    }
+}
+
+fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> {
+    match error {
+        // The directory, or the file that was to get a stream, may have been moved since the lookup.
+        VfsError::AlreadyExists | VfsError::Replaced { .. } => Ok(CreateStepResult::NameChanged),
+        error => Err(error),
+    }
+}
+
+async fn discard_staged_file(ctx: &RequestContext, intent: IntentId) {
+    let discarded = ctx.tree.volume.discard_staged(ctx.node.issuer(), intent_marker(intent)).await;
+    if let Err(error) = discarded {
+        warn!(?intent, %error, "cannot remove a staged file");
+    }
+}
+
+/// Makes a new name stable. A continuously available share only acknowledges what is stable, and
+/// that includes names.
+async fn sync_new_name(ctx: &RequestContext, dir: &DirRef) -> Result<(), VfsError> {
+    if ctx.tree.settings.continuously_available {
+        ctx.tree.volume.sync_dir(ctx.node.issuer(), dir).await?;
+    }
+    Ok(())
+}
+
+async fn overwrite(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    existing: &ExistingFile,
+) -> Result<CreateStepResult, VfsError> {
+    let file_ref = locations::file_ref(&existing.location, existing.stat.key)?;
+    let opened = ctx.tree.volume.open(ctx.node.issuer(), &file_ref, OpenAccess::READ_WRITE).await;
+    let handle = match opened {
+        Ok(handle) => handle,
+        Err(error) if error.is_gone() => return Ok(CreateStepResult::NameChanged),
+        Err(error) => return Err(error),
+    };
+    let supersede = plan.terms.disposition == CreateDisposition::SUPERSEDE;
+    // [MS-FSA] 2.1.5.1.2: the old attributes of the file are not kept.
+    let requested_attributes =
+        plan.terms.file_attributes.without(FileAttributes::NOT_CONTENT_INDEXED);
+    let parameters = OverwriteParams {
+        attributes: requested_attributes | FileAttributes::ARCHIVE,
+        supersede,
+        allocation: plan.new_file.allocation,
+        extended_attributes: Vec::new(),
+        streams_in_use: ctx
+            .node
+            .cluster
+            .state()
+            .open_streams(existing.stat.key)
+            .into_iter()
+            .collect(),
+        stable: ctx.tree.settings.continuously_available,
+    };
+    handle.overwrite(&parameters).await?;
+    let action = if supersede { CreateAction::Superseded } else { CreateAction::Overwritten };
+    let file = CreatedFile::closed(existing.stat.key);
+    Ok(CreateStepResult::Done { file, action, location: existing.location.clone() })
+}
+
