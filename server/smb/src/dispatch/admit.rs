@@ -148,7 +148,7 @@ pub fn admit(
         let dialect = negotiated.map(|negotiated| negotiated.dialect);
         check_protection(node, sender, opcode, encrypted, dialect).map_err(refuse)?;
     }
-    if let (Some(session), true) = (&sender.session, prerequisite >= Prerequisite::Session) {
+    if let Some(session) = &sender.session && prerequisite >= Prerequisite::Session {
         check_session_state(node, session, opcode)?;
     }
     let mut tree = None;
@@ -157,21 +157,9 @@ pub fn admit(
         let found = find_tree(node, session, ids.tree, encrypted, sender.is_signed());
         tree = Some(found.map_err(refuse)?);
     }
-    let header = &request.header;
-    // 3.3.5.2.10: before 3.0 there are no channels, and the field has no meaning.
     let smb3 = negotiated.is_some_and(|negotiated| negotiated.is_smb3());
-    let info = RequestInfo {
-        message_id: header.message_id,
-        channel_sequence: if smb3 { header.channel_sequence() } else { 0 },
-        replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
-        related: request.is_related(),
-        has_next_in_compound: header.next_command != 0,
-        // Set by the chain, which has the other requests.
-        open_use: CompoundOpenUse::Other,
-        encrypted,
-        signed: sender.is_signed(),
-    };
-    let mut header = *header;
+    let info = request_info(request, sender, smb3);
+    let mut header = request.header;
     header.session_id = ids.session;
     let call = AdmittedRequest {
         node: node.clone(),
@@ -185,6 +173,23 @@ pub fn admit(
         inherited_file_id: None,
     };
     Ok((entry, call))
+}
+
+/// The properties of a request that its handler gets. `smb3`: the dialect is 3.0 or later.
+fn request_info(request: &InboundRequest, sender: &RequestSender, smb3: bool) -> RequestInfo {
+    let header = &request.header;
+RequestInfo {
+        message_id: header.message_id,
+        // 3.3.5.2.10: before 3.0 there are no channels, and the field has no meaning.
+        channel_sequence: if smb3 { header.channel_sequence() } else { 0 },
+        replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
+        related: request.is_related(),
+        has_next_in_compound: header.next_command != 0,
+        // Set by the chain, which has the other requests.
+        open_use: CompoundOpenUse::Other,
+        encrypted: matches!(request.protection, InboundProtection::Encrypted(_)),
+        signed: sender.is_signed(),
+    }
 }
 
 /// What the opcode needs. Test builds have one control that needs less.

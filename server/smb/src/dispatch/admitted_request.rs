@@ -165,9 +165,8 @@ impl AdmittedRequest {
     pub fn start_flush(self) -> Result<StartedHandler, RequestFailure> {
         let request: FlushRequest = self.decode()?;
         if self.awaits_reconnect(request.file_id) {
-            return Ok(StartedHandler::new(std::future::ready(Ok(HandlerResponse::success(
-                FlushResponse,
-            )))));
+            let response = HandlerResponse::success(FlushResponse);
+return Ok(StartedHandler::new(std::future::ready(Ok(response))));
         }
         self.start_with_open(flush::handle, crate::pipes::flush)
     }

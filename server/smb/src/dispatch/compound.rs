@@ -77,19 +77,14 @@ pub(crate) async fn run_compound(
     requests: Vec<(InboundRequest, Arc<PendingRequest>)>,
 ) {
     let _guard = CloseOnPanic(connection.clone());
-    let context = CompoundContext::new();
-    let undelivered = UndeliveredOpens::default();
-    let ready = Vec::with_capacity(requests.len());
-    let uses_separate_frames = false;
-    let open_use = CompoundOpenUse::Other;
     let mut runner = CompoundRunner {
         node,
         connection,
-        context,
-        ready,
-        uses_separate_frames,
-        open_use,
-        undelivered,
+        context: CompoundContext::new(),
+        ready: Vec::with_capacity(requests.len()),
+        uses_separate_frames: false,
+        open_use: CompoundOpenUse::Other,
+        undelivered: UndeliveredOpens::default(),
     };
     let mut requests = requests.into_iter();
     while let Some((request, pending)) = requests.next() {

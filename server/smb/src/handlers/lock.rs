@@ -110,7 +110,7 @@ fn plan(request: &LockRequest) -> Result<LockPlan, NtStatus> {
     if first.flags.contains(LockFlags::UNLOCK) {
         let unlocks = |lock: &&LockElement| lock.flags == LockFlags::UNLOCK;
         let ranges: Vec<_> =
-            request.locks.iter().take_while(unlocks).map(|lock| range(lock, false)).collect();
+            request.locks.iter().take_while(unlocks).map(shared_range).collect();
         let then_fails = ranges.len() < request.locks.len();
         return match ranges.is_empty() {
             true => Err(NtStatus::INVALID_PARAMETER),
@@ -128,20 +128,20 @@ fn plan(request: &LockRequest) -> Result<LockPlan, NtStatus> {
 
 fn lock_range(lock: &LockElement) -> Result<LockRange, NtStatus> {
     match lock.flags.without(LockFlags::FAIL_IMMEDIATELY) {
-        LockFlags::SHARED_LOCK => Ok(range(lock, false)),
-        LockFlags::EXCLUSIVE_LOCK => Ok(range(lock, true)),
+        LockFlags::SHARED_LOCK => Ok(shared_range(lock)),
+        LockFlags::EXCLUSIVE_LOCK => Ok(LockRange { exclusive: true, ..shared_range(lock) }),
         _ => Err(NtStatus::INVALID_PARAMETER),
     }
 }
 
-fn range(lock: &LockElement, exclusive: bool) -> LockRange {
-    LockRange { offset: lock.offset, length: lock.length, exclusive }
+fn shared_range(lock: &LockElement) -> LockRange {
+    LockRange { offset: lock.offset, length: lock.length, exclusive: false }
 }
 
 /// True if the client can repeat a request over another channel.
 fn supports_multichannel(ctx: &RequestContext) -> bool {
     let negotiated = ctx.connection.negotiated();
-    negotiated.is_some_and(|told| told.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL))
+    negotiated.is_some_and(|negotiated| negotiated.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL))
 }
 
 /// True if the client may reconnect to the open.

@@ -18,7 +18,7 @@ use holdfast_proto::types::{AccessMask, OpenId};
 
 use super::held_times;
 use super::ioctl::reply;
-use super::write::{END_OF_FILE_OFFSET, may_overwrite, write_or_append};
+use super::write::{WriteStability, END_OF_FILE_OFFSET, may_overwrite, write_or_append};
 
 /// Returns the key of an open. It is the open's number in the cluster, so it is valid as long as
 /// the open exists, whichever node serves it.
@@ -153,5 +153,5 @@ async fn copy_chunk(
     if data.len() as u64 != length {
         return Err(NtStatus::INVALID_VIEW_SIZE.into());
     }
-    write_or_append(ctx, open, chunk.target_offset, data, false).await.map(drop)
+    write_or_append(ctx, open, chunk.target_offset, data, WriteStability::Deferred).await.map(drop)
 }

@@ -30,6 +30,9 @@ const SHARE_NAME_FORBIDS: &str = "\"\\/[]:|<>+=;,*?";
 /// The longest name of a server ([MS-SMB2] 2.2.9).
 const SERVER_NAME_MAX: usize = 255;
 
+/// IPC$ has no settings that could demand a signature.
+const IPC_ACCEPTS_UNSIGNED: bool = true;
+
 /// Refuses unsigned requests if the share does not accept them, or if the client has signed before.
 fn check_signature(context: &SessionContext, accepts_unsigned: bool) -> Result<(), NtStatus> {
     let protected = context.info.signed || context.info.encrypted;
@@ -44,7 +47,7 @@ fn check_signature(context: &SessionContext, accepts_unsigned: bool) -> Result<(
 pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> HandlerResult {
     let name = share_name(&request.path)?;
     if name.eq_ignore_ascii_case(IPC_SHARE) {
-        check_signature(&context, true)?;
+        check_signature(&context, IPC_ACCEPTS_UNSIGNED)?;
         return connect_ipc(&context);
     }
     let ShareLookup { id, settings, maximal_access, access_changed, audit } =

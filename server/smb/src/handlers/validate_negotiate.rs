@@ -7,10 +7,30 @@ use holdfast_proto::fsctl::{FsctlPayload, ValidateNegotiateInfoRequest};
 use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
 
+/// Why a validation fails. Each cause closes the connection.
+enum ValidationError {
+    /// The connection has kept no NEGOTIATE messages to compare with.
+    NotNeeded,
+    OutputTooSmall,
+    Mismatch,
+}
+
+impl From<ValidationError> for RequestFailure {
+    fn from(error: ValidationError) -> RequestFailure {
+        RequestFailure::Disconnect(match error {
+            ValidationError::NotNeeded => "the client validates a negotiation that needs no validation",
+            ValidationError::OutputTooSmall => {
+                "the client validates its negotiation, but accepts no response that is long enough"
+            }
+            ValidationError::Mismatch => "the negotiation with the client was changed on the network",
+        })
+    }
+}
+
 /// Confirms what was negotiated, or closes the connection.
 pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> HandlerResult {
     let negotiation = context.connection.core(|core| core.validation().cloned());
-    let output = confirm(negotiation.as_ref(), &request).map_err(RequestFailure::Disconnect)?;
+    let output = confirm(negotiation.as_ref(), &request)?;
     Ok(HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
         file_id: FileId::ANY,
@@ -22,17 +42,15 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
 fn confirm(
     negotiation: Option<&NegotiateValidation>,
     request: &IoctlRequest,
-) -> Result<bytes::Bytes, &'static str> {
+) -> Result<bytes::Bytes, ValidationError> {
     let negotiation =
-        negotiation.ok_or("the client validates a negotiation that needs no validation")?;
+        negotiation.ok_or(ValidationError::NotNeeded)?;
     let output = negotiation.chosen.to_bytes();
     if output.len() > request.max_output_response as usize {
-        return Err(
-            "the client validates its negotiation, but accepts no response that is long enough",
-        );
+        return Err(ValidationError::OutputTooSmall);
     }
     match ValidateNegotiateInfoRequest::decode(&request.input) {
         Ok(repeated) if repeated == negotiation.offered => Ok(output),
-        _ => Err("the negotiation with the client was changed on the network"),
+        _ => Err(ValidationError::Mismatch),
     }
 }

@@ -25,6 +25,15 @@ pub(super) const END_OF_FILE_OFFSET: u64 = u64::MAX;
 /// Maximum offset of the data in the message (3.3.5.13).
 const DATA_OFFSET_MAX: u16 = 0x100;
 
+/// When written data has to be on stable storage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteStability {
+    /// Before the write returns.
+    Immediate,
+    /// Only after a later sync.
+    Deferred,
+}
+
 /// Serves a WRITE to a file.
 pub async fn handle(
     ctx: RequestContext,
@@ -36,7 +45,8 @@ pub async fn handle(
     let length = request.data.len() as u64;
     let write_through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
     let stable = open.stable_writes;
-    let written = write_or_append(&ctx, &open, request.offset, request.data, stable).await;
+    let stability = if stable { WriteStability::Immediate } else { WriteStability::Deferred };
+let written = write_or_append(&ctx, &open, request.offset, request.data, stability).await;
     change_notify::schedule_report(&ctx.node, &open);
     let offset = written?;
     if !stable
@@ -95,9 +105,10 @@ pub(super) async fn write_or_append(
     open: &LocalOpen,
     offset: u64,
     data: Bytes,
-    stable: bool,
+    stability: WriteStability,
 ) -> Result<u64, RequestFailure> {
-    if offset == END_OF_FILE_OFFSET {
+let stable = stability == WriteStability::Immediate;
+if offset == END_OF_FILE_OFFSET {
         return append(ctx, open, data, stable).await;
     }
     let end = check_range(offset, data.len() as u64)?;

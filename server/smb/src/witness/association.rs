@@ -14,17 +14,17 @@ use holdfast_proto::rpc::{
     Pdu, PduBody, RequestAssembler, SyntaxId, epm, fragment_secured_response, witness,
 };
 
-use super::security::RpcSecurity;
+use super::security::{LogonError, RpcSecurity};
 
 /// Why the connection has to be closed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum AssociationError {
     #[error("the client has violated the protocol")]
     Malformed,
     #[error("a signature is wrong or missing")]
     Signature,
     #[error("logon refused: {0}")]
-    Refused(String),
+    Refused(LogonError),
 }
 
 /// A call whose results are not sent yet.
@@ -215,9 +215,9 @@ impl RpcAssociation {
 
     /// Sends the results of a call.
     pub(super) fn respond(&mut self, call: CallId, stub: &[u8]) -> Result<(), AssociationError> {
-        let room = self.security.overhead();
+        let overhead = self.security.overhead();
         for mut packet in
-            fragment_secured_response(call.number, call.context, stub, self.fragment_size, room)
+            fragment_secured_response(call.number, call.context, stub, self.fragment_size, overhead)
         {
             if !self.security.protect(&mut packet) {
                 return Err(AssociationError::Signature);

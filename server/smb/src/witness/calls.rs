@@ -120,8 +120,9 @@ fn register(
         let fits = |text: &&String| !text.is_empty() && text.len() <= NAME_MAX;
         text.as_ref().filter(fits).cloned().ok_or(NetStatus::INVALID_PARAMETER)
     };
-    let (_, address, client_name) =
-        (name(&request.net_name)?, name(&request.ip_address)?, name(&request.client_name)?);
+    name(&request.net_name)?;
+let address = name(&request.ip_address)?;
+let client_name = name(&request.client_name)?;
     let address: IpAddr = address.parse().map_err(|_| NetStatus::INVALID_STATE)?;
     let keep_alive = Some(request.keep_alive_seconds).filter(|seconds| *seconds > 0);
     let registrant = WitnessClient {

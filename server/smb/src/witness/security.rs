@@ -18,6 +18,21 @@ use super::association::AssociationError;
 /// Length of an NTLM signature.
 const NTLM_SIGNATURE_LENGTH: usize = 16;
 
+/// Why a logon to the witness service is refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LogonError {
+    #[error("the packets would not be signed")]
+    Unsigned,
+    #[error("the cluster is not bootstrapped")]
+    NotBootstrapped,
+    #[error("the cluster has no leader")]
+    NoLeader,
+    #[error("the client does not offer extended session security")]
+    NoExtendedSessionSecurity,
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+}
+
 /// State of the security context.
 #[derive(Debug)]
 pub(super) enum RpcSecurity {
@@ -102,17 +117,17 @@ impl RpcSecurity {
             .contains(&trailer.auth_type);
         let levels = [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY];
         if !is_known || !levels.contains(&trailer.level) {
-            return Err(AssociationError::Refused("the packets would not be signed".to_owned()));
+            return Err(AssociationError::Refused(LogonError::Unsigned));
         }
         match accept(node, trailer, acceptor, token).await {
             Ok((security, reply)) => {
                 *self = security;
                 Ok(reply)
             }
-            Err(why) => {
+            Err(error) => {
                 // Somebody who guesses passwords has to wait for each result.
                 tokio::time::sleep(limits::LOGON_DELAY).await;
-                Err(AssociationError::Refused(why))
+                Err(AssociationError::Refused(error))
             }
         }
     }
@@ -173,13 +188,13 @@ async fn accept(
     trailer: SecTrailer,
     mut acceptor: AuthAcceptor,
     token: &[u8],
-) -> Result<(RpcSecurity, Vec<u8>), String> {
-    let text = |error: AuthError| error.to_string();
+) -> Result<(RpcSecurity, Vec<u8>), LogonError> {
+    
     let identity =
-        ServerIdentity::from_state(&node.cluster.state()).ok_or("the cluster is not founded")?;
-    let no_leader = |_| "the cluster has no leader";
+        ServerIdentity::from_state(&node.cluster.state()).ok_or(LogonError::NotBootstrapped)?;
+    let no_leader = |_| LogonError::NoLeader;
     let step = logon::step(node, &identity, &mut acceptor, token).await;
-    let (logged_on, keys) = match step.map_err(no_leader)?.map_err(text)? {
+    let (logged_on, keys) = match step.map_err(no_leader)?? {
         AuthStep::Continue(reply) => {
             return Ok((RpcSecurity::InProgress { trailer, acceptor }, reply));
         }
@@ -190,17 +205,17 @@ async fn accept(
         }
         AuthStep::Claim(claim) => {
             let judged = logon::authenticate_ntlm(node, &identity, &claim).await;
-            let logged_on = judged.map_err(no_leader)?.map_err(text)?;
+            let logged_on = judged.map_err(no_leader)??;
             let keys = claim.packet_security(&logged_on.verified);
-            let keys = keys.ok_or("the client does not offer extended session security")?;
+            let keys = keys.ok_or(LogonError::NoExtendedSessionSecurity)?;
             (logged_on, PacketKeys::Ntlm(keys.0, keys.1))
         }
         AuthStep::Authenticated(ticket, token) => {
             let judged = logon::judge_ticket(node, &identity, &ticket, &token).await;
-            (judged.map_err(no_leader)?.map_err(text)?, PacketKeys::Kerberos(ticket.signer, 0))
+            (judged.map_err(no_leader)??, PacketKeys::Kerberos(ticket.signer, 0))
         }
-        AuthStep::Anonymous(_) => return Err(text(AuthError::Anonymous)),
-        AuthStep::Ticket(_) => return Err(text(AuthError::OutOfOrder)),
+        AuthStep::Anonymous(_) => return Err(AuthError::Anonymous.into()),
+        AuthStep::Ticket(_) => return Err(AuthError::OutOfOrder.into()),
     };
     info!(user = %logged_on.user.name, "logged on to the witness service");
     let context = SecurityContext { trailer, user: logged_on.user, keys };

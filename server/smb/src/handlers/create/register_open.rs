@@ -62,12 +62,8 @@ pub(super) async fn register_and_respond_with(
     let claim = node.active_work.claim(WorkItem::Open(grant.open)).await;
     if let Some(local) = open_in_session(ctx, grant.open) {
         let metadata = respond::read_metadata(ctx, &local, response_options).await?;
-        return Ok(CreateAttempt::Finished(Ok(respond::build_reply(
-            &local,
-            &grant,
-            response_options,
-            metadata,
-        ))));
+        let response = respond::build_reply(&local, &grant, response_options, metadata);
+return Ok(CreateAttempt::Finished(Ok(response)));
     }
     if node.gate.is_sealed(grant.open) {
         // The open is being released, or may be. It can only be served in another generation.
@@ -83,12 +79,8 @@ pub(super) async fn register_and_respond_with(
     }
     let failure = match register(ctx, &mut grant, response_options, known).await {
         Ok((local, metadata)) => {
-            return Ok(CreateAttempt::Finished(Ok(respond::build_reply(
-                &local,
-                &grant,
-                response_options,
-                metadata,
-            ))));
+            let response = respond::build_reply(&local, &grant, response_options, metadata);
+return Ok(CreateAttempt::Finished(Ok(response)));
         }
         Err(RegistrationError::FileGone) => {
             sometimes!("granted_file_is_not_there_any_more");

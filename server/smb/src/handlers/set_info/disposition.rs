@@ -17,12 +17,19 @@ use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::require_access;
 
+/// Whether the READONLY attribute prevents a deletion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadOnlyPolicy {
+    Enforce,
+    Ignore,
+}
+
 pub(super) async fn set(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileDispositionInformation,
 ) -> Result<(), RequestFailure> {
-    set_pending(ctx, open, information.delete_pending, false).await
+    set_pending(ctx, open, information.delete_pending, ReadOnlyPolicy::Enforce).await
 }
 
 /// Serves the newer class. Only what the older one could express, and IGNORE_READONLY_ATTRIBUTE, is
@@ -36,22 +43,22 @@ pub(super) async fn set_ex(
     if !information.flags.without(supported).is_empty() {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    let ignore = information.flags.contains(DispositionFlags::IGNORE_READONLY_ATTRIBUTE);
-    set_pending(ctx, open, information.flags.contains(DispositionFlags::DELETE), ignore).await
+    let policy = match information.flags.contains(DispositionFlags::IGNORE_READONLY_ATTRIBUTE) { true => ReadOnlyPolicy::Ignore, false => ReadOnlyPolicy::Enforce };
+    set_pending(ctx, open, information.flags.contains(DispositionFlags::DELETE), policy).await
 }
 
 async fn set_pending(
     ctx: &RequestContext,
     open: &LocalOpen,
     pending: bool,
-    ignore_readonly: bool,
+    policy: ReadOnlyPolicy,
 ) -> Result<(), RequestFailure> {
     require_access(open, AccessMask::DELETE)?;
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
     if pending {
-        check_deletable(ctx, open, ignore_readonly).await?;
+        check_deletable(ctx, open, policy).await?;
     }
     let command = Command::SetDeletePending { open: open.open_ref, pending };
     match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
@@ -77,13 +84,13 @@ async fn set_pending(
 async fn check_deletable(
     ctx: &RequestContext,
     open: &LocalOpen,
-    ignore_readonly: bool,
+    policy: ReadOnlyPolicy,
 ) -> Result<(), RequestFailure> {
     let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let stat = file.stat().await;
     let is_empty = if open.directory { file.is_empty().await } else { Ok(true) };
     file.leave().await?;
-    if stat?.attributes.contains(FileAttributes::READONLY) && !ignore_readonly {
+    if stat?.attributes.contains(FileAttributes::READONLY) && policy == ReadOnlyPolicy::Enforce {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
     if !is_empty? {

@@ -43,6 +43,14 @@ enum NameOperation {
     Link,
 }
 
+/// Result of one attempt to give a file a new name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RenameAttempt {
+    Finished,
+    /// The target has changed since its lookup.
+    RetryLookup,
+}
+
 /// Renames the file.
 pub(super) async fn rename(
     ctx: &RequestContext,
@@ -53,7 +61,7 @@ pub(super) async fn rename(
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    set(ctx, open, information, NameOperation::Rename).await
+    rename_or_link(ctx, open, information, NameOperation::Rename).await
 }
 
 /// Adds a name to the file ([MS-FSA] 2.1.5.15.8).
@@ -72,10 +80,10 @@ pub(super) async fn link(
     if ctx.node.cluster.state().version() < LINKS_SINCE {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    set(ctx, open, information, NameOperation::Link).await
+    rename_or_link(ctx, open, information, NameOperation::Link).await
 }
 
-async fn set(
+async fn rename_or_link(
     ctx: &RequestContext,
     open: &LocalOpen,
     information: FileRenameInformation,
@@ -113,7 +121,7 @@ async fn set(
         }
         let change =
             NameChange { lookup, operation, replace_if_exists: information.replace_if_exists };
-        if attempt(ctx, open, change, &mut announcement).await? {
+        if attempt(ctx, open, change, &mut announcement).await? == RenameAttempt::Finished {
             return Ok(());
         }
     }
@@ -293,13 +301,13 @@ fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
         && ctx.node.cluster.state().version() >= RENAME_MOVES_OWN_OPENS
 }
 
-/// Makes one attempt. False if the name has to be looked up again.
+/// Submits the rename or link, and carries out its duty.
 async fn attempt(
     ctx: &RequestContext,
     open: &LocalOpen,
     NameChange { lookup, operation, replace_if_exists }: NameChange,
     announcement: &mut Option<PendingRenameGuard<'_>>,
-) -> Result<bool, RequestFailure> {
+) -> Result<RenameAttempt, RequestFailure> {
     if lookup.replace.is_some() && !replace_if_exists {
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
     }
@@ -327,39 +335,25 @@ async fn attempt(
         Either::Right(((), submission)) => submission.await,
     };
     match decision? {
-        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(false),
+        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(RenameAttempt::RetryLookup),
         // One of the two files, or something below it, is in use.
         FinalOutcome::Refused(CommandRefusal::AccessDenied) if lookup.replace.is_some() => {
             return Err(NtStatus::SHARING_VIOLATION.into());
         }
         FinalOutcome::Refused(refusal) => return Err(refusal.into()),
         FinalOutcome::Decided(Outcome::DutyStarted { duty }) => {
-            match duties::run(&ctx.node, &duty).await {
-                Ok(()) => {
-                    for dir in duty.changed_directories() {
+            if let Err(error) = duties::run(&ctx.node, &duty).await {
+                return retry_or_fail(error, &lookup);
+            }
+for dir in duty.changed_directories() {
                         break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
                     }
-                }
-                Err(VfsError::AlreadyExists) => return Ok(false),
-                // The directory of the new name, or the file that had that name, was moved since the lookup.
-                Err(VfsError::Replaced { expected, .. })
-                    if expected == lookup.to.parent || Some(expected) == lookup.replace =>
-                {
-                    return Ok(false);
-                }
-                // Clients then copy the file.
-                Err(VfsError::LeavesVolume) => return Err(NtStatus::NOT_SAME_DEVICE.into()),
-                Err(VfsError::AccessDenied) if lookup.replace.is_some() => {
-                    return Err(NtStatus::SHARING_VIOLATION.into());
-                }
-                Err(error) => return Err(error.into()),
-            }
         }
         // The file has that name already.
         FinalOutcome::Decided(_) => {}
     }
     if operation == NameOperation::Link {
-        return Ok(true);
+        return Ok(RenameAttempt::Finished);
     }
     if !open.directory && !lookup.to.is_stream() {
         inherit_creation_time(ctx, open, &lookup, tunneled_creation_time).await?;
@@ -368,5 +362,22 @@ async fn attempt(
         open.descriptor.record_changes(changed);
     }
     open.state.lock().location = lookup.to;
-    Ok(true)
+    Ok(RenameAttempt::Finished)
+}
+
+/// Decides how a rename goes on whose storage step has failed.
+fn retry_or_fail(error: VfsError, lookup: &TargetLookup) -> Result<RenameAttempt, RequestFailure> {
+    match error {
+        VfsError::AlreadyExists => Ok(RenameAttempt::RetryLookup),
+        // The directory of the new name, or the file that had that name, was moved since the lookup.
+        VfsError::Replaced { expected, .. }
+            if expected == lookup.to.parent || Some(expected) == lookup.replace =>
+        {
+            Ok(RenameAttempt::RetryLookup)
+        }
+        // Clients then copy the file.
+        VfsError::LeavesVolume => Err(NtStatus::NOT_SAME_DEVICE.into()),
+        VfsError::AccessDenied if lookup.replace.is_some() => Err(NtStatus::SHARING_VIOLATION.into()),
+        error => Err(error.into()),
+    }
 }
