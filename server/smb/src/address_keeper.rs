@@ -1,9 +1,9 @@
 //! Makes this node's network interface agree with the floating addresses in the log.
 //!
-//! Invariants: an address is on the interface only while the log names this life as its holder and
-//! the node lease holds. The log records that an address was given up only after it was taken off
-//! the interface. This task never waits for the log: without a leader the node lease ends, and the
-//! task has to notice that.
+//! Invariants: an address is on the interface only while the log names this incarnation as its
+//! holder and the node lease holds. The log records the release of an address only after it was
+//! removed from the interface. This task never waits for the log: without a leader the node lease
+//! ends, and the task has to notice that.
 
 mod moved_clients;
 
@@ -25,8 +25,8 @@ use crate::transport::{SmbListener, bind_in_advance};
 
 /// Interval at which the task compares the interface with the log.
 const SCAN_INTERVAL: Duration = Duration::from_millis(25);
-/// Interval of these comparisons while an address moves. Nobody answers clients there until the next holder has looked,
-/// and a client whose first packet is lost tries again only after a second.
+/// Interval of these comparisons while an address moves. No node serves the address until the next
+/// holder has scanned, and a client whose first packet is lost tries again only after a second.
 const SCAN_INTERVAL_WHILE_MOVING: Duration = Duration::from_millis(2);
 /// Interval at which the task checks whether the interface works.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,15 +35,15 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 /// When an address is announced, counted from its arrival. Some frames get lost. Also, the host of
 /// a holder that was killed answers for the address until its kernel removes it.
 const ANNOUNCE_AT: [Duration; 6] = millis([0, 250, 1_000, 2_000, 4_000, 8_000]);
-/// When clients of earlier holders are made to notice their lost connection, counted from the
-/// address's arrival. Clients answer such segments at most twice a second.
+/// When clients of earlier holders get a tickle ACK, counted from the arrival of the address.
+/// Clients respond to such segments at most twice a second.
 const TICKLE_AT: [Duration; 3] = millis([0, 600, 1_500]);
-/// Number of segments that are sent before other tasks get a chance to run.
+/// Number of tickle ACKs that are sent before other tasks get a chance to run.
 const TICKLE_BATCH_SIZE: usize = 256;
 /// An address is put on the interface only if the node lease was renewed at most this long ago. The
-/// kernel then removes the address before the log counts on that.
+/// kernel then removes the address before the cluster assumes that it is gone.
 const RENEWAL_AGE_MAX: Duration = Duration::from_millis(600);
-/// How long the sessions of connections through an address may take to end before it goes.
+/// How long the sessions of connections through an address may take to end before it is released.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const fn millis<const N: usize>(times: [u64; N]) -> [Duration; N] {
@@ -56,16 +56,18 @@ const fn millis<const N: usize>(times: [u64; N]) -> [Duration; N] {
     all
 }
 
-/// Manages the floating addresses of one life of a node.
+/// Manages the floating addresses of one incarnation of a node.
 pub struct AddressKeeper {
     node: Arc<Node>,
     port: Arc<dyn FloatingAddressPort>,
     /// Fixed addresses on which the node listens.
     listen_addresses: Vec<SocketAddr>,
     stop: Arc<OnceSignal>,
+    /// The addresses that this keeper has added to the interface.
     held: BTreeMap<IpAddr, HeldAddress>,
+    /// When the release of each moving address has started.
     leaving_since: BTreeMap<IpAddr, Duration>,
-    /// Tell the clients of addresses that have moved.
+    /// Tasks that send tickle ACKs to the clients of addresses that have moved away.
     tickle_tasks: Vec<JoinHandle<()>>,
     /// Commands being submitted: by the address that they concern, or `None` for those about this
     /// node.
@@ -78,6 +80,7 @@ pub struct AddressKeeper {
     /// Addresses that the interface refuses although it works, and until when they are not tried
     /// again.
     refused_until: BTreeMap<IpAddr, Duration>,
+    /// True once the addresses of earlier incarnations were removed from the interface.
     has_removed_stale: bool,
 }
 
@@ -86,13 +89,13 @@ struct HeldAddress {
     added_at: Duration,
     announcements_sent: usize,
     tickle_rounds_sent: usize,
-    /// Stops the listener for this address alone, if it needs one.
+    /// Stops the dedicated listener of this address, if it has one.
     stop_listener: Option<Arc<OnceSignal>>,
 }
 
 impl AddressKeeper {
-    /// Creates a keeper that puts addresses on the interface behind `port`. `listen_addresses` are the fixed
-    /// addresses on which the node listens.
+    /// Creates a keeper that puts addresses on the interface behind `port`. `listen_addresses` are
+    /// the fixed addresses on which the node listens.
     pub fn new(
         node: Arc<Node>,
         port: Arc<dyn FloatingAddressPort>,
@@ -117,8 +120,7 @@ impl AddressKeeper {
         }
     }
 
-    /// Runs as long as the node lives. When the node stops, this runs until every address is given
-    /// up.
+    /// Runs until the node stops and every address is released.
     pub async fn run(mut self) {
         while !(self.stop.is_raised() && self.is_done()) {
             self.reconcile().await;
@@ -140,10 +142,12 @@ impl AddressKeeper {
             && (state.has_ended(incarnation) || !state.addresses().is_eligible(incarnation))
     }
 
+    /// Compares the interface with the replicated state once, and adds, renews or releases
+    /// addresses.
     async fn reconcile(&mut self) {
         let now = self.node.clock.boot();
         let lease = Arc::clone(self.node.cluster.node_lease());
-        self.submissions.retain(|_, said| !said.is_finished());
+        self.submissions.retain(|_, task| !task.is_finished());
         self.tickle_tasks.retain(|task| !task.is_finished());
         if !lease.is_valid_at(now) {
             self.drop_all("the node lease has ended");
@@ -155,7 +159,7 @@ impl AddressKeeper {
         if !std::mem::replace(&mut self.has_removed_stale, true) {
             self.remove_stale(&state);
         }
-        self.update_carrier_status(&state, now);
+        self.update_eligibility(&state, now);
         let own = state.addresses().iter().filter(|(_, record)| record.holder == Some(incarnation));
         let own: BTreeMap<IpAddr, bool> =
             own.map(|(address, record)| (address, record.moving_to.is_some())).collect();
@@ -183,13 +187,14 @@ impl AddressKeeper {
         self.tickle_former_clients(&state, now).await;
     }
 
+    /// Publishes the held and the leaving addresses to the listeners of this node.
     fn publish_addresses(&self) {
         let leaving = self.leaving_since.keys().copied().collect();
         self.node.addresses.set_floating(self.held.keys().copied().collect(), leaving);
     }
 
-    /// Removes addresses that an earlier life left on the interface. An address that another node
-    /// of this host holds stays, because that node may use the same interface.
+    /// Removes addresses that an earlier incarnation left on the interface. An address that another
+    /// node of this host holds stays, because that node may use the same interface.
     fn remove_stale(&self, state: &ClusterState) {
         let present = match self.port.assigned_addresses() {
             Ok(present) => present,
@@ -211,8 +216,8 @@ impl AddressKeeper {
         }
     }
 
-    /// Records in the log whether this node takes addresses, if that has changed.
-    fn update_carrier_status(&mut self, state: &ClusterState, now: Duration) {
+    /// Records in the log whether this node is eligible to hold addresses, if that has changed.
+    fn update_eligibility(&mut self, state: &ClusterState, now: Duration) {
         if self.link_checked_at.is_none_or(|at| now >= at + LINK_CHECK_INTERVAL) {
             self.link_checked_at = Some(now);
             if let Err(error) = self.port.check_usable() {
@@ -256,7 +261,7 @@ impl AddressKeeper {
         self.refused_until.insert(address, now + FAILURE_BACKOFF);
         let state = self.node.cluster.state();
         let incarnation = self.node.cluster.incarnation();
-        if let Some(other) = state.live_eligible_holders().find(|carrier| *carrier != incarnation) {
+        if let Some(other) = state.live_eligible_holders().find(|holder| *holder != incarnation) {
             self.submit_in_background(
                 Some(address),
                 Command::MoveAddress { address, to: other.node },
@@ -294,9 +299,8 @@ impl AddressKeeper {
         info!(%address, "added a floating address");
         let stop_listener = listen_address.map(|listen_address| {
             let stop = Arc::<OnceSignal>::default();
-            let stop_listener =
-                SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
-            tokio::spawn(stop_listener.run_with(bound));
+            let listener = SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
+            tokio::spawn(listener.run_with(bound));
             stop
         });
         self.held.insert(
@@ -310,7 +314,8 @@ impl AddressKeeper {
         );
     }
 
-    /// Where the node has to listen for clients of an address. `None` if it listens on all addresses anyway.
+    /// Where the node has to listen for clients of an address. `None` if it listens on all
+    /// addresses anyway.
     fn dedicated_listen_address(&self, address: IpAddr) -> Option<SocketAddr> {
         let covers = |listen_address: &SocketAddr| {
             listen_address.ip().is_unspecified() && (listen_address.is_ipv6() || address.is_ipv4())
@@ -320,8 +325,9 @@ impl AddressKeeper {
         (!is_covered).then(|| SocketAddr::new(address, port))
     }
 
-    /// Gives an address up: takes it off the interface, waits for the sessions of its connections to end, and records that
-    /// in the log. If no other node can take the address, its clients are told first that their connections are closed.
+    /// Releases an address: removes it from the interface, waits for the sessions of its
+    /// connections to end, and records the release in the log. If no other node can take the
+    /// address, its connections are closed first, so that the clients notice.
     fn release(&mut self, state: &ClusterState, address: IpAddr, now: Duration) {
         let incarnation = self.node.cluster.incarnation();
         let since = *self.leaving_since.entry(address).or_insert(now);
@@ -354,12 +360,12 @@ impl AddressKeeper {
         }
     }
 
-    /// True if another node takes the address as soon as this one has given it up.
+    /// True if another node takes the address as soon as this one has released it.
     fn has_next_holder(&self, state: &ClusterState, address: IpAddr) -> bool {
         let incarnation = self.node.cluster.incarnation();
-        let mut others = state.live_eligible_holders().filter(|carrier| *carrier != incarnation);
+        let mut others = state.live_eligible_holders().filter(|holder| *holder != incarnation);
         match state.addresses().get(address).and_then(|record| record.moving_to) {
-            Some(AddressDestination::Node(node)) => others.any(|carrier| carrier.node == node),
+            Some(AddressDestination::Node(node)) => others.any(|holder| holder.node == node),
             Some(AddressDestination::Anywhere) => others.next().is_some(),
             Some(AddressDestination::Nowhere) | None => false,
         }
@@ -395,7 +401,7 @@ impl AddressKeeper {
     }
 
     /// Renews the addresses whenever the node lease was renewed. So they outlast the lease by no
-    /// more than the log counts on.
+    /// more than the cluster assumes.
     fn renew(&mut self, now: Duration) {
         for address in self.held.keys().copied().collect::<Vec<_>>() {
             if !self.add_to_interface(address, now) && self.refused_until.contains_key(&address) {
@@ -452,7 +458,7 @@ impl AddressKeeper {
     }
 }
 
-/// Sends segments that make clients notice the loss of their connections.
+/// Sends tickle ACKs, which make clients notice the loss of their connections.
 async fn tickle(port: &dyn FloatingAddressPort, clients: &[ClientPath]) {
     let mut has_warned = false;
     for (index, path) in clients.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! One life of a node, from its join to its orderly end. Starts the tasks that carry out effects
-//! and listen for clients, and drains the node. Real and simulated nodes use the same code.
+//! One incarnation of a node, from its join to its orderly end. Starts the tasks that carry out
+//! effects and listen for clients, and drains the node. Real and simulated nodes use the same code.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use crate::transport::SmbListener;
 /// How long sessions may take to end and storage operations to drain. After that, the other nodes
 /// have to detect this node's end themselves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the other nodes may take to learn that this one leaves. When a whole cluster is
+/// How long the other nodes may take to commit that this one leaves. When a whole cluster is
 /// stopped, there is no other node left for the last ones.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// A node that serves.
+/// An incarnation that serves clients. Dropping it stops its listeners and the handling of effects.
 pub struct ServingIncarnation {
     node: Arc<Node>,
     stop: Arc<OnceSignal>,
@@ -34,7 +34,7 @@ pub struct ServingIncarnation {
 }
 
 impl ServingIncarnation {
-    /// Begins to serve: answers other nodes, carries out effects, and listens for clients.
+    /// Starts serving: replies to other nodes, carries out effects, and listens for clients.
     /// `floating` is the interface that carries floating addresses.
     pub fn start(
         node: Arc<Node>,
@@ -58,8 +58,8 @@ impl ServingIncarnation {
         ServingIncarnation { node, stop, effects_task }
     }
 
-    /// Ends the node in order. If everything has drained, other nodes can continue at once with what
-    /// it served.
+    /// Ends the node in order. If everything has drained, other nodes can continue at once with
+    /// what it served.
     pub async fn end(&self, member: &raft::ClusterMember) {
         if self.drain().await {
             leave(member).await;
@@ -72,8 +72,9 @@ impl ServingIncarnation {
         member.shutdown().await;
     }
 
-    /// Ends a node whose mount is dead, so that it need not be fenced. There is no time limit: the node leaves only after
-    /// all of its storage calls have returned, and votes until the log has recorded that.
+    /// Ends a node whose mount is dead, so that it need not be fenced. There is no time limit: the
+    /// node leaves only after all of its storage calls have returned, and votes until the log has
+    /// recorded that.
     pub async fn end_without_storage(&self, member: &raft::ClusterMember) {
         while !self.drain().await {}
         while member.leave().await == Err(SubmitError::Unknown) {}
@@ -82,7 +83,7 @@ impl ServingIncarnation {
 
     /// Hands leadership over, stops listening, ends every session, and waits until no operation
     /// uses the storage. True if all of that has happened in time. Only then may the log record
-    /// that this life is over.
+    /// that this incarnation has ended.
     async fn drain(&self) -> bool {
         self.node.cluster.transfer_leadership().await;
         self.stop.raise();
@@ -109,8 +110,8 @@ impl Drop for ServingIncarnation {
 pub async fn leave(member: &raft::ClusterMember) {
     match tokio::time::timeout(LEAVE_TIMEOUT, member.leave()).await {
         Ok(Ok(())) => tracing::info!("left the cluster"),
-        Ok(Err(error)) => tracing::warn!(%error, "the others did not hear that this node leaves"),
-        Err(_) => tracing::warn!("no quorum heard that this node leaves"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot record that this node leaves the cluster"),
+        Err(_) => tracing::warn!("no quorum has confirmed that this node leaves"),
     }
 }
 

@@ -101,7 +101,7 @@ pub async fn write(
     Ok(HandlerResponse::success(WriteResponse { count, remaining: 0 }))
 }
 
-/// Reads the next answer from the pipe, or a part of it.
+/// Reads the next response from the pipe, or a part of it.
 pub async fn read(
     _context: PipeContext,
     pipe: Arc<PipeOpen>,
@@ -202,7 +202,7 @@ async fn close_file(node: &Arc<Node>, open: OpenId) -> NetStatus {
     }
 }
 
-/// Answers calls with what this node knows now.
+/// Runs `process` with the state and the caller that remote procedure calls need.
 fn with_call_context<T>(
     context: &PipeContext,
     process: impl FnOnce(&RpcContext<'_>) -> T,

@@ -1,8 +1,9 @@
 //! Clients of a floating address that this node has given to another one.
 //!
-//! A client whose connection is closed connects again at once. If its address is on no node at that moment, its TCP only
-//! tries again after a second. So the address goes first, and its clients notice nothing. When somebody answers there
-//! again, this node sends them segments whose answers go there, and the next holder resets their connections.
+//! A client whose connection is closed connects again at once. If its address is on no node at that
+//! moment, its TCP only tries again after a second. So the address goes first, and its clients
+//! notice nothing. Once the next holder serves the address, this node sends them tickle ACKs. Their
+//! responses reach the next holder, which resets the connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,9 +20,10 @@ use super::tickle;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(10);
 /// Pause after an attempt that was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
-/// How long a next holder is waited for. Its clients are told in any case.
+/// How long a next holder is waited for. Its clients get their tickle ACKs in any case.
 const NEXT_HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before clients are told once more, because segments get lost. Clients answer them at most twice a second.
+/// Delay of a second round of tickle ACKs, because segments get lost. Clients respond to them at
+/// most twice a second.
 const TICKLE_REPEAT_DELAY: Duration = Duration::from_millis(600);
 
 /// Makes clients of one address notice that it has moved, as soon as its next holder serves it.

@@ -1,4 +1,4 @@
-//! The keeper with an interface that only records what it is asked to do.
+//! The keeper with an interface that only records its calls.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -98,7 +98,7 @@ async fn an_address_is_added_and_removed_as_the_log_decides() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let listening = node.service.register_listener(LISTEN_ADDRESS);
     let port = Arc::<MockInterface>::default();
-    // An earlier life was killed and has left the address.
+    // An earlier incarnation was killed and has left the address.
     port.0.lock().present.insert(address());
     cluster.apply(Command::AddAddress { address: address() });
     let stop = Arc::<OnceSignal>::default();

@@ -112,7 +112,7 @@ pub fn admit(
         }
         return Err(RequestFailure::Disconnect("the client sent an unknown command"));
     }
-    let entry = table::row(opcode).ok_or(NtStatus::NOT_SUPPORTED)?;
+    let entry = table::entry(opcode).ok_or(NtStatus::NOT_SUPPORTED)?;
     let prerequisite = prerequisite_of(entry, request);
     let refuse = |refusal: AdmissionRefusal| {
         if let Some(misuse) = refusal.misuse {
@@ -121,7 +121,7 @@ pub fn admit(
         refusal.failure
     };
     if sender.signature == SignatureCheck::Invalid {
-        // 3.3.5.2.4: the request may be forged. Its sender learns nothing from this status, and the
+        // 3.3.5.2.4: the request may be forged. This status reveals nothing to its sender, and the
         // real client keeps its connection.
         return Err(refuse(AdmissionRefusal::new(
             NtStatus::ACCESS_DENIED,
@@ -161,7 +161,7 @@ pub fn admit(
     let info = request_info(request, sender, smb3);
     let mut header = request.header;
     header.session_id = ids.session;
-    let call = AdmittedRequest {
+    let admitted = AdmittedRequest {
         node: node.clone(),
         connection: connection.clone(),
         info,
@@ -172,7 +172,7 @@ pub fn admit(
         message: request.message.clone(),
         inherited_file_id: None,
     };
-    Ok((entry, call))
+    Ok((entry, admitted))
 }
 
 /// The properties of a request that its handler gets. `smb3`: the dialect is 3.0 or later.
@@ -185,7 +185,7 @@ RequestInfo {
         replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
         related: request.is_related(),
         has_next_in_compound: header.next_command != 0,
-        // Set by the chain, which has the other requests.
+        // Set by `CompoundRunner`, which has the following requests.
         open_use: CompoundOpenUse::Other,
         encrypted: matches!(request.protection, InboundProtection::Encrypted(_)),
         signed: sender.is_signed(),
@@ -204,7 +204,7 @@ fn prerequisite_of(entry: &OpcodeEntry, _request: &InboundRequest) -> Prerequisi
     entry.prerequisite
 }
 
-/// Why a request is refused, and what the log reports about that.
+/// Why a request is refused, and the misuse that is logged for it.
 struct AdmissionRefusal {
     failure: RequestFailure,
     misuse: Option<ClientMisuse>,

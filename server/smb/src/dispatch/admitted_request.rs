@@ -159,9 +159,9 @@ impl AdmittedRequest {
     }
 
     /// Starts a FLUSH. A Linux client that lost its node repeats the FLUSH with its old FileId,
-    /// before the CREATE that reclaims the open. If that is refused, as the specification says,
+    /// before the CREATE that reclaims the open. If that is refused, as the specification demands,
     /// programs get EBADF from `fsync`, and databases stop. Nothing is left to flush then: data
-    /// written through persistent opens is stable before a WRITE is answered.
+    /// written through persistent opens is stable before the response to a WRITE.
     pub fn start_flush(self) -> Result<StartedHandler, RequestFailure> {
         let request: FlushRequest = self.decode()?;
         if self.awaits_reconnect(request.file_id) {
@@ -261,6 +261,7 @@ return Ok(StartedHandler::new(std::future::ready(Ok(response))));
         Ok(requested)
     }
 
+    /// Finds the open in the session. Both parts of the FileId and the tree connect have to match.
     fn resolve_open(self, file_id: FileId) -> Result<OpenTarget, RequestFailure> {
         let session = self.session.as_ref().ok_or(NtStatus::USER_SESSION_DELETED)?;
         let open = session.open(file_id.volatile).ok_or(NtStatus::FILE_CLOSED)?;
@@ -318,6 +319,8 @@ enum TreeContext {
     Ipc(PipeContext),
 }
 
+/// Checks the ChannelSequence of a request, and counts the request as outstanding on its open
+/// ([MS-SMB2] 3.3.5.2.10).
 fn register_outstanding(
     open: &LocalOpen,
     info: RequestInfo,
@@ -342,7 +345,7 @@ async fn run_outstanding(
     result
 }
 
-/// Finds the open that a response is about, after the call was handed to its handler.
+/// Resolves a FileId to its open after the handler has consumed the [`AdmittedRequest`].
 pub(super) struct OpenResolver(Option<Arc<Session>>);
 
 impl OpenResolver {

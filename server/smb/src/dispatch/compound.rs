@@ -34,6 +34,7 @@ struct ReadyResponse {
     header: Header,
     response: Response,
     protection: ResponseProtection,
+    /// The response is only sent while this node owns this open.
     required_open: Option<OpenRef>,
     /// The open that the response gives to the client.
     granted_open: Option<Arc<LocalOpen>>,
@@ -41,7 +42,9 @@ struct ReadyResponse {
 
 /// What a compound passes from one request to the next.
 struct CompoundContext {
+    /// Session and tree connect of the previous request. None before the first one.
     ids: Option<RequestIds>,
+    /// The open that a related request with [`FileId::ANY`] uses.
     file_id: Option<FileId>,
     /// Status of the CREATE, or of the lookup of an open, that failed before. Requests that would
     /// use the open fail with it, too. A CLOSE does so only if there is no open that it could end.
@@ -51,16 +54,18 @@ struct CompoundContext {
 }
 
 impl CompoundContext {
-    /// State at the beginning of a chain of related requests.
+    /// State at the beginning of a sequence of related requests.
     fn new() -> CompoundContext {
         CompoundContext { ids: None, file_id: None, open_failure: None, is_orphaned: false }
     }
 }
 
+/// Runs the requests of one frame one after the other, and collects their responses.
 struct CompoundRunner {
     node: Arc<Node>,
     connection: Arc<Connection>,
     context: CompoundContext,
+    /// Responses that wait for those of later requests, to be sent in one frame.
     ready: Vec<ReadyResponse>,
     /// Each response is sent in a frame of its own, because one had to be sent before others were
     /// ready. Apple's clients do not understand a mixture.
@@ -133,6 +138,7 @@ fn decode_if_inherits_open<R: RequestWithFileId>(request: &InboundRequest) -> Op
 /// Result of a request.
 struct RequestResult {
     result: HandlerResult,
+    /// True if an interim response was sent.
     is_async: bool,
     /// The open that the request named. Even a failure is only sent if this node owns the open.
     required_open: Option<OpenRef>,
@@ -158,8 +164,9 @@ impl Drop for CloseOnPanic {
 }
 
 impl CompoundRunner {
-    /// True for the CLOSE of an open that the chain has made. The session may go on over another
-    /// connection, whose client would never learn of that open.
+    /// True for the CLOSE of an open that the compound has created. It runs even after the
+    /// connection was closed: the session may continue on another connection, and its client has no
+    /// FileId for that open.
     fn closes_inherited_open(&self, request: &InboundRequest) -> bool {
         request.is_related()
             && request.header.command == Opcode::CLOSE
@@ -173,6 +180,7 @@ impl CompoundRunner {
             && (self.context.file_id.is_some() || explicit_file_id(request).is_some())
     }
 
+    /// Executes one request with the ids that it has or inherits, and queues its final response.
     async fn process_request(&mut self, mut request: InboundRequest, pending: Arc<PendingRequest>) {
         let started_at = self.node.metrics.begin_request();
         let related = request.is_related();
@@ -220,7 +228,7 @@ impl CompoundRunner {
         protection: &ResponseProtection,
     ) -> RequestResult {
         let admitted = admit::admit(&self.node, &self.connection, request, ids, sender, pending);
-        let (entry, mut call) = match admitted {
+        let (entry, mut admitted) = match admitted {
             Ok(admitted) => admitted,
             Err(failure) => {
                 // 3.3.5.2.7.2: what does not exist cannot be passed on.
@@ -231,9 +239,9 @@ impl CompoundRunner {
                 return RequestResult::refused(failure);
             }
         };
-        call.info.open_use = self.open_use;
-        if call.info.related {
-            call.inherited_file_id = self.context.file_id;
+        admitted.info.open_use = self.open_use;
+        if admitted.info.related {
+            admitted.inherited_file_id = self.context.file_id;
             // 3.3.5.2.7.2: without an open to pass on, requests that would use it fail with the
             // same status.
             if let Some(status) = self.context.open_failure
@@ -243,13 +251,13 @@ impl CompoundRunner {
                 return RequestResult::refused(status);
             }
         }
-        let resolver = admitted_request::OpenResolver::new(&call);
-        let StartedHandler { file_id, future } = match (entry.start)(call) {
+        let resolver = admitted_request::OpenResolver::new(&admitted);
+        let StartedHandler { file_id, future } = match (entry.start)(admitted) {
             Ok(started) => started,
             Err(failure) => {
                 // 3.3.5.2.7.2: the FileId is passed on although the request has failed, so that a
-                // CLOSE can follow. An open that the chain already has takes precedence: its client
-                // may have no other way to name it.
+                // CLOSE can follow. An open that the compound already has takes precedence: its
+                // client may have no other way to name it.
                 self.context.file_id = self.context.file_id.or_else(|| explicit_file_id(request));
                 return RequestResult::refused(failure);
             }
@@ -331,15 +339,15 @@ impl CompoundRunner {
     ) {
         let mut granted_open = None;
         let (status, response, required_open) = match result {
-            Ok(reply) => {
-                granted_open = self.granted_open(reply.assigned_id);
-                self.update_context(request.command, &reply);
+            Ok(handled) => {
+                granted_open = self.granted_open(handled.assigned_id);
+                self.update_context(request.command, &handled);
                 if let (AssignedId::Session(id), NtStatus::SUCCESS) =
-                    (reply.assigned_id, reply.status)
+                    (handled.assigned_id, handled.status)
                 {
                     protection = protection.for_new_session(self.connection.security(id));
                 }
-                (reply.status, reply.response, reply.about_open.or(named_open))
+                (handled.status, handled.response, handled.about_open.or(named_open))
             }
             Err(failure) => match self.status_or_disconnect(failure) {
                 Some((status, data)) => {
@@ -382,9 +390,10 @@ impl CompoundRunner {
         }
     }
 
-    fn update_context(&mut self, opcode: Opcode, reply: &HandlerResponse) {
+    /// Passes the session, tree connect or open that a response assigns on to related requests.
+    fn update_context(&mut self, opcode: Opcode, handled: &HandlerResponse) {
         if let Some(ids) = &mut self.context.ids {
-            match reply.assigned_id {
+            match handled.assigned_id {
                 AssignedId::Session(session) => ids.session = session,
                 AssignedId::Tree(tree) => ids.tree = tree,
                 AssignedId::Open(file_id) => self.context.file_id = Some(file_id),
@@ -392,11 +401,12 @@ impl CompoundRunner {
             }
         }
         self.context.open_failure = None;
-        if reply.status.is_error() {
-            self.record_failure(opcode, reply.status);
+        if handled.status.is_error() {
+            self.record_failure(opcode, handled.status);
         }
     }
 
+    /// Records how a failed request affects the related requests after it.
     fn record_failure(&mut self, opcode: Opcode, status: NtStatus) {
         match opcode {
             Opcode::TREE_CONNECT => self.context.is_orphaned = true,
@@ -411,8 +421,8 @@ impl CompoundRunner {
     }
 
     /// The open of a file that a CREATE returns.
-    fn granted_open(&self, given: AssignedId) -> Option<Arc<LocalOpen>> {
-        let AssignedId::Open(file_id) = given else { return None };
+    fn granted_open(&self, assigned_id: AssignedId) -> Option<Arc<LocalOpen>> {
+        let AssignedId::Open(file_id) = assigned_id else { return None };
         let ids = self.context.ids?;
         match self.connection.session(ids.session)?.open(file_id.volatile)? {
             SessionOpen::File(open) => Some(open),
@@ -444,7 +454,7 @@ impl CompoundRunner {
     /// Builds an error response. Only 3.1.1 has its data in an error context (3.3.4.4).
     fn error_response(&self, data: Option<Bytes>) -> Response {
         let negotiated = self.connection.negotiated();
-        let in_context = negotiated.is_some_and(|n| n.dialect == Dialect::SMB_3_1_1);
+        let in_context = negotiated.is_some_and(|negotiated| negotiated.dialect == Dialect::SMB_3_1_1);
         let with_data = |data| ErrorResponse::with_data(data, in_context);
         Response::Error(data.map_or_else(ErrorResponse::default, with_data))
     }
@@ -495,7 +505,7 @@ impl CompoundRunner {
     }
 }
 
-/// What monitoring counts of a request.
+/// The values that the metrics record for a request.
 fn request_metrics(opcode: Opcode, result: &HandlerResult) -> RequestEnd {
     let (is_error, read, written) = match result {
         Ok(HandlerResponse { status, response: Response::Read(read), .. }) => {

@@ -1,5 +1,5 @@
 //! From a decoded request to its handler and back: what each opcode needs, what a handler is
-//! given, and how it answers.
+//! given, and how it responds.
 //!
 //! A new handler is a file in `handlers/` and a line in [`table`].
 

@@ -1,4 +1,4 @@
-//! Requests that name an open: their FileId, and how much data they carry or ask for.
+//! Requests that name an open: their FileId, and how much data they carry or request.
 
 use holdfast_node::framing::InboundRequest;
 use holdfast_proto::msg::{
@@ -16,18 +16,18 @@ pub trait RequestWithFileId: Message + Send + 'static {
     /// FileId of the open that the request names.
     fn file_id(&self) -> FileId;
 
-    /// Bytes that the request carries or asks for, whichever is larger. Its CreditCharge has to pay
+    /// Bytes that the request carries or requests, whichever is larger. Its CreditCharge has to pay
     /// for them ([MS-SMB2] 3.3.5.2.5). 0 if the size is not checked.
     fn payload_size(&self) -> u64 {
         0
     }
 }
 
-macro_rules! on_open {
-    ($($opcode:ident: $request:ident $(changes $changes:literal)? $(pays $payload:expr)?;)*) => {
+macro_rules! impl_request_with_file_id {
+    ($($opcode:ident: $request:ident $(modifies_file $modifies_file:literal)? $(payload_size $payload:expr)?;)*) => {
         $(
             impl RequestWithFileId for $request {
-                $(const MODIFIES_FILE: bool = $changes;)?
+                $(const MODIFIES_FILE: bool = $modifies_file;)?
 
                 fn file_id(&self) -> FileId {
                     self.file_id
@@ -54,18 +54,18 @@ macro_rules! on_open {
     };
 }
 
-on_open! {
+impl_request_with_file_id! {
     CLOSE: CloseRequest;
     FLUSH: FlushRequest;
     LOCK: LockRequest;
-    READ: ReadRequest pays |r| u64::from(r.length);
-    WRITE: WriteRequest changes true pays |r| r.data.len() as u64;
-    IOCTL: IoctlRequest changes true pays |r| {
+    READ: ReadRequest payload_size |r| u64::from(r.length);
+    WRITE: WriteRequest modifies_file true payload_size |r| r.data.len() as u64;
+    IOCTL: IoctlRequest modifies_file true payload_size |r| {
         let sent = r.input.len() as u64;
         sent.max(u64::from(r.max_output_response).saturating_add(u64::from(r.max_input_response)))
     };
-    QUERY_DIRECTORY: QueryDirectoryRequest pays |r| u64::from(r.output_buffer_length);
-    CHANGE_NOTIFY: ChangeNotifyRequest pays |r| u64::from(r.output_buffer_length);
-    QUERY_INFO: QueryInfoRequest pays |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
-    SET_INFO: SetInfoRequest changes true pays |r| r.buffer.len() as u64;
+    QUERY_DIRECTORY: QueryDirectoryRequest payload_size |r| u64::from(r.output_buffer_length);
+    CHANGE_NOTIFY: ChangeNotifyRequest payload_size |r| u64::from(r.output_buffer_length);
+    QUERY_INFO: QueryInfoRequest payload_size |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
+    SET_INFO: SetInfoRequest modifies_file true payload_size |r| r.buffer.len() as u64;
 }

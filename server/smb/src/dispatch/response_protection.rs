@@ -19,7 +19,7 @@ pub(super) enum ResponseProtection {
 
 impl ResponseProtection {
     /// Protection of the response to a request. A request with a wrong signature gets a signed
-    /// response, unless it names a session of another connection: a stranger could otherwise have
+    /// response, unless it names a session of another connection: an attacker could otherwise have
     /// errors with message ids of their choice signed, and inject them into that connection.
     pub(super) fn for_request(
         connection: &Connection,

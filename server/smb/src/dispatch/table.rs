@@ -20,7 +20,7 @@ pub enum Prerequisite {
     Tree,
 }
 
-/// One opcode, with its needs and its handler.
+/// One opcode, with its prerequisite and its handler.
 pub struct OpcodeEntry {
     pub opcode: Opcode,
     pub prerequisite: Prerequisite,
@@ -35,6 +35,7 @@ pub struct OpcodeEntry {
     pub response_requires_open: bool,
     /// True if the request uses an open, so that it fails if the CREATE before it has failed.
     pub uses_open: bool,
+    /// Decodes the request, and starts its handler.
     pub start: fn(AdmittedRequest) -> Result<StartedHandler, RequestFailure>,
 }
 
@@ -65,7 +66,7 @@ impl OpcodeEntry {
         }
     }
 
-    /// A row for CLOSE, whose response is about an open that no longer exists, and for
+    /// An entry for CLOSE, whose response is about an open that no longer exists, and for
     /// CHANGE_NOTIFY, which decides itself what its response is about.
     const fn with_ending_open(
         opcode: Opcode,
@@ -79,67 +80,67 @@ impl OpcodeEntry {
     }
 }
 
-/// The row of an opcode; none if it is not served.
-pub fn row(opcode: Opcode) -> Option<&'static OpcodeEntry> {
-    OPCODE_TABLE.iter().find(|row| row.opcode == opcode)
+/// The entry of an opcode; none if it is not served.
+pub fn entry(opcode: Opcode) -> Option<&'static OpcodeEntry> {
+    OPCODE_TABLE.iter().find(|entry| entry.opcode == opcode)
 }
 
 /// CANCEL is not listed: it has no response, and is processed where it is read.
 static OPCODE_TABLE: &[OpcodeEntry] = &[
-    OpcodeEntry::new(Opcode::NEGOTIATE, Prerequisite::Connection, |c| {
-        c.start_with_connection(negotiate::handle)
+    OpcodeEntry::new(Opcode::NEGOTIATE, Prerequisite::Connection, |request| {
+        request.start_with_connection(negotiate::handle)
     })
     .without_interim(),
-    OpcodeEntry::new(Opcode::SESSION_SETUP, Prerequisite::Connection, |c| {
-        c.start_with_connection(session_setup::handle)
+    OpcodeEntry::new(Opcode::SESSION_SETUP, Prerequisite::Connection, |request| {
+        request.start_with_connection(session_setup::handle)
     })
     .without_interim(),
-    OpcodeEntry::new(Opcode::LOGOFF, Prerequisite::Session, |c| {
-        c.start_with_session(handlers::logoff::handle)
+    OpcodeEntry::new(Opcode::LOGOFF, Prerequisite::Session, |request| {
+        request.start_with_session(handlers::logoff::handle)
     }),
-    OpcodeEntry::new(Opcode::TREE_CONNECT, Prerequisite::Session, |c| {
-        c.start_with_session(tree_connect::handle)
+    OpcodeEntry::new(Opcode::TREE_CONNECT, Prerequisite::Session, |request| {
+        request.start_with_session(tree_connect::handle)
     })
     .without_interim(),
-    OpcodeEntry::new(Opcode::TREE_DISCONNECT, Prerequisite::Tree, |c| {
-        c.start_with_tree(tree_disconnect::handle, tree_disconnect::handle_ipc)
+    OpcodeEntry::new(Opcode::TREE_DISCONNECT, Prerequisite::Tree, |request| {
+        request.start_with_tree(tree_disconnect::handle, tree_disconnect::handle_ipc)
     }),
-    OpcodeEntry::new(Opcode::CREATE, Prerequisite::Tree, |c| {
-        c.start_with_tree(handlers::create::handle, crate::pipes::create)
+    OpcodeEntry::new(Opcode::CREATE, Prerequisite::Tree, |request| {
+        request.start_with_tree(handlers::create::handle, crate::pipes::create)
     }),
-    OpcodeEntry::with_ending_open(Opcode::CLOSE, |c| {
-        c.start_with_open(handlers::close::handle, crate::pipes::close)
+    OpcodeEntry::with_ending_open(Opcode::CLOSE, |request| {
+        request.start_with_open(handlers::close::handle, crate::pipes::close)
     }),
     OpcodeEntry::with_open(Opcode::FLUSH, AdmittedRequest::start_flush),
-    OpcodeEntry::with_open(Opcode::READ, |c| {
-        c.start_with_open(handlers::read::handle, crate::pipes::read)
+    OpcodeEntry::with_open(Opcode::READ, |request| {
+        request.start_with_open(handlers::read::handle, crate::pipes::read)
     }),
-    OpcodeEntry::with_open(Opcode::WRITE, |c| {
-        c.start_with_open(handlers::write::handle, crate::pipes::write)
+    OpcodeEntry::with_open(Opcode::WRITE, |request| {
+        request.start_with_open(handlers::write::handle, crate::pipes::write)
     }),
-    OpcodeEntry::with_open(Opcode::LOCK, |c| {
-        c.start_with_open(handlers::lock::handle, handlers::refuse_on_pipe)
+    OpcodeEntry::with_open(Opcode::LOCK, |request| {
+        request.start_with_open(handlers::lock::handle, handlers::refuse_on_pipe)
     }),
-    OpcodeEntry::with_open(Opcode::IOCTL, |c| {
-        c.start_ioctl(handlers::ioctl::handle, crate::pipes::ioctl)
+    OpcodeEntry::with_open(Opcode::IOCTL, |request| {
+        request.start_ioctl(handlers::ioctl::handle, crate::pipes::ioctl)
     }),
-    OpcodeEntry::with_open(Opcode::QUERY_DIRECTORY, |c| {
-        c.start_with_open(handlers::query_directory::handle, handlers::refuse_on_pipe)
+    OpcodeEntry::with_open(Opcode::QUERY_DIRECTORY, |request| {
+        request.start_with_open(handlers::query_directory::handle, handlers::refuse_on_pipe)
     }),
-    OpcodeEntry::with_ending_open(Opcode::CHANGE_NOTIFY, |c| {
-        c.start_with_open(handlers::change_notify::handle, handlers::refuse_on_pipe)
+    OpcodeEntry::with_ending_open(Opcode::CHANGE_NOTIFY, |request| {
+        request.start_with_open(handlers::change_notify::handle, handlers::refuse_on_pipe)
     }),
-    OpcodeEntry::with_open(Opcode::QUERY_INFO, |c| {
-        c.start_with_open(handlers::query_info::handle, crate::pipes::query_info)
+    OpcodeEntry::with_open(Opcode::QUERY_INFO, |request| {
+        request.start_with_open(handlers::query_info::handle, crate::pipes::query_info)
     }),
-    OpcodeEntry::with_open(Opcode::SET_INFO, |c| {
-        c.start_with_open(handlers::set_info::handle, handlers::refuse_on_pipe)
+    OpcodeEntry::with_open(Opcode::SET_INFO, |request| {
+        request.start_with_open(handlers::set_info::handle, handlers::refuse_on_pipe)
     }),
-    OpcodeEntry::new(Opcode::OPLOCK_BREAK, Prerequisite::Tree, |c| {
-        c.start_with_tree(handlers::oplock_break::handle, handlers::refuse_break_ack_on_ipc)
+    OpcodeEntry::new(Opcode::OPLOCK_BREAK, Prerequisite::Tree, |request| {
+        request.start_with_tree(handlers::oplock_break::handle, handlers::refuse_break_ack_on_ipc)
     }),
-    OpcodeEntry::new(Opcode::ECHO, Prerequisite::SessionIfNamed, |c| {
-        c.start_with_connection(handlers::echo::handle)
+    OpcodeEntry::new(Opcode::ECHO, Prerequisite::SessionIfNamed, |request| {
+        request.start_with_connection(handlers::echo::handle)
     }),
 ];
 
@@ -151,7 +152,7 @@ mod tests {
     fn every_opcode_has_one_row_at_most() {
         for opcode in Opcode::ALL {
             assert!(
-                OPCODE_TABLE.iter().filter(|row| row.opcode == *opcode).count() <= 1,
+                OPCODE_TABLE.iter().filter(|entry| entry.opcode == *opcode).count() <= 1,
                 "{opcode}"
             );
         }

@@ -1,5 +1,5 @@
 //! Closes opens whose CREATE succeeded while its connection died. The session may go on over
-//! another connection. A client that cannot ask for such an open again never learns of it, and
+//! another connection. A client that cannot replay the CREATE never gets the FileId, and
 //! nothing else would close it.
 
 use std::slice;
@@ -18,7 +18,7 @@ pub(super) struct UndeliveredOpens(Vec<(oneshot::Receiver<()>, Vec<Arc<LocalOpen
 
 impl UndeliveredOpens {
     /// Records the opens of responses that are about to be sent in one frame. If an open could get
-    /// lost, this returns a sender that the writer of the frame has to signal.
+    /// lost, this returns a channel that the writer of the frame has to signal.
     pub(super) fn track(
         &mut self,
         node: &Node,

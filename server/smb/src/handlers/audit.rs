@@ -1,4 +1,5 @@
-//! What clients do on shares, for the audit log. On a share that is not audited, only a number is compared.
+//! What clients do on shares, for the audit log. On a share that is not audited, only a number is
+//! compared.
 
 use holdfast_host::audit::{AuditEvent, AuditKind};
 use holdfast_node::Node;
@@ -31,7 +32,7 @@ impl AuditedCreate {
     }
 }
 
-/// Records an event if its share asks for one of these kinds. The first of them is named.
+/// Records an event if its share audits one of these kinds. The first of them is named.
 fn record(
     ctx: &RequestContext,
     kinds: &[AuditKind],

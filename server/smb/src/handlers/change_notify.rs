@@ -45,8 +45,8 @@ pub async fn handle(
     respond(&open, notification)
 }
 
-/// Records in the log that a client watches a directory with everything beneath it. Other nodes then decide nothing
-/// alone there, so that this one learns of all changes.
+/// Records in the log that a client watches a directory with everything beneath it. No other node
+/// then holds a delegation there, so all changes reach this node through the log.
 async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
     let command = Command::WatchTree { open: open.open_ref };
     let state = ctx.node.cluster.state();

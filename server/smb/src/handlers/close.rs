@@ -89,8 +89,8 @@ pub async fn handle(
     Ok(HandlerResponse::success(response(request.flags, stat.as_ref())))
 }
 
-/// Carries out the deletion that the log has decided with the close, or waits until another request or node has. CLOSE does
-/// not report whether the name could be removed.
+/// Carries out the deletion that the log has decided with the close, or waits until another request
+/// or node has. CLOSE does not report whether the name could be removed.
 async fn complete_deletion(
     ctx: &RequestContext,
     open: &LocalOpen,
@@ -139,7 +139,7 @@ async fn final_attributes(
 ) -> Result<Option<FileStat>, RequestFailure> {
     match descriptors::stat(&ctx.node, open).await {
         Ok(stat) => Ok(Some(stat)),
-        // A fenced node must not answer.
+        // A fenced node must not respond.
         Err(FileAccessError::Storage(VfsError::Fenced)) => Err(RequestFailure::Fenced),
         Err(FileAccessError::Storage(error)) => {
             warn!(

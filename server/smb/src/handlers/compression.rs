@@ -1,5 +1,5 @@
 //! FSCTL_GET_COMPRESSION and FSCTL_SET_COMPRESSION ([MS-FSA] 2.1.5.10.9, 2.1.5.10.30): no file is
-//! compressed, and none can be. ReFS answers the same (<130>).
+//! compressed, and none can be. ReFS behaves the same (<130>).
 
 use bytes::Bytes;
 use holdfast_node::request::HandlerResult;

@@ -17,7 +17,7 @@ use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::AccessMask;
 use tracing::warn;
 
-/// What a LOCK asks for.
+/// What a LOCK requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum LockPlan {
     Lock {

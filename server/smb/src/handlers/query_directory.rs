@@ -50,8 +50,8 @@ const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 const COMPARISONS_PER_YIELD: usize = 16_384;
 const COMPARISONS_PER_NAME: usize = 256;
 
-/// The rights without which a share can hide an entry. Windows also asks for the right to read attributes, although whoever
-/// may list the directory has it.
+/// The rights without which a share can hide an entry. Windows also demands the right to read
+/// attributes, although whoever may list the directory has it.
 const VISIBILITY_ACCESS: AccessMask = AccessMask::FILE_GENERIC_READ;
 
 /// Serves a QUERY_DIRECTORY.
@@ -200,8 +200,8 @@ async fn fill_listing(
     filled.map(|()| listing)
 }
 
-/// Tells for each entry whether the share hides it from the user, who may not read it. None if the share hides nothing.
-/// Administrators see everything, because they may back up everything.
+/// Returns for each entry whether the share hides it from the user, who may not read it. None if
+/// the share hides nothing. Administrators see everything, because they may back up everything.
 async fn hidden_flags(
     ctx: &RequestContext,
     directory: &dyn VfsFile,

@@ -24,7 +24,7 @@ use super::ioctl::reply;
 /// for the file need not wait for the whole range.
 const ZERO_CHUNK_MAX: u64 = 64 << 20;
 
-/// Marks a file as sparse, or removes the mark.
+/// Sets or clears the sparse attribute of a file.
 pub(super) async fn set(
     ctx: &RequestContext,
     open: &LocalOpen,

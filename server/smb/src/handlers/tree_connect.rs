@@ -78,7 +78,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     let available = context.node.cluster.state().is_continuously_available(&settings);
     let dialect = context.session.security.terms().dialect;
     let mut response = respond(&settings, dialect, available, maximal_access);
-    // Clients then register to be told when this node is lost.
+    // Clients then register with a witness, which notifies them if this node is lost.
     if response.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY)
         && context.node.witness.is_listening()
     {
@@ -108,8 +108,8 @@ struct ShareLookup {
     audit: u32,
 }
 
-/// Finds a share that the user may use. Before it is refused, the replica has to catch up with the leader: somebody may
-/// just have added the share, or the right to it.
+/// Finds a share that the user may use. Before it is refused, the replica has to catch up with the
+/// leader: an administrator may just have added the share, or the right to it.
 async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup, RequestFailure> {
     let session = &context.session;
     let look_up = || {
@@ -149,7 +149,7 @@ async fn open_root(
         );
         return Err(NtStatus::BAD_NETWORK_NAME.into());
     };
-    // Clients give their persistent opens up if they are told that the share does not exist.
+    // Clients give their persistent opens up if they get STATUS_BAD_NETWORK_NAME.
     if node.storage_health.rejects_clients() {
         return Err(RequestFailure::NotReady);
     }

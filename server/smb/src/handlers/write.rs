@@ -99,7 +99,8 @@ fn check(open: &LocalOpen, request: &WriteRequest, dialect: Dialect) -> Result<(
     Ok(())
 }
 
-/// Writes at the client's offset, which may be [`END_OF_FILE_OFFSET`]. Returns the offset that was used.
+/// Writes at the client's offset, which may be [`END_OF_FILE_OFFSET`]. Returns the offset that was
+/// used.
 pub(super) async fn write_or_append(
     ctx: &RequestContext,
     open: &LocalOpen,

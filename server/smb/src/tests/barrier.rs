@@ -75,7 +75,7 @@ async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
 async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
     send_and_cancel(client, request).await;
     let answer = timeout(TIMEOUT, client.receive()).await.expect("CANCEL is heard");
-    answer.expect("an answer")
+    answer.expect("a response")
 }
 
 #[tokio::test]

@@ -81,7 +81,7 @@ async fn contend(client: &mut WireClient, request: CreateRequest) {
 
 async fn final_response(client: &mut WireClient) -> (Header, Response) {
     loop {
-        let (header, response) = client.receive().await.expect("an answer");
+        let (header, response) = client.receive().await.expect("a response");
         if header.status != NtStatus::PENDING {
             return (header, response);
         }

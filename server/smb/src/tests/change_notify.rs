@@ -86,7 +86,7 @@ async fn changes_of_other_clients_are_reported_in_order() {
 
     let mut other = WireClient::on_share(&node, "data").await;
     let inner = open_directory(&mut other, r"d\in", CreateOptions::NONE).await;
-    let told = changes(watcher.receive().await.expect("an answer"));
+    let told = changes(watcher.receive().await.expect("a response"));
     assert_eq!(told, [(FileAction::ADDED, "in".to_owned())], "the first is told at once");
 
     close(&mut other, inner).await;
@@ -112,7 +112,7 @@ async fn changes_of_other_clients_are_reported_in_order() {
     write_some_data(&mut other, file).await;
     send_until_interim(&mut watcher, watch_request(dir, ANYTHING)).await;
     other.disconnect().await;
-    let told = changes(watcher.receive().await.expect("an answer"));
+    let told = changes(watcher.receive().await.expect("a response"));
     assert_eq!(told, [(FileAction::MODIFIED, r"in\b".to_owned())]);
 }
 
@@ -126,7 +126,7 @@ async fn changes_of_a_stream_are_reported_in_the_directory_of_its_file() {
 
     let mut other = WireClient::on_share(&node, "data").await;
     let stream = open_file(&mut other, r"d\f:s").await;
-    let told = changes(watcher.receive().await.expect("an answer"));
+    let told = changes(watcher.receive().await.expect("a response"));
     assert_eq!(told, [(FileAction::ADDED, "f".to_owned())], "its file comes first");
     write_some_data(&mut other, stream).await;
     rename_to(&mut other, stream, ":t").await;
@@ -159,7 +159,7 @@ async fn the_end_of_an_open_ends_its_watch_first() {
         for (opcode, status) in
             [(Opcode::CHANGE_NOTIFY, NtStatus::NOTIFY_CLEANUP), (header.command, NtStatus::SUCCESS)]
         {
-            let (answer, _) = client.receive().await.expect("an answer");
+            let (answer, _) = client.receive().await.expect("a response");
             assert_eq!((answer.command, answer.status), (opcode, status), "{way}");
         }
     }
@@ -174,7 +174,7 @@ async fn a_pending_deletion_ends_the_watch_of_a_directory() {
     let mut other = WireClient::on_share(&node, "data").await;
     let last = open_directory(&mut other, "d", CreateOptions::DELETE_ON_CLOSE).await;
     close(&mut other, last).await;
-    let (header, _) = client.receive().await.expect("an answer");
+    let (header, _) = client.receive().await.expect("a response");
     assert_eq!(header.status, NtStatus::DELETE_PENDING);
     let (header, _) = client.call(watch_request(dir, ANYTHING)).await;
     assert_eq!(header.status, NtStatus::DELETE_PENDING);
@@ -193,7 +193,7 @@ async fn waiting_notifications_do_not_block_other_requests() {
         .send(vec![(first, watch_request(dir, ANYTHING).into()), (second, EchoRequest.into())])
         .await;
     for status in [NtStatus::INTERNAL_ERROR, NtStatus::SUCCESS] {
-        assert_eq!(client.receive().await.expect("an answer").0.status, status);
+        assert_eq!(client.receive().await.expect("a response").0.status, status);
     }
 
     // Sends as many waiting requests as allowed, and then one more.
@@ -207,14 +207,14 @@ async fn waiting_notifications_do_not_block_other_requests() {
     cancel.command = Opcode::CANCEL;
     cancel.flags = HeaderFlags::ASYNC_COMMAND;
     client.send(vec![(cancel, CancelRequest.into())]).await;
-    let (header, _) = client.receive().await.expect("an answer");
+    let (header, _) = client.receive().await.expect("a response");
     assert_eq!((header.status, header.form), (NtStatus::CANCELLED, cancel.form));
 }
 
 /// Waits for the answer to a CHANGE_NOTIFY, and fails instead of hanging if none comes.
 async fn next_changes(watcher: &mut WireClient) -> Vec<(FileAction, String)> {
     let answer = tokio::time::timeout(Duration::from_secs(20), watcher.receive()).await;
-    changes(answer.expect("a notification in time").expect("an answer"))
+    changes(answer.expect("a notification in time").expect("a response"))
 }
 
 #[tokio::test]
@@ -274,7 +274,7 @@ async fn a_cancel_without_a_message_id_ends_only_a_sole_request() {
         let dir = open_directory(&mut client, "", CreateOptions::NONE).await;
         let mut cancel = client.header(Opcode::ECHO);
         client.send(vec![(cancel, EchoRequest.into())]).await;
-        client.receive().await.expect("an answer");
+        client.receive().await.expect("a response");
         for _ in 0..requests {
             send_until_interim(&mut client, watch_request(dir, ANYTHING)).await;
         }
@@ -284,7 +284,7 @@ async fn a_cancel_without_a_message_id_ends_only_a_sole_request() {
         // The response of a cancelled request comes before that of the next request.
         let echo = client.header(Opcode::ECHO);
         client.send(vec![(echo, EchoRequest.into())]).await;
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         assert_eq!(header.command, first_answer, "{requests} requests");
     }
 }

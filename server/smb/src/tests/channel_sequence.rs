@@ -36,7 +36,7 @@ async fn send_at(
         header.flags |= HeaderFlags::REPLAY_OPERATION;
     }
     client.send(vec![(header, request)]).await;
-    client.receive().await.expect("an answer").0.status
+    client.receive().await.expect("a response").0.status
 }
 
 fn write(file_id: FileId) -> WriteRequest {
@@ -131,7 +131,7 @@ async fn a_lost_channel_cancels_its_waits_but_not_its_session() {
     assert_eq!(second.bind(&first, USER, PASSWORD).await, NtStatus::SUCCESS);
     let header = first.header(Opcode::LOCK);
     first.send(vec![(header, exclusive(wanted).into())]).await;
-    assert_eq!(first.receive().await.expect("an answer").0.status, NtStatus::PENDING);
+    assert_eq!(first.receive().await.expect("a response").0.status, NtStatus::PENDING);
     assert_eq!(cluster.state().waits().count(), 1);
     first.disconnect().await;
     while cluster.state().waits().count() > 0 {

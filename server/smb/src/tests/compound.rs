@@ -38,7 +38,7 @@ async fn send_compound(client: &mut WireClient, members: Vec<(Header, Request)>)
     client.send(members).await;
     let mut statuses = Vec::new();
     for _ in 0..count {
-        statuses.push(client.receive().await.expect("an answer").0.status);
+        statuses.push(client.receive().await.expect("a response").0.status);
     }
     statuses
 }
@@ -196,7 +196,7 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
         waiter.send(members).await;
         let mut frames = Vec::new();
         while frames.len() < 3 {
-            let (header, _) = waiter.receive().await.expect("an answer");
+            let (header, _) = waiter.receive().await.expect("a response");
             match header.status {
                 NtStatus::PENDING => drop(holder.call(lock_request(held, LockFlags::UNLOCK)).await),
                 _ => frames.push(header.next_command == 0),

@@ -85,7 +85,7 @@ async fn appends_at_the_same_time_follow_each_other() {
         client.send(vec![(header, write.into())]).await;
     }
     for _ in 0..count {
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         assert_eq!(header.status, NtStatus::SUCCESS);
     }
     let read = ReadRequest { file_id: opens[0], length: 100, ..Default::default() };
@@ -193,7 +193,7 @@ async fn a_search_is_answered_although_its_close_follows_at_once() {
         let header = client.header(Opcode::CLOSE);
         client.send(vec![(header, CloseRequest { file_id, ..Default::default() }.into())]).await;
         for _ in 0..2 {
-            let (header, _) = client.receive().await.expect("an answer");
+            let (header, _) = client.receive().await.expect("a response");
             assert_eq!(header.status, NtStatus::SUCCESS, "{:?}", header.command);
         }
     }

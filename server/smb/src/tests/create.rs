@@ -110,7 +110,7 @@ async fn maximum_access_to_a_read_only_file_does_not_include_writing() {
         ..open_request("f")
     };
     let created = created(&mut client, request).await;
-    let told = created.contexts.max_access.expect("an answer").maximal_access;
+    let told = created.contexts.max_access.expect("a response").maximal_access;
     assert!(told.contains(AccessMask::READ_DATA | AccessMask::DELETE), "{told:?}");
     assert!(!told.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA), "{told:?}");
     let file_id = created.file_id;
@@ -148,7 +148,7 @@ async fn a_replayed_create_is_not_refused_for_its_own_attributes() {
         let mut header = client.header(Opcode::CREATE);
         header.flags |= HeaderFlags::REPLAY_OPERATION;
         client.send(vec![(header, request.clone().into())]).await;
-        let (header, response) = client.receive().await.expect("an answer");
+        let (header, response) = client.receive().await.expect("a response");
         let Response::Create(again) = response else { panic!("{name}: {:?}", header.status) };
         assert_eq!((again.file_id, again.create_action), (first.file_id, first.create_action));
         // The replay flag alone does not open a file.
@@ -158,7 +158,7 @@ async fn a_replayed_create_is_not_refused_for_its_own_attributes() {
         let mut header = client.header(Opcode::CREATE);
         header.flags |= HeaderFlags::REPLAY_OPERATION;
         client.send(vec![(header, other.into())]).await;
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         assert_eq!(header.status, NtStatus::ACCESS_DENIED);
     }
 }
@@ -237,7 +237,7 @@ async fn a_replay_flag_does_not_bypass_access_checks() {
             let mut header = client.header(Opcode::CREATE);
             header.flags |= HeaderFlags::REPLAY_OPERATION;
             client.send(vec![(header, other.into())]).await;
-            let (header, _) = client.receive().await.expect("an answer");
+            let (header, _) = client.receive().await.expect("a response");
             assert_eq!(header.status, NtStatus::ACCESS_DENIED, "{number} {disposition:?}");
         }
     }
@@ -307,7 +307,7 @@ async fn a_create_during_a_tree_disconnect_leaves_no_open() {
     client.send(vec![(second, TreeDisconnectRequest.into())]).await;
     let mut statuses = Vec::new();
     while statuses.len() < 3 {
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         if header.status != NtStatus::PENDING {
             statuses.push((header.message_id, header.status));
         }

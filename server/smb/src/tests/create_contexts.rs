@@ -72,7 +72,7 @@ async fn wrong_lengths_in_a_create_are_invalid_parameters() {
             Request::from(open_request("name")).to_message(&header).to_bytes().to_vec();
         change(&mut message);
         client.send_protected(message).await;
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         assert_eq!(header.status, NtStatus::INVALID_PARAMETER);
     }
 }
@@ -149,7 +149,7 @@ async fn clients_of_apple_can_request_a_full_sync() {
         let apple = AppleQuery { topics: AppleTopics(topics), ..AppleQuery::default() };
         let contexts = CreateContexts { apple: Some(apple), ..CreateContexts::default() };
         let root = CreateRequest { contexts, share_access: ShareAccess(7), ..open_request("") };
-        let answer = expect_created(&mut client, root).await.contexts.apple.expect("an answer");
+        let answer = expect_created(&mut client, root).await.contexts.apple.expect("a response");
         let capabilities = answer.capabilities;
         let volume = answer.volume;
         assert_eq!([capabilities.is_some(), volume.is_some(), answer.model.is_some()], told);
@@ -185,7 +185,7 @@ async fn dfs_flags_and_attributes_of_pipes_are_ignored() {
     header.flags |= HeaderFlags::DFS_OPERATIONS;
     let request = CreateRequest { share_access: ShareAccess(7), ..open_request("f") };
     client.send(vec![(header, request.into())]).await;
-    assert_eq!(client.receive().await.expect("an answer").0.status, NtStatus::SUCCESS);
+    assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::SUCCESS);
     let mut client = WireClient::on_share(&node, "IPC$").await;
     let request =
         CreateRequest { file_attributes: FileAttributes::DIRECTORY, ..open_request("srvsvc") };

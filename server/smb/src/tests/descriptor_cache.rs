@@ -115,7 +115,7 @@ async fn twenty_files_share_two_descriptors() {
     }
     let mut seen: Vec<i32> = Vec::new();
     for _ in &opens {
-        let (header, response) = client.receive().await.expect("an answer");
+        let (header, response) = client.receive().await.expect("a response");
         let Response::Read(read) = response else { panic!("{:?}", header.status) };
         seen.push(String::from_utf8(read.data.to_vec()).unwrap().parse().unwrap());
     }

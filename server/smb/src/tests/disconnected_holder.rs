@@ -110,7 +110,7 @@ fn lease_of(created: &CreateResponse) -> LeaseState {
 /// Waits for the final response to a request that was sent before.
 async fn answer(client: &mut WireClient) -> (Header, Response) {
     loop {
-        let (header, response) = client.receive().await.expect("an answer");
+        let (header, response) = client.receive().await.expect("a response");
         if header.status != NtStatus::PENDING {
             return (header, response);
         }

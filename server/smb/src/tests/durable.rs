@@ -134,7 +134,7 @@ async fn a_replayed_create_returns_the_same_durable_timeout() {
         let mut header = client.header(Opcode::CREATE);
         header.flags |= HeaderFlags::REPLAY_OPERATION;
         client.send(vec![(header, request.into())]).await;
-        let (_, response) = client.receive().await.expect("an answer");
+        let (_, response) = client.receive().await.expect("a response");
         let Response::Create(replayed) = response else { panic!("{response:?}") };
         assert_eq!(replayed.file_id, created.file_id);
         assert_eq!(replayed.contexts.durable_v2, Some(told));

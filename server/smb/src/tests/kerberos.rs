@@ -1,5 +1,6 @@
-//! Logons with Kerberos tickets. Another implementation of the port takes the place of the library: a token is the text
-//! `PRINCIPAL SECONDS [AUTHENTICATOR]`, or the reason for which the ticket is refused.
+//! Logons with Kerberos tickets. Another implementation of the port takes the place of the library:
+//! a token is the text `PRINCIPAL SECONDS [AUTHENTICATOR]`, or the reason for which the ticket is
+//! refused.
 
 mod reauthentication;
 mod replay;
@@ -175,7 +176,8 @@ async fn a_session_expires_when_the_cluster_leaves_the_domain() {
     assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
 }
 
-/// The cluster has a user `alice` of its own, and another domain has a user with the same last part of the SID.
+/// The cluster has a user `alice` of its own, and another domain has a user with the same last part
+/// of the SID.
 #[tokio::test]
 async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
     let (node, cluster) = domain_member(DomainSettings::default());
@@ -268,7 +270,8 @@ async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
     }
 }
 
-/// An attacker who presents an intercepted ticket before its owner does lacks the ticket's session key.
+/// An attacker who presents an intercepted ticket before its owner does lacks the ticket's session
+/// key.
 #[tokio::test]
 async fn a_copied_ticket_is_of_no_use_without_its_key() {
     let (node, cluster) = domain_member(DomainSettings::default());

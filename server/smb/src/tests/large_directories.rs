@@ -98,8 +98,8 @@ async fn a_listing_continues_after_a_reconnect() {
     assert!(twice <= answers / 10 * longest, "{twice} of them twice");
 }
 
-/// The server cannot know whether a response has arrived. If the client took the directory for empty,
-/// a program that mirrors it would delete everything at its target.
+/// The server cannot know whether a response has arrived. If the client took the directory for
+/// empty, a program that mirrors it would delete everything at its target.
 #[tokio::test]
 async fn a_lost_part_of_a_listing_is_sent_again() {
     let (node, _) = crate::tests::node();

@@ -91,7 +91,8 @@ async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
     assert!(storage.operations.load(Ordering::Relaxed) > 0, "the file was not looked at again");
 }
 
-/// Creates the directory "d", which `mover` renames after the storage has carried out its next operation.
+/// Creates the directory "d", which `mover` renames after the storage has carried out its next
+/// operation.
 async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireClient) {
     let request = CreateRequest {
         desired_access: AccessMask::DELETE,

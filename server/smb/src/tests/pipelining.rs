@@ -54,7 +54,7 @@ async fn rename_and_open(client: &mut WireClient, file_id: FileId, name: &str) -
     }
     let opened = client.next_id() - 1;
     loop {
-        let (header, _) = client.receive().await.expect("an answer");
+        let (header, _) = client.receive().await.expect("a response");
         if header.message_id == opened && header.status != NtStatus::PENDING {
             return header.status;
         }

@@ -45,7 +45,7 @@ async fn write_at(client: &mut WireClient, file_id: FileId, offset: u16) -> NtSt
     message.extend_from_slice(b"data");
     message[DATA_OFFSET..DATA_OFFSET + 2].copy_from_slice(&offset.to_le_bytes());
     client.send_protected(message).await;
-    client.receive().await.expect("an answer").0.status
+    client.receive().await.expect("a response").0.status
 }
 
 /// [MS-SMB2] 3.3.5.13.

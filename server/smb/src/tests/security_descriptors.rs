@@ -233,7 +233,7 @@ async fn the_maximal_access_is_returned_unless_the_file_is_unchanged() {
         let request = shared("f", AccessMask::READ_ATTRIBUTES, CreateDisposition::OPEN);
         let (_, response) = bob.call(CreateRequest { contexts, ..request }).await;
         let Response::Create(created) = response else { panic!("{response:?}") };
-        let told = created.contexts.max_access.expect("an answer");
+        let told = created.contexts.max_access.expect("a response");
         assert_eq!((told.query_status, told.maximal_access), expected);
         asked = QueryMaximalAccess { timestamp: Some(created.change_time) };
     }

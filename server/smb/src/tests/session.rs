@@ -175,7 +175,7 @@ async fn a_replay_does_not_take_an_open_from_a_live_session() {
     let mut header = other.header(Opcode::CREATE);
     header.flags |= HeaderFlags::REPLAY_OPERATION;
     other.send(vec![(header, request.into())]).await;
-    let (header, _) = other.receive().await.expect("an answer");
+    let (header, _) = other.receive().await.expect("a response");
     assert_eq!(header.status, NtStatus::DUPLICATE_OBJECTID);
 }
 

@@ -95,7 +95,8 @@ impl SlowStorageFixture {
         created.file_id
     }
 
-    /// Opens a file whose deletion makes the end of the tree connect or session wait for the storage.
+    /// Opens a file whose deletion makes the end of the tree connect or session wait for the
+    /// storage.
     async fn open_temporary_file(&mut self) {
         let create_options = CreateOptions::DELETE_ON_CLOSE;
         self.open(CreateRequest { create_options, ..create_request("temporary") }).await;

@@ -52,7 +52,8 @@ impl StorageEnvironment for FailingStorage {
     }
 }
 
-/// A node with some volumes, another node, and a client. The test takes the steps of the storage monitor.
+/// A node with some volumes, another node, and a client. The test takes the steps of the storage
+/// monitor.
 struct OutageFixture {
     node: Arc<Node>,
     cluster: Arc<SingleNodeCluster>,
@@ -80,7 +81,8 @@ impl OutageFixture {
         created.file_id
     }
 
-    /// Begins a write that the storage does not finish, and returns the barrier that has to wait for it.
+    /// Begins a write that the storage does not finish, and returns the barrier that has to wait
+    /// for it.
     async fn hanging_write(&mut self) -> (IoPermit, PeerRequest) {
         self.open(persistent_request()).await;
         let session = self.node.sessions.get(self.client.session).expect("a session");

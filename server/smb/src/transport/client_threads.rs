@@ -1,9 +1,11 @@
-//! Threads that serve the connections of clients, one for each processor.
+//! Threads that serve the connections of clients, one for each CPU.
 //!
-//! A connection stays on its thread, which waits for its socket itself. The threads of the node's other tasks share
-//! their work and their sockets: they wake each other for most events, which takes longer than a short request.
+//! A connection stays on its thread, which waits for its socket itself. The threads of the node's
+//! other tasks share their work and their sockets: they wake each other for most events, which
+//! takes longer than a short request.
 //!
-//! Requests that transfer much data leave the thread, because several of one connection are signed or encrypted at once.
+//! Requests that transfer much data leave the thread, because several of one connection are signed
+//! or encrypted at once.
 
 use std::future::Future;
 use std::io;

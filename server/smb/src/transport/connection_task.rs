@@ -1,8 +1,9 @@
-//! Serves one connection: one loop reads its frames, another one writes them. When either stops, the
-//! sessions end.
+//! Serves one connection: one loop reads its frames, another one writes them. When either stops,
+//! the sessions end.
 //!
-//! Both loops run in one task, and so does the first part of each small request. The response to a request that need not
-//! wait is therefore written without waking another thread, which would cost more than most requests.
+//! Both loops run in one task, and so does the first part of each small request. The response to a
+//! request that need not wait is therefore written without waking another thread, which would cost
+//! more than most requests.
 //!
 //! A lost connection does not stop handlers: each runs to its end.
 
@@ -64,7 +65,8 @@ where
     S: AsyncRead + AsyncWrite + Send + 'static,
 {
     let (reader, writer) = tokio::io::split(stream);
-    // Each loop owns its half of the stream: the client sees the end of the connection before its sessions have ended.
+    // Each loop owns its half of the stream: the client sees the end of the connection before its
+    // sessions have ended.
     let reading = async {
         let received = BytesMut::new();
         let has_cancelled = Cell::new(false);
@@ -134,8 +136,8 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
             InboundFrame::Smb1Negotiate(request) => {
                 connection.core(|core| core.admit_smb1_negotiate())?;
                 let credits = connection.grant_credits(1);
-                let answer = negotiate::respond_to_smb1(self.node, connection, &request, credits);
-                let (header, response) = answer.ok_or(ReadStopReason::OldDialects)?;
+                let negotiated = negotiate::respond_to_smb1(self.node, connection, &request, credits);
+                let (header, response) = negotiated.ok_or(ReadStopReason::OldDialects)?;
                 for pieces in encode_frames(vec![OutgoingResponse {
                     header,
                     response,
@@ -182,9 +184,10 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
             super::client_threads::spawn_transfer(compound);
             return Ok(());
         }
-        // The first part of a request runs before the next frame is read. It has then taken its place in a queue, or has
-        // passed the gate, where a CLOSE waits for it. Clients send a CLOSE behind a search or a control without waiting,
-        // and a CREATE of the name that a rename gives. Responses come in the order of the requests (3.3.1.3).
+        // The first part of a request runs before the next frame is read. It has then taken its
+        // place in a queue, or has passed the gate, where a CLOSE waits for it. Clients send a
+        // CLOSE behind a search or a control without waiting, and a CREATE of the name that a
+        // rename gives. Responses come in the order of the requests (3.3.1.3).
         let mut compound = Box::pin(compound);
         // A handler that panics has closed the connection. This task still has to end its sessions.
         if AssertUnwindSafe(&mut compound).catch_unwind().now_or_never().is_none() {

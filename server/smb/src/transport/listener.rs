@@ -187,8 +187,9 @@ impl SmbListener {
     }
 }
 
-/// Begins to listen at an address that this host is about to get, so that no client is refused there. `None` if that fails:
-/// the listener tries again when the host has the address, and reports what is wrong.
+/// Begins to listen at an address that this host is about to get, so that no client is refused
+/// there. `None` if that fails: the listener tries again when the host has the address, and reports
+/// what is wrong.
 #[cfg(not(madsim))]
 pub fn bind_in_advance(address: SocketAddr) -> Option<TcpListener> {
     use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};

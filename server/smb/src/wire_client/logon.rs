@@ -66,7 +66,7 @@ impl Credentials<'_> {
         };
         let random = ClientRandom { challenge: [3; 8], session_key: Key128::new(SESSION_KEY) };
         let answer = logon.answer(NTLM_FLAGS, negotiate, challenge, FileTime(1), &random);
-        let answer = answer.expect("an answer");
+        let answer = answer.expect("a response");
         (answer.message, answer.session_key)
     }
 }
@@ -157,7 +157,7 @@ impl WireClient {
 
     /// Logs on with SPNEGO and NTLMv2. Returns the final status.
     pub async fn log_on(&mut self, user: &str, password: &str, previous: SessionId) -> NtStatus {
-        self.try_log_on(user, password, previous).await.expect("an answer")
+        self.try_log_on(user, password, previous).await.expect("a response")
     }
 
     /// Like [`WireClient::log_on`]. None if the connection is closed without a response.
@@ -173,8 +173,8 @@ impl WireClient {
         self.authenticate(Credentials::User(user, password), request, WireClient::derive_keys).await
     }
 
-    /// Logs on with a Kerberos token, or reauthenticates if there is a session. The session key must
-    /// begin with [`SESSION_KEY`].
+    /// Logs on with a Kerberos token, or reauthenticates if there is a session. The session key
+    /// must begin with [`SESSION_KEY`].
     pub async fn log_on_with_ticket(&mut self, ticket: &[u8], previous: SessionId) -> NtStatus {
         self.preauth = self.negotiation_hash.clone();
         let init = NegTokenInit {
@@ -195,7 +195,7 @@ impl WireClient {
             Some(keys) => keys,
             None => self.derive_keys(&Key128::new(SESSION_KEY)),
         });
-        let (header, _) = self.receive().await.expect("an answer");
+        let (header, _) = self.receive().await.expect("a response");
         self.session = header.session_id;
         header.status
     }
@@ -217,7 +217,7 @@ impl WireClient {
             Some(keys) => keys,
             None => client.derive_keys(key),
         });
-        status.await.expect("an answer")
+        status.await.expect("a response")
     }
 
     /// Binds this connection to the session of another one.
@@ -235,7 +235,7 @@ impl WireClient {
             let session = client.keys.as_ref().expect("a session");
             Arc::new(ClientKeys { signing, ciphers: session.ciphers.clone() })
         });
-        status.await.expect("an answer")
+        status.await.expect("a response")
     }
 
     /// Exchanges the tokens of an authentication. `keys` returns the keys that apply after a

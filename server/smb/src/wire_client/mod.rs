@@ -160,7 +160,7 @@ impl WireClient {
 
     /// Sends one request and waits for its final response.
     pub async fn call(&mut self, request: impl Into<Request>) -> (Header, Response) {
-        self.try_call(request).await.expect("an answer")
+        self.try_call(request).await.expect("a response")
     }
 
     /// Like [`WireClient::call`]. None if the connection is closed without a response.
@@ -342,7 +342,7 @@ impl WireClient {
         } else {
             // Lease breaks are never encrypted.
             let unsolicited = Header::decode(&frame).is_ok_and(|h| h.message_id == UNSOLICITED);
-            assert!(!self.encrypt || unsolicited, "an answer came in the clear");
+            assert!(!self.encrypt || unsolicited, "a response came in the clear");
         }
         Some(frame)
     }

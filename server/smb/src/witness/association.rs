@@ -1,5 +1,5 @@
-//! One association over TCP: packets in, packets out ([C706] 12.6, [MS-RPCE] 3.3.1.5). No I/O, except that
-//! a logon may wait for the cluster.
+//! One association over TCP: packets in, packets out ([C706] 12.6, [MS-RPCE] 3.3.1.5). No I/O,
+//! except that a logon may wait for the cluster.
 
 use std::sync::Arc;
 
@@ -135,7 +135,7 @@ impl RpcAssociation {
         Ok(None)
     }
 
-    /// Answers bind and alter_context, and the token in them.
+    /// Responds to bind and alter_context, and the token in them.
     async fn bind(
         &mut self,
         pdu: &Pdu<'_>,

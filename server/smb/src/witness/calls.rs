@@ -20,7 +20,7 @@ use super::connection::ConnectionEndpoints;
 /// The longest name of a client or of the cluster.
 const NAME_MAX: usize = 255;
 
-/// How a call is answered.
+/// The response to a call.
 #[derive(Debug)]
 pub(super) enum CallResponse {
     /// Now, with these encoded results.
@@ -29,7 +29,7 @@ pub(super) enum CallResponse {
     Notification { key: Guid, user: Sid },
 }
 
-/// Carries out a method of an interface. Only the endpoint mapper answers clients without a logon.
+/// Carries out a method of an interface. Only the endpoint mapper serves clients without a logon.
 pub(super) fn execute_call(
     node: &Node,
     endpoints: ConnectionEndpoints,
@@ -63,7 +63,8 @@ pub(super) fn execute_call(
     }))
 }
 
-/// The port of the witness service. The client has reached this node at an address that leads there, too.
+/// The port of the witness service. The client has reached this node at an address that leads
+/// there, too.
 fn map_endpoint(
     opnum: u16,
     stub: &[u8],
@@ -103,8 +104,9 @@ fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
     listed.map(info).collect()
 }
 
-/// Registers a client. Any name is accepted for the cluster, as in SMB. The share is ignored and the
-/// address need not be known, because no share is a scale-out share ([MS-SWN] 3.1.4.2, 3.1.4.5).
+/// Registers a client. Any name is accepted for the cluster, as in SMB. The share is ignored and
+/// the address need not be known, because no share is a scale-out share ([MS-SWN] 3.1.4.2,
+/// 3.1.4.5).
 fn register(
     node: &Node,
     endpoints: ConnectionEndpoints,

@@ -1,5 +1,5 @@
-//! Listeners at the floating addresses of this node. The interface list names these addresses, so the
-//! service has to answer there even if it is configured for one fixed address.
+//! Listeners at the floating addresses of this node. The interface list names these addresses, so
+//! the service has to listen there even if it is configured for one fixed address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -56,7 +56,8 @@ mod tests {
     const FIXED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 77, 1));
     const FLOATING: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 77, 2));
 
-    /// Waits until connections to all `ports` of the floating address are accepted, or until they are refused.
+    /// Waits until connections to all `ports` of the floating address are accepted, or until they
+    /// are refused.
     async fn wait_until_open(ports: [u16; 2], is_open: bool) {
         let reached = async {
             for port in ports {

@@ -1,5 +1,5 @@
-//! A listener for remote procedure calls. It is open only while the node reaches a quorum: otherwise the
-//! node would not learn that others are lost, and clients should register elsewhere.
+//! A listener for remote procedure calls. It is open only while the node reaches a quorum:
+//! otherwise the node would not notice that others are lost, and clients should register elsewhere.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Remote procedure calls over TCP: the Service Witness Protocol ([MS-SWN]), by which clients are told at
-//! once that their node was lost, and the endpoint mapper, by which they find its port.
+//! Remote procedure calls over TCP: the Service Witness Protocol ([MS-SWN]), by which clients are
+//! notified at once that their node was lost, and the endpoint mapper, by which they find its port.
 //!
-//! The clients that have registered are in [`holdfast_node::witness`]. This module has their connections, and
-//! follows the state of the other nodes.
+//! The clients that have registered are in [`holdfast_node::witness`]. This module has their
+//! connections, and follows the state of the other nodes.
 
 mod association;
 mod calls;
@@ -26,10 +26,10 @@ use tokio::time::timeout;
 
 use listener::{ListenerRole, RpcListener};
 
-/// How long the other nodes may take to learn that this one stops serving clients.
+/// How long the other nodes may take to receive the report that this one stops serving clients.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The service of one life of a node. Dropping it closes all connections.
+/// The service of one incarnation of a node. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct WitnessService {
     state: Arc<WitnessServiceState>,
@@ -67,10 +67,11 @@ impl WitnessService {
         WitnessService { state }
     }
 
-    /// Announces to the other nodes that this one stops serving clients. They send its clients elsewhere.
+    /// Announces to the other nodes that this one stops serving clients. They send its clients
+    /// elsewhere.
     pub async fn leave(&self) {
         self.state.node.witness.announce_leaving();
-        // Nodes that do not hear this notice the end of this one.
+        // Nodes that do not receive the report notice the end of this one.
         let _ = timeout(LEAVE_TIMEOUT, report_exchange::exchange_reports(&self.state.node)).await;
     }
 }

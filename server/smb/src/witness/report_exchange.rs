@@ -1,4 +1,4 @@
-//! Follows the other nodes, and has the registered clients told what has changed.
+//! Exchanges witness reports with the other nodes, and notifies registered clients of changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use super::WitnessServiceState;
 
-/// How often the state of the nodes is compared with what clients know.
+/// How often the state of the nodes is compared with what clients were notified of.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often nodes exchange their reports if nothing changes.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a node may take to answer.
+/// How long a node may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs until the service stops.

@@ -95,7 +95,8 @@ impl PacketKeys {
 }
 
 impl RpcSecurity {
-    /// Processes a token, and returns that for the client. After a refusal the connection has to be closed.
+    /// Processes a token, and returns that for the client. After a refusal the connection has to be
+    /// closed.
     pub(super) async fn step(
         &mut self,
         node: &Node,
@@ -125,7 +126,7 @@ impl RpcSecurity {
                 Ok(reply)
             }
             Err(error) => {
-                // Somebody who guesses passwords has to wait for each result.
+                // An attacker who guesses passwords has to wait for each result.
                 tokio::time::sleep(limits::LOGON_DELAY).await;
                 Err(AssociationError::Refused(error))
             }
@@ -156,7 +157,7 @@ impl RpcSecurity {
         }
     }
 
-    /// Room that the protection of a response needs.
+    /// Number of bytes that the protection of a response needs.
     pub(super) fn overhead(&self) -> usize {
         match self {
             RpcSecurity::Established(context) => Verifier::ROOM + context.keys.signature_length(),
@@ -164,7 +165,8 @@ impl RpcSecurity {
         }
     }
 
-    /// Signs a response, and encrypts it if the client requested that. False if the key cannot do so.
+    /// Signs a response, and encrypts it if the client requested that. False if the key cannot do
+    /// so.
     #[must_use]
     pub(super) fn protect(&mut self, packet: &mut Vec<u8>) -> bool {
         let RpcSecurity::Established(context) = self else { return true };

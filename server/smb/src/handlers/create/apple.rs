@@ -1,5 +1,5 @@
-//! What Apple's clients learn about the server, so that F_FULLFSYNC works for them, and with it
-//! backups.
+//! The AAPL context, which describes the server to Apple's clients, so that F_FULLFSYNC works for
+//! them, and with it backups.
 //!
 //! Only features that exist are reported. There are no attributes in listings (READ_DIR_ATTR), no
 //! copies by name (OSX_COPYFILE), no POSIX modes in access control lists (NFS_ACE), and no files by
@@ -12,8 +12,8 @@ use holdfast_proto::msg::create::{
 /// Model name that the server reports.
 const MODEL: &str = "Holdfast";
 
-/// Answers the topics that the client asks for. FULL_SYNC is reported because a FLUSH always makes
-/// data stable on the medium. Names are compared without case.
+/// Returns the topics that the client has requested. FULL_SYNC is reported because a FLUSH always
+/// makes data stable on the medium. Names are compared without case.
 pub(super) fn response_context(query: AppleQuery) -> AppleAnswer {
     let is_requested = |topic| query.topics.contains(topic);
     AppleAnswer {

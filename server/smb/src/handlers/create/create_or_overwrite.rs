@@ -1,4 +1,5 @@
-//! A CREATE that makes a file or overwrites one: the intent, the storage, the grant.
+//! A CREATE that creates or overwrites a file, in three steps: `BeginCreate` reserves the name by
+//! an intent, the storage step changes the volume, and `GrantCreate` turns the intent into an open.
 
 use holdfast_cluster::command::{Command, FileLocation, IntentId};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
@@ -19,9 +20,10 @@ use super::open_existing::{ExistingFile, terms_for};
 use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
-use super::storage_step::{CreateStep, CreateStepResult, intent_marker, new_file_properties, run_storage_step, staging_intent};
+use super::storage_step::{CreateStep, CreateStepResult, intent_marker, new_file_params, run_storage_step, staging_intent};
 use super::{register_open, replay, submit};
 
+/// Makes one attempt. `existing` is the file that the lookup has found under the name, if any.
 pub(super) async fn run(
     ctx: &RequestContext,
     plan: &OpenPlan,
@@ -31,7 +33,7 @@ pub(super) async fn run(
     let step = match existing {
         Some(existing) => CreateStep::Overwrite(existing),
         None if plan.stream().is_some() => CreateStep::CreateStream,
-        None => CreateStep::CreateFile(Box::new(new_file_properties(ctx, plan, resolved)?)),
+        None => CreateStep::CreateFile(Box::new(new_file_params(ctx, plan, resolved)?)),
     };
     let location = match existing {
         Some(existing) => existing.location.clone(),
@@ -66,7 +68,7 @@ pub(super) async fn run(
             break_wait::wait_for_directory_breaks(&ctx.node, location.listing_directory()).await;
             Ok(attempt)
         }
-        // A replay: an earlier sending has made the open.
+        // A replay: the original request has created the open.
         FinalOutcome::Decided(Outcome::Granted(grant)) => {
             Box::pin(replay::respond_with_grant(ctx, *grant, plan.response_options)).await
         }
@@ -83,7 +85,7 @@ pub(super) async fn create_without_open(
     plan: &OpenPlan,
     resolved: &ResolvedPath,
 ) -> Result<(), RequestFailure> {
-    let step = CreateStep::CreateFile(Box::new(new_file_properties(ctx, plan, resolved)?));
+    let step = CreateStep::CreateFile(Box::new(new_file_params(ctx, plan, resolved)?));
     let command = Command::BeginCreate {
         terms: plan.terms.clone(),
         location: locations::child(&resolved.parent, &resolved.name),
@@ -118,8 +120,9 @@ pub(super) async fn create_without_open(
     result
 }
 
-/// True if the request got its turn so late that the reconciler has withdrawn its intent, and the client still waits for
-/// the response. The request has not touched the storage, so that it can start again.
+/// True if the reconciler has withdrawn the intent before this request could claim it, and the
+/// client still waits for the response. The request has not touched the storage, so it can start
+/// again.
 fn is_intent_withdrawn(ctx: &RequestContext, intent: IntentId) -> bool {
     let is_awaited = !ctx.pending.is_cancelled() && !ctx.connection.is_closed();
     is_awaited && ctx.node.cluster.state().intent(intent).is_none()
@@ -136,7 +139,7 @@ async fn execute_intent(
 ) -> Result<CreateAttempt, RequestFailure> {
     match run_storage_step(ctx, plan, resolved, step, intent).await? {
         Ok(CreateStepResult::Done { file, action, location }) => {
-            grant(ctx, plan, intent, file, action, location).await
+            grant_open(ctx, plan, intent, file, action, location).await
         }
         Ok(CreateStepResult::NameChanged) => {
             sometimes!("name_is_taken_by_the_time_of_the_create");
@@ -150,8 +153,9 @@ async fn execute_intent(
     }
 }
 
-/// Settles an intent that its request could not end, because the storage or the cluster did not
-/// answer. No other node would do that while this one lives, and other clients wait for the name.
+/// Resolves an intent that its request could not end, because the storage or the cluster did not
+/// reply. No other node resolves it before this incarnation ends, and other clients wait for the
+/// name.
 fn resolve_intent_in_background(ctx: &RequestContext, intent: IntentId, failure: &RequestFailure) {
     if *failure == RequestFailure::NotReady {
         ctx.node.active_work.record_unknown_create_outcome(ctx.session.id);
@@ -163,7 +167,8 @@ fn resolve_intent_in_background(ctx: &RequestContext, intent: IntentId, failure:
     }
 }
 
-async fn grant(
+/// Records the finished storage step in the log, which grants the open, and responds.
+async fn grant_open(
     ctx: &RequestContext,
     plan: &OpenPlan,
     intent: IntentId,
@@ -220,9 +225,9 @@ async fn end_intent(
     Ok(())
 }
 
-/// Removes the mark from the file: it is not needed once the grant is in the log. This is an
-/// operation of the open, so the end of the open waits for it. A fencer also knows by the open that
-/// this node may be using the volume.
+/// Removes the intent marker from the file: it is not needed once the grant is in the log. This
+/// counts as an operation of the open, so closing the open waits for it. The open also shows a
+/// fencing node that this node may be using the volume.
 fn clear_intent_marker(
     ctx: &RequestContext,
     intent: IntentId,
@@ -235,13 +240,13 @@ fn clear_intent_marker(
     let file = grant.file;
     tokio::spawn(async move {
         let Ok(file_ref) = locations::file_ref(&location, file) else { return };
-        // A mark that stays does no harm: no other intent ever has its number.
+        // A marker that stays does no harm: no other intent ever has its number.
         let Ok(_permit) = node.gate.enter(open, file, &IoKind::Other).await else { return };
         let cleared = volume.clear_marker(node.issuer(), &file_ref, intent_marker(intent)).await;
 if let Err(error) = cleared {
             tracing::debug!(
                 ?intent, %error,
-                "cannot remove the mark of a finished CREATE from its file"
+                "cannot remove the intent marker of a finished CREATE from its file"
             );
         }
     });

@@ -4,7 +4,7 @@
 //!
 //! Each path is resolved from the share's root, and stops at a link. The link is then replaced by
 //! the path that it stands for. So no path leads out of the share, whatever is moved or replaced
-//! meanwhile. At worst, another place in the share is found than was meant.
+//! meanwhile. At worst, another location in the share is found than was meant.
 
 use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_proto::fsctl::ReparseTag;
@@ -27,7 +27,7 @@ pub enum FinalLink {
 }
 
 /// A path below a share without links of the storage, except for one at its end that the client
-/// asked for.
+/// has requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkFreePath {
     pub path: Vec<String>,
@@ -180,6 +180,7 @@ async fn first_link(
     Ok(resolved.leaf.as_ref().is_some_and(is_link).then_some((index, resolved)))
 }
 
+/// True for a symbolic link of the storage, false for a reparse point that a client has set.
 fn is_host_symlink(link: &ResolvedPath) -> bool {
     link.leaf.as_ref().is_some_and(|leaf| leaf.stat.kind == FileKind::Symlink)
 }
@@ -192,8 +193,8 @@ enum TargetPath {
     FromShareRoot(Vec<String>),
 }
 
-/// Reads the target of a link. `None` if it leads out of the share, or to a place that only clients
-/// know.
+/// Reads the target of a link. `None` if it leads out of the share, or to a path that only clients
+/// can resolve.
 async fn read_target(
     tree: &DiskTree,
     issuer: IoIssuer,

@@ -1,9 +1,11 @@
-//! CREATE ([MS-SMB2] 3.3.5.9): plans what the request says, executes it in the cluster and the
-//! storage, and responds.
+//! CREATE ([MS-SMB2] 3.3.5.9).
 //!
-//! Opening an existing file takes one command. Creating or overwriting a file takes three steps:
-//! the intent, the storage, the grant. So a CREATE that is refused changes nothing, and no file is
-//! created twice.
+//! `plan` checks the request, `open_path` looks its name up, `submit` obtains the decision of the
+//! cluster, and `register_open` turns the grant into an open of this node.
+//!
+//! Opening an existing file takes one command (`open_existing`). Creating or overwriting a file
+//! takes three steps (`create_or_overwrite`): the intent, the storage step, the grant. A CREATE
+//! that is refused therefore changes nothing, and no file is created twice.
 
 mod app_instance;
 mod apple;
@@ -36,8 +38,8 @@ use holdfast_proto::types::{AccessMask, Dialect};
 use crate::handlers::audit;
 use plan::{CreateCaller, CreatePlan};
 
-/// Serves a CREATE on a share of files, with the rights that the share grants now. Each future has its own allocation,
-/// so that requests are not copied once more for the audit log.
+/// Serves a CREATE on a share of files, with the rights that the share grants now. Each future has
+/// its own allocation, so that requests are not copied once more for the audit log.
 pub fn handle(ctx: RequestContext, request: CreateRequest) -> BoxFuture<'static, HandlerResult> {
     let tree = ctx.session.with_current_access(ctx.tree, &ctx.node.cluster.state());
     let ctx = RequestContext { tree, ..ctx };

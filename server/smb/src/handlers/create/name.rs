@@ -14,7 +14,7 @@ const INDEX_NAME: &str = "$I30";
 /// Suffixes with which a directory on the way to a file may be named ([MS-FSA] 2.1.5.1, phase 6).
 const DIRECTORY_SUFFIXES: [&str; 3] = [":$I30", "::$INDEX_ALLOCATION", ":$I30:$INDEX_ALLOCATION"];
 
-/// What the end of a name says about the kind of its object ([MS-FSA] 2.1.5.1, phase 7).
+/// What the end of a name implies about the kind of its object ([MS-FSA] 2.1.5.1, phase 7).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NameEnding {
     /// The name may denote a file or a directory.
@@ -84,7 +84,7 @@ fn split_ending(name: &str) -> Result<(&str, NameEnding, Option<String>), NtStat
             }
             Ok((path, NameEnding::DirectoryIndex, None))
         }
-        _ => Ok((path, NameEnding::DataStream, stream(suffix)?)),
+        _ => Ok((path, NameEnding::DataStream, parse_stream(suffix)?)),
     }
 }
 
@@ -97,8 +97,8 @@ fn without_directory_suffix(component: &str) -> &str {
 /// The status for a refused name of a file, or of a stream without its colon.
 ///
 /// More than 255 characters make a name invalid ([MS-FSCC] 2.1.5). A valid name may still be too
-/// long for the storage, which counts bytes. Users only learn that it is too long, so the log says
-/// by how much.
+/// long for the storage, which counts bytes. The status does not show by how much, so that is
+/// logged.
 fn refusal_status(name: &str, refusal: NameError, most: usize) -> NtStatus {
     if refusal == NameError::TooLong {
         let characters = name.encode_utf16().count();
@@ -138,7 +138,7 @@ fn check_dots(components: &[String]) -> Result<(), NtStatus> {
 
 /// Parses `:name` or `:name:$DATA` as `:name`, and `::$DATA` as the file's own data. Other types of
 /// streams are not supported.
-pub fn stream(text: &str) -> Result<Option<String>, NtStatus> {
+pub fn parse_stream(text: &str) -> Result<Option<String>, NtStatus> {
     if text.eq_ignore_ascii_case("::$DATA") {
         return Ok(None);
     }

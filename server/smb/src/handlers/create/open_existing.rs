@@ -1,4 +1,5 @@
-//! Opens an existing file without changing its content, by one command. A transient open needs none.
+//! Opens an existing file without changing its content, by one command. A transient open needs
+//! none.
 
 use std::sync::{Arc, Weak};
 
@@ -22,6 +23,7 @@ use super::{register_open, replay, submit};
 pub(super) struct ExistingFile {
     pub stat: FileStat,
     pub location: FileLocation,
+    /// Set if the directory entry alone can serve the whole compound.
     pub observed: Option<ObservedEntry>,
 }
 
@@ -32,8 +34,9 @@ pub(super) struct ObservedEntry {
 }
 
 impl ObservedEntry {
-    /// The entry, if the replica is still the same. The state that has allowed a transient open was then in force when the
-    /// entry was read, so the open counts as made at that moment. Otherwise the file may have been pending deletion then.
+    /// The entry, if the replicated state has not changed since the lookup. The state that allows
+    /// the transient open was then in force when the entry was read, so the open is linearized at
+    /// that moment. Otherwise the file may have been delete pending then.
     fn if_current(&self, ctx: &RequestContext) -> Option<KnownFile> {
         let is_current = self.state.as_ptr() == Arc::as_ptr(&ctx.node.cluster.state());
         is_current.then(|| KnownFile::Entry(self.entry.clone()))
@@ -49,7 +52,8 @@ impl ExistingFile {
     }
 }
 
-/// The terms of a CREATE. If the object is a directory that may not be leased, they ask for no caching.
+/// The terms of a CREATE. If the object is a directory that may not be leased, they request no
+/// caching.
 pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: bool) -> OpenTerms {
     let mut terms = plan.terms.clone();
     if let Some(lease) = &mut terms.lease
@@ -61,6 +65,7 @@ pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: boo
     terms
 }
 
+/// Makes one attempt to open the file that the lookup has found.
 pub(super) async fn run(
     ctx: &RequestContext,
     plan: &OpenPlan,

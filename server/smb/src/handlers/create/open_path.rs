@@ -51,11 +51,14 @@ async fn attempt(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttempt,
     const LINK_STATUSES: [NtStatus; 3] =
         [NtStatus::STOPPED_ON_SYMLINK, NtStatus::ACCESS_DENIED, NtStatus::NOT_A_DIRECTORY];
     let result = attempt_without_following_links(ctx, plan).await;
-    let may_be_caused_by_link = |failure: &RequestFailure| matches!(failure, RequestFailure::Status { status, .. } if LINK_STATUSES.contains(status));
+    let may_be_caused_by_link = |failure: &RequestFailure| match failure {
+        RequestFailure::Status { status, .. } => LINK_STATUSES.contains(status),
+        _ => false,
+    };
     if !ctx.tree.settings.follow_links || !result.as_ref().is_err_and(may_be_caused_by_link) {
         return result;
     }
-    match followed(ctx, plan).await? {
+    match plan_without_links(ctx, plan).await? {
         Some(plan) => Box::pin(attempt_without_following_links(ctx, &plan)).await,
         None => result,
     }
@@ -83,8 +86,9 @@ async fn attempt_without_following_links(
     Box::pin(create_missing(ctx, plan, &resolved)).await
 }
 
-/// Handles the cluster's refusal of a CREATE for which `location` denoted `target`. A refusal that depends on the file
-/// counts only if the name still denotes it: other clients may have created, moved or deleted it since the lookup.
+/// Handles the cluster's refusal of a CREATE for which `location` denoted `target`. A refusal that
+/// depends on the file counts only if the name still denotes it: other clients may have created,
+/// moved or deleted it since the lookup.
 pub(super) async fn refuse_unless_stale(
     ctx: &RequestContext,
     refusal: CommandRefusal,
@@ -105,6 +109,7 @@ pub(super) async fn refuse_unless_stale(
     if is_stale { Ok(CreateAttempt::RetryLookup) } else { Err(refusal.into()) }
 }
 
+/// True if a new lookup of `location` finds `target`. None stands for a name that does not exist.
 async fn name_still_refers_to(
     ctx: &RequestContext,
     location: &FileLocation,
@@ -118,7 +123,7 @@ async fn name_still_refers_to(
     }
 }
 
-/// True if the file's directory entry answers this CREATE and the rest of its compound.
+/// True if the file's directory entry suffices for this CREATE and the rest of its compound.
 fn needs_only_entry(ctx: &RequestContext, plan: &OpenPlan) -> bool {
     ctx.info.open_use == CompoundOpenUse::EntryQueried
         && !plan.terms.disposition.creates()
@@ -128,7 +133,7 @@ fn needs_only_entry(ctx: &RequestContext, plan: &OpenPlan) -> bool {
 /// Returns the plan with a path that has no links; `None` if there were none. Deleting or renaming
 /// a link concerns the link itself. A link also occupies its name, if a file is to be created
 /// there.
-async fn followed(
+async fn plan_without_links(
     ctx: &RequestContext,
     plan: &OpenPlan,
 ) -> Result<Option<OpenPlan>, RequestFailure> {
@@ -167,7 +172,7 @@ async fn followed(
 }
 
 /// Resolves a path. It fails at a reparse point on the way, and also at one at its end, unless the
-/// reparse point itself is requested. A link whose target clients must not know can only be opened
+/// reparse point itself is requested. A link whose target is hidden from clients can only be opened
 /// itself.
 pub(super) async fn resolve(
     ctx: &RequestContext,
@@ -229,6 +234,8 @@ async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttemp
     Box::pin(open_existing::run(ctx, &plan.with_access(access), &existing)).await
 }
 
+/// Checks the access to the existing file `leaf`, and opens or overwrites it as the disposition
+/// demands.
 pub(super) async fn open_or_overwrite(
     ctx: &RequestContext,
     plan: &OpenPlan,
@@ -244,7 +251,7 @@ pub(super) async fn open_or_overwrite(
     let location = locations::child(&resolved.parent, &leaf.name);
     let existing = ExistingFile { stat: leaf.stat, location, observed };
     if terms.disposition == CreateDisposition::CREATE {
-        // Only the cluster knows whether an earlier sending of this request has made the file.
+        // Only the cluster can determine whether the original of this replay has created the file.
         if plan.is_replayable() && terms.replay {
             return Box::pin(create_or_overwrite::run(ctx, plan, resolved, Some(&existing))).await;
         }
@@ -293,11 +300,12 @@ fn opens_instead_of_overwriting(state: &ClusterState, terms: &OpenTerms, file: F
         && state.file(file).is_some_and(|file| file.opens().any(excludes_writers))
 }
 
-/// Answers a repeated CREATE whose first sending has made an open, or is about to. The attributes
-/// and the descriptor of the new file must not count against it.
+/// Serves a replayed CREATE that fails the access check (`denial`), although the original request
+/// may have created the file. The attributes and the descriptor of that new file must not count
+/// against the replay.
 ///
-/// Only the log knows whether there is such an open, and it must not make another one. So the
-/// command requests FILE_CREATE, which never opens an existing file.
+/// Only the log records whether the original has an open, and the command must not create another
+/// one. It therefore requests FILE_CREATE, which never opens an existing file.
 async fn attach_to_replayed_open(
     ctx: &RequestContext,
     plan: &OpenPlan,
@@ -314,6 +322,8 @@ async fn attach_to_replayed_open(
     }
 }
 
+/// Creates a file that the lookup has not found. A CREATE that only opens first waits for pending
+/// renames of its session to that name.
 async fn create_missing(
     ctx: &RequestContext,
     plan: &OpenPlan,
@@ -387,7 +397,7 @@ fn check_kind(kind: FileKind, terms: &OpenTerms) -> Result<(), NtStatus> {
 /// [MS-FSA] 2.1.5.1.2.1: what READONLY, HIDDEN and SYSTEM forbid. Overwriting a stream does not
 /// change the attributes.
 pub(super) fn check_attributes(stat: &FileStat, plan: &OpenPlan) -> Result<(), RequestFailure> {
-    const WRITE_ACCESS: AccessMask = AccessMask(0x0000_0006);
+    const WRITE_ACCESS: AccessMask = AccessMask(AccessMask::WRITE_DATA.0 | AccessMask::APPEND_DATA.0);
     let terms = &plan.terms;
     if stat.is_read_only_file() {
         if plan.desired_access.intersects(WRITE_ACCESS) || terms.disposition.overwrites() {

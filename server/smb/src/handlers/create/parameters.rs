@@ -142,7 +142,7 @@ mod tests {
         }
     }
 
-    /// What Windows answers to each option alone.
+    /// The status that Windows returns for each option alone.
     #[test]
     fn options_one_by_one() {
         for bit in 0..32 {

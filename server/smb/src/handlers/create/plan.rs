@@ -1,5 +1,5 @@
-//! What a CREATE requests, as far as the request alone tells ([MS-SMB2] 3.3.5.9, [MS-FSA] 2.1.5.1).
-//! Pure: nothing is looked up.
+//! What a CREATE requests, as far as it follows from the request itself ([MS-SMB2] 3.3.5.9,
+//! [MS-FSA] 2.1.5.1). Pure: nothing is looked up.
 
 use std::borrow::Cow;
 
@@ -35,6 +35,7 @@ const DURABLE_MAX_MILLIS: u64 = 300_000;
 pub struct CreateCaller<'a> {
     pub session: SessionId,
     pub client_guid: ClientGuid,
+    /// The SID of the user.
     pub owner: &'a Sid,
     pub is_administrator: bool,
     /// The server has granted the client SMB2_GLOBAL_CAP_LEASING.
@@ -43,6 +44,7 @@ pub struct CreateCaller<'a> {
     pub supports_persistent_handles: bool,
     pub dialect: Dialect,
     pub channel_sequence: u16,
+    /// The header has SMB2_FLAGS_REPLAY_OPERATION.
     pub is_replay: bool,
 }
 
@@ -61,10 +63,11 @@ pub struct OpenPlan {
     /// Components of the path; none for the share's root.
     pub components: Vec<String>,
     pub ending: NameEnding,
+    /// The parameters on which the cluster decides.
     pub terms: OpenTerms,
     /// The effective DesiredAccess, with MAXIMUM_ALLOWED if that was requested.
     pub desired_access: AccessMask,
-    /// Rights that are granted whatever security descriptors say.
+    /// Rights that are granted regardless of security descriptors.
     pub privileges: AccessMask,
     pub new_file: NewFileContexts,
     pub response_options: ResponseOptions,
@@ -141,10 +144,12 @@ pub struct NewFileContexts {
 /// Optional parts of the response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ResponseOptions {
+    /// The MxAc context of the request.
     pub max_access: Option<QueryMaximalAccess>,
+    /// The request has a QFid context.
     pub on_disk_id: bool,
     pub durable: DurableContextVersion,
-    /// RequestedOplockLevel: the response to a repeated CREATE reports no higher level.
+    /// RequestedOplockLevel: the response to a replayed CREATE reports no higher level.
     pub oplock: OplockLevel,
     pub apple: Option<AppleQuery>,
 }
@@ -357,7 +362,7 @@ fn durability(
     OpenDurability::Durable { timeout_millis: requested_or(DURABLE_DEFAULT_MILLIS) }
 }
 
-/// The requested lease. It counts only if both level and context ask for it, and if the client was
+/// The requested lease. It counts only if both level and context request it, and if the client was
 /// granted leasing.
 fn lease_request(request: &CreateRequest, caller: &CreateCaller<'_>) -> Option<LeaseRequest> {
     if !caller.supports_leasing || request.requested_oplock_level != OplockLevel::LEASE {

@@ -1,4 +1,4 @@
-//! What administrators may do whatever a file's descriptor says ([MS-DTYP] 2.5.3.2, [MS-FSA]
+//! What administrators may do regardless of a file's descriptor ([MS-DTYP] 2.5.3.2, [MS-FSA]
 //! 2.1.5.1, phase 4). They may read and set audit lists, take ownership, and back up and restore
 //! all files. Pure.
 

@@ -52,8 +52,8 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     Err(NtStatus::FILE_NOT_AVAILABLE.into())
 }
 
-/// The client's open, if its node is fenced on other volumes only. A write through it may still reach the storage, so the
-/// client must not hear yet that the open is gone.
+/// The client's open, if its owner is partially fenced. A write through it may still reach the
+/// storage, so the client must not get a refusal before the fence is complete.
 fn open_awaiting_fence(ctx: &RequestContext, plan: &ReconnectPlan) -> Option<BoundOpen> {
     let state = ctx.node.cluster.state();
     let open = state.open(OpenId(plan.file_id.persistent))?;
@@ -65,17 +65,17 @@ fn open_awaiting_fence(ctx: &RequestContext, plan: &ReconnectPlan) -> Option<Bou
 /// The requested path, spelled as in the storage if it leads to the open.
 fn path(ctx: &RequestContext, plan: &ReconnectPlan) -> String {
     let components = plan.components.iter().map(String::as_str);
-    let bound_open: Vec<&str> = ctx.tree.root.path.components().chain(components).collect();
+    let requested: Vec<&str> = ctx.tree.root.path.components().chain(components).collect();
     let state = ctx.node.cluster.state();
     if let Some(open) = state.open(OpenId(plan.file_id.persistent)) {
         let names: Vec<&str> = open.location.path.split('/').collect();
-        if names.len() == bound_open.len()
-            && bound_open.iter().zip(&names).all(|(a, n)| name_matches(a, n))
+        if names.len() == requested.len()
+            && requested.iter().zip(&names).all(|(part, name)| name_matches(part, name))
         {
             return open.location.path.clone();
         }
     }
-    bound_open.join("/")
+    requested.join("/")
 }
 
 fn reconnect_command(ctx: &RequestContext, plan: &ReconnectPlan) -> Command {

@@ -33,7 +33,7 @@ use super::plan::ResponseOptions;
 use super::respond::{self, ResponseMetadata};
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
-/// fails, the open is closed, unless its client may ask for it again.
+/// fails, the open is closed, unless its client may reclaim it.
 pub(super) async fn register_and_respond(
     ctx: &RequestContext,
     grant: OpenGrant,
@@ -42,7 +42,7 @@ pub(super) async fn register_and_respond(
     register_and_respond_with(ctx, grant, response_options, None).await
 }
 
-/// What a request has of its file already, and need not get from the storage again.
+/// Data that the request has already obtained, which saves calls to the storage.
 pub(super) enum KnownFile {
     /// The request has created the file, which is still open.
     Opened(Arc<dyn VfsFile>),
@@ -58,11 +58,11 @@ pub(super) async fn register_and_respond_with(
     known: Option<KnownFile>,
 ) -> Result<CreateAttempt, RequestFailure> {
     let node = &ctx.node;
-    // A repetition of the request may be working on the same open.
+    // A replay of the request may be working on the same open.
     let claim = node.active_work.claim(WorkItem::Open(grant.open)).await;
     if let Some(local) = open_in_session(ctx, grant.open) {
         let metadata = respond::read_metadata(ctx, &local, response_options).await?;
-        let response = respond::build_reply(&local, &grant, response_options, metadata);
+        let response = respond::build_response(&local, &grant, response_options, metadata);
 return Ok(CreateAttempt::Finished(Ok(response)));
     }
     if node.gate.is_sealed(grant.open) {
@@ -79,7 +79,7 @@ return Ok(CreateAttempt::Finished(Ok(response)));
     }
     let failure = match register(ctx, &mut grant, response_options, known).await {
         Ok((local, metadata)) => {
-            let response = respond::build_reply(&local, &grant, response_options, metadata);
+            let response = respond::build_response(&local, &grant, response_options, metadata);
 return Ok(CreateAttempt::Finished(Ok(response)));
         }
         Err(RegistrationError::FileGone) => {
@@ -96,15 +96,15 @@ return Ok(CreateAttempt::Finished(Ok(response)));
     if is_abandoned(ctx, &grant, &failure) {
         Box::pin(duties::close_undelivered_open(node, grant.open)).await;
     } else {
-        // The client may ask for the open again, or never.
+        // The client may reclaim the open, or may never come back.
         node.active_work.record_unknown_create_outcome(ctx.session.id);
     }
     Err(failure)
 }
 
-/// True if no client would ever ask for the open again. Its client gets a failure, cannot name the
-/// open, or has closed all opens of the tree connect. The end of a session settles its opens
-/// itself.
+/// True if no client will ever reclaim the open of a failed CREATE: its client gets an error
+/// status, has no way to name the open, or has ended the tree connect. False while the session is
+/// closing, because the end of the session handles its opens.
 fn is_abandoned(ctx: &RequestContext, grant: &OpenGrant, failure: &RequestFailure) -> bool {
     let client_gets_status = matches!(failure, RequestFailure::Status { .. });
     let state = ctx.node.cluster.state();
@@ -127,6 +127,7 @@ impl<E: Into<RequestFailure>> From<E> for RegistrationError {
     }
 }
 
+/// Passes the grant barrier, reads the file's metadata, and adds the open to the session.
 async fn register(
     ctx: &RequestContext,
     grant: &mut OpenGrant,
@@ -149,17 +150,19 @@ async fn register(
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
     }
     let metadata = open_and_read_metadata(ctx, grant, &local, response_options).await?;
-    // All that may have taken longer than a break of the lease, of which the client was notified before.
+    // The lease may have been broken during these steps, and the client may have that notification
+    // already.
     refresh_caching_state(ctx, grant);
     if grant.reattached && grant.lease.as_ref().is_some_and(|lease| lease.breaking) {
-        // The break may have ended without this client, and this node may not have applied that yet.
+        // The break may have ended without this client, and this node may not have applied that
+        // yet.
         ctx.node.cluster.read_index().await?;
         refresh_caching_state(ctx, grant);
     }
     let open = SessionOpen::File(Arc::clone(&local));
     if ctx.session.insert_open(local.volatile, ctx.tree.id, open).is_err() {
         return Err(match ctx.session.is_closing() {
-            // The end of the session in the log has settled what happens to the open.
+            // The end of the session in the log has decided what happens to the open.
             true => NtStatus::USER_SESSION_DELETED.into(),
             false => NtStatus::INSUFFICIENT_RESOURCES.into(),
         });
@@ -171,17 +174,19 @@ async fn register(
     Ok((local, metadata))
 }
 
-/// Reads the file's metadata for the response; the file may have been moved since the grant. A new
-/// open has to show at once whether its file can be opened. An open that is given back was opened
-/// before, and may be one of very many: its descriptor is opened when it is needed. So is that of a file that was created
-/// or overwritten while descriptors ran out: the client must not hear of a failure after the storage was changed.
+/// Reads the file's metadata for the response; the file may have been moved since the grant.
+///
+/// A new open gets its descriptor at once, so that the CREATE fails if the file cannot be opened.
+/// In two cases the descriptor is opened on first use instead: for a reconnected open, which may be
+/// one of very many, and for a file that was created or overwritten while descriptors ran out,
+/// because the CREATE must not fail after it has changed the storage.
 async fn open_and_read_metadata(
     ctx: &RequestContext,
     grant: &OpenGrant,
     local: &LocalOpen,
     response_options: ResponseOptions,
 ) -> Result<ResponseMetadata, RegistrationError> {
-    let find = async {
+    let read = async {
         if !grant.reattached && local.entry.is_none() {
             match descriptors::enter(&ctx.node, local, &IoKind::Other).await {
                 Err(FileAccessError::Storage(VfsError::TooManyOpenFiles))
@@ -191,7 +196,7 @@ async fn open_and_read_metadata(
         }
         respond::read_metadata(ctx, local, response_options).await
     };
-    find.await.map_err(|error| match error.is_gone() {
+    read.await.map_err(|error| match error.is_gone() {
         true => RegistrationError::FileGone,
         false => error.into(),
     })
@@ -223,7 +228,8 @@ async fn pass_barrier(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(),
     Ok(())
 }
 
-/// Lets changes on the host break the lease of a directory. If that is not possible, the lease is withdrawn.
+/// Lets changes on the host break the lease of a directory. If that is not possible, the lease is
+/// withdrawn.
 async fn watch_leased_directory(
     ctx: &RequestContext,
     grant: &mut OpenGrant,
@@ -233,8 +239,8 @@ async fn watch_leased_directory(
         return Ok(());
     };
     let lease = LeaseId { client_guid: ctx.session.client_guid, key: LeaseName::Key(lease.key) };
-    let age = if grant.reattached { LeaseOrigin::Resumed } else { LeaseOrigin::New };
-    if !directory_leases::watch(&ctx.node, &ctx.tree, local, lease, age).await {
+    let origin = if grant.reattached { LeaseOrigin::Resumed } else { LeaseOrigin::New };
+    if !directory_leases::watch(&ctx.node, &ctx.tree, local, lease, origin).await {
         withdraw_lease(ctx, grant).await?;
     }
     Ok(())
@@ -276,7 +282,8 @@ fn refresh_caching_state(ctx: &RequestContext, grant: &mut OpenGrant) {
     }
 }
 
-/// Recorded in the background: without the record, a replay waits for the barrier once more.
+/// Records in the background that the grant barrier was passed: without the record, a replay waits
+/// for the barrier once more.
 fn record_grant_effective(ctx: &RequestContext, open: OpenRef) {
     let cluster = Arc::clone(&ctx.node.cluster);
     tokio::spawn(async move {

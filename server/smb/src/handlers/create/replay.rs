@@ -1,5 +1,7 @@
-//! A CREATE whose CreateGuid has made an open before ([MS-SMB2] 3.3.5.9, 3.3.5.9.10): adds what
-//! only the node knows that serves the open.
+//! Replay of a CREATE whose CreateGuid already has an open ([MS-SMB2] 3.3.5.9, 3.3.5.9.10).
+//!
+//! The cluster decides about the replay by whether the open was used. Only the node that serves the
+//! open has that information, so it is recorded in the log first.
 
 use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::outcome::OpenGrant;
@@ -37,8 +39,9 @@ pub(super) async fn record_used_opens(
     Ok(())
 }
 
-/// Serves a grant that an earlier sending may have got. If that one has changed the directory, the clients that cache its
-/// listing may not have been notified yet.
+/// Serves a grant that the original request may have received already. If that request has changed
+/// the directory, clients with a lease on it may not have been notified yet, so this waits for
+/// their breaks.
 pub(super) async fn respond_with_grant(
     ctx: &RequestContext,
     grant: OpenGrant,
@@ -53,8 +56,8 @@ pub(super) async fn respond_with_grant(
     Ok(attempt)
 }
 
-/// Asks the owner of an open that an earlier sending has made, and that is bound to another
-/// session.
+/// Requests the release of the open that the original request has created in another session. If
+/// its owner keeps it, the status depends on whether the open is persistent and was used.
 pub(super) async fn take_over_open(
     ctx: &RequestContext,
     bound_open: BoundOpen,

@@ -30,15 +30,15 @@ pub(super) struct ResponseMetadata {
 }
 
 /// Builds the response that gives the open to the client.
-pub(super) fn build_reply(
+pub(super) fn build_response(
     local: &LocalOpen,
     grant: &OpenGrant,
     response_options: ResponseOptions,
     metadata: ResponseMetadata,
 ) -> HandlerResponse {
     let response = response(local, grant, response_options, metadata);
-    let given = AssignedId::Open(response.file_id);
-    HandlerResponse::success(response).with_assigned_id(given).about_open(local.open_ref)
+    let assigned_id = AssignedId::Open(response.file_id);
+    HandlerResponse::success(response).with_assigned_id(assigned_id).about_open(local.open_ref)
 }
 
 /// Reads the file's data for the response. Only its security descriptor needs an open file
@@ -56,7 +56,8 @@ pub(super) async fn read_metadata(
     }
     let max_access = match response_options.max_access {
         Some(query) => Some(match Box::pin(maximal_access(ctx, local, query, &stat)).await {
-            // 2.2.14.2.5: the query can fail by itself. The CREATE may have changed the storage already.
+            // 2.2.14.2.5: the query can fail by itself. The CREATE may have changed the storage
+            // already.
             Err(FileAccessError::Storage(VfsError::TooManyOpenFiles)) => MaximalAccessResponse {
                 query_status: NtStatus::INSUFFICIENT_RESOURCES,
                 maximal_access: AccessMask::NONE,
@@ -77,7 +78,7 @@ fn response(
     let ResponseMetadata { stat, serial_number, max_access } = metadata;
     let oplock_level = oplock_level(grant, response_options);
     let durability = match grant.durability {
-        // A repeated CREATE with a lower oplock level gets what that level would have given.
+        // A replayed CREATE with a lower oplock level gets what that level would have given.
         OpenDurability::Durable { .. }
             if ![OplockLevel::LEASE, OplockLevel::BATCH].contains(&oplock_level) =>
         {
@@ -116,7 +117,7 @@ fn response(
     }
 }
 
-/// 3.3.5.9.5: the access that MAXIMUM_ALLOWED would grant. Left out if the client knows it already,
+/// 3.3.5.9.5: the access that MAXIMUM_ALLOWED would grant. Left out if the client has it already,
 /// by the file's change time.
 async fn maximal_access(
     ctx: &RequestContext,
@@ -135,8 +136,8 @@ async fn maximal_access(
     let rights =
         EffectiveRights::of_root(local.security(stored_descriptor?).as_ref(), ctx.session.token())
             .map_err(|status| FileAccessError::Cluster(status.into()))?;
-    let usable = rights.grantable() & ctx.tree.maximal_access;
-    let maximal_access = rights::without_readonly(usable, stat);
+    let grantable = rights.grantable() & ctx.tree.maximal_access;
+    let maximal_access = rights::without_readonly(grantable, stat);
     Ok(MaximalAccessResponse { query_status: NtStatus::SUCCESS, maximal_access })
 }
 
@@ -151,7 +152,7 @@ fn oplock_level(grant: &OpenGrant, response_options: ResponseOptions) -> OplockL
 /// 3.3.5.9.10: only a durable open gets this context.
 fn durable_v2_context(durability: OpenDurability) -> Option<DurableHandleResponseV2> {
     let (timeout_millis, flags) = match durability {
-        // An open only becomes resilient after its CREATE was answered.
+        // An open only becomes resilient after the response to its CREATE.
         OpenDurability::None | OpenDurability::Resilient { .. } => return None,
         OpenDurability::Durable { timeout_millis } => (timeout_millis, DurableHandleFlags::NONE),
         OpenDurability::Persistent { timeout_millis } => {

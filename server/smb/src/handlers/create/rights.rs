@@ -67,7 +67,7 @@ impl EffectiveRights {
         Ok(EffectiveRights { file, parent: AccessMask::NONE })
     }
 
-    /// Adds rights that are granted whatever security descriptors say.
+    /// Adds rights that are granted regardless of security descriptors.
     pub fn with_privileges(self, privileges: AccessMask) -> EffectiveRights {
         EffectiveRights { file: self.file | privileges, parent: self.parent | privileges }
     }
@@ -114,10 +114,10 @@ pub fn grant_access(
     rights: EffectiveRights,
     stat: &FileStat,
     plan: &OpenPlan,
-    share_access: AccessMask,
+    share_maximal_access: AccessMask,
 ) -> Result<GrantedAccess, NtStatus> {
     let grantable =
-        rights.with_privileges(plan.privileges).grantable() & (share_access | plan.privileges);
+        rights.with_privileges(plan.privileges).grantable() & (share_maximal_access | plan.privileges);
     let grantable = match stat.kind {
         FileKind::Special => grantable.without(CONTENT_ACCESS),
         _ => grantable,

@@ -1,4 +1,5 @@
-//! The storage step of a CREATE: creates the file or stream, or overwrites the file, while the intent reserves its name.
+//! The storage step of a CREATE: creates the file or stream, or overwrites the file, while the
+//! intent reserves its name.
 
 use bytes::Bytes;
 use holdfast_cluster::command::{FileLocation, IntentId};
@@ -41,8 +42,8 @@ pub(super) enum CreateStepResult {
     NameChanged,
 }
 
-/// The storage step of an intent. After a [`RequestFailure`] it is unknown whether the step has happened:
-/// the intent stays until that is found out.
+/// Runs the storage step of an intent. The inner error is a refusal by the storage. After the outer
+/// error it is unknown whether the step has happened, and the intent stays until it is resolved.
 pub(super) async fn run_storage_step(
     ctx: &RequestContext,
     plan: &OpenPlan,
@@ -59,7 +60,7 @@ pub(super) async fn run_storage_step(
     let staged = staging_intent(ctx, plan, intent);
     let result = match step {
         CreateStep::Overwrite(existing) => overwrite(ctx, plan, existing).await,
-        CreateStep::CreateFile(properties) => create_file(ctx, resolved, &properties, staged).await,
+        CreateStep::CreateFile(params) => create_file(ctx, resolved, &params, staged).await,
         CreateStep::CreateStream => create_stream(ctx, resolved, staged).await,
     };
     drop(permit);
@@ -74,8 +75,9 @@ pub(super) fn intent_marker(intent: IntentId) -> IntentMarker {
     IntentMarker(u128::from(intent.0))
 }
 
-/// The intent by which the new file is staged and marked, so that another node can finish the CREATE. None if the log
-/// does not have the intent: no other node would know of it.
+/// The intent under which the new file is staged and gets an intent marker, so that another node
+/// can finish a replayed CREATE. None if the CREATE is not replayable, or if the intent was decided
+/// under a delegation: the log does not have it then.
 pub(super) fn staging_intent(ctx: &RequestContext, plan: &OpenPlan, intent: IntentId) -> Option<IntentId> {
     let is_in_log = || !ctx.node.cluster.state().is_delegated_intent(intent);
     (plan.is_replayable() && is_in_log()).then_some(intent)
@@ -83,7 +85,7 @@ pub(super) fn staging_intent(ctx: &RequestContext, plan: &OpenPlan, intent: Inte
 
 /// Properties of the new file. Contexts for new files are only parsed here: for an existing file
 /// they have no meaning, even if they are invalid (3.3.5.9.1, 3.3.5.9.2).
-pub(super) fn new_file_properties(
+pub(super) fn new_file_params(
     ctx: &RequestContext,
     plan: &OpenPlan,
     resolved: &ResolvedPath,
@@ -125,11 +127,11 @@ fn new_security_descriptor(
         .map_err(|access::InvalidOwnerError| NtStatus::INVALID_OWNER)
 }
 
-/// Creates the file. `staged` is the intent, if another node could be asked to carry it out.
+/// Creates the file. `staged` is the result of [`staging_intent`].
 async fn create_file(
     ctx: &RequestContext,
     resolved: &ResolvedPath,
-    properties: &CreateParams,
+    params: &CreateParams,
     staged: Option<IntentId>,
 ) -> Result<CreateStepResult, VfsError> {
     let vfs = &ctx.tree.volume;
@@ -142,7 +144,7 @@ async fn create_file(
             Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
             Err(error) => return name_changed_or_error(error),
         }
-        let staged = vfs.stage(issuer, intent_marker(intent), properties).await?;
+        let staged = vfs.stage(issuer, intent_marker(intent), params).await?;
         match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
             Ok(key) => CreatedFile::closed(key),
             Err(error) => {
@@ -151,10 +153,10 @@ async fn create_file(
                     return name_changed_or_error(error);
                 }
                 // Nothing can be moved into a subvolume, or below a quota of its own. So the file
-                // is created there without a mark. If the CREATE is repeated after a crash, it
-                // cannot tell that the file is its own.
+                // is created there without an intent marker. A replay after a crash then cannot
+                // recognise the file as its own.
                 match vfs
-                    .create_exclusive(issuer, &resolved.parent, &resolved.name, properties)
+                    .create_exclusive(issuer, &resolved.parent, &resolved.name, params)
                     .await
                 {
                     Ok(key) => CreatedFile::closed(key),
@@ -163,7 +165,7 @@ async fn create_file(
             }
         }
     } else {
-        match vfs.create_new(issuer, &resolved.parent, &resolved.name, properties).await {
+        match vfs.create_new(issuer, &resolved.parent, &resolved.name, params).await {
             Ok(file) => file,
             Err(error) => return name_changed_or_error(error),
         }
@@ -177,7 +179,7 @@ async fn create_file(
     Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
 }
 
-/// Creates a stream. Stream and mark appear in one step.
+/// Creates a stream. The stream and its intent marker appear atomically.
 async fn create_stream(
     ctx: &RequestContext,
     resolved: &ResolvedPath,
@@ -205,7 +207,8 @@ let file = CreatedFile::closed(key);
 
 fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> {
     match error {
-        // The directory, or the file that was to get a stream, may have been moved since the lookup.
+        // The directory, or the file that was to get a stream, may have been moved since the
+        // lookup.
         VfsError::AlreadyExists | VfsError::Replaced { .. } => Ok(CreateStepResult::NameChanged),
         error => Err(error),
     }

@@ -93,7 +93,7 @@ async fn create_missing_stream(
 }
 
 /// Creates the file as a CREATE of its own would, but does not open it. The stream is then looked
-/// up again. No client could ask for such an open again, so it is neither durable nor leased.
+/// up again. No client could reclaim such an open, so it is neither durable nor leased.
 async fn create_base_file(
     ctx: &RequestContext,
     plan: &OpenPlan,

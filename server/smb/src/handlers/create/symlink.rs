@@ -1,5 +1,5 @@
-//! Answers a path that leads through a symbolic link, or another reparse point. The client gets the
-//! link's target, and follows it itself ([MS-SMB2] 2.2.2.2.1). Pure.
+//! The failure for a path that leads through a symbolic link, or another reparse point. The client
+//! gets the link's target, and follows it itself ([MS-SMB2] 2.2.2.2.1). Pure.
 
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::NtStatus;

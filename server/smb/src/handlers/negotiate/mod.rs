@@ -178,7 +178,7 @@ fn base_response(node: &Node, identity: &ServerIdentity, dialect: Dialect) -> Ne
     }
 }
 
-/// Answers the NEGOTIATE of SMB 1. The response asks for another NEGOTIATE with 2.1 or later
+/// Responds to the NEGOTIATE of SMB 1. The response demands another NEGOTIATE with 2.1 or later
 /// ([MS-SMB2] 3.3.5.3.1), or agrees on 2.0.2, which ends the negotiation (3.3.5.3.2). None if the
 /// client speaks neither.
 pub(crate) fn respond_to_smb1(

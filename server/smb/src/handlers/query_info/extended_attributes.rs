@@ -12,7 +12,7 @@ use holdfast_vfs::VfsFile;
 use super::QueryOutput;
 use crate::handlers::query_info::LocalOpen;
 
-pub(super) async fn answer(
+pub(super) async fn query(
     open: &LocalOpen,
     file: &dyn VfsFile,
     request: &QueryInfoRequest,
@@ -29,11 +29,11 @@ pub(super) async fn answer(
     if request.flags.contains(QueryInfoFlags::RETURN_SINGLE_ENTRY) {
         selected.truncate(1);
     }
-    let (answer, count) = encode_within_buffer(selected, request)?;
+    let (result, count) = encode_within_buffer(selected, request)?;
     if scans {
         open.state.lock().eas_returned += count;
     }
-    Ok(answer)
+    Ok(result)
 }
 
 async fn all(file: &dyn VfsFile) -> Result<Vec<EaEntry>, RequestFailure> {
@@ -47,7 +47,7 @@ async fn all(file: &dyn VfsFile) -> Result<Vec<EaEntry>, RequestFailure> {
 }
 
 /// EaList: returns the attributes with the given names, in this order. One that the file does not
-/// have is returned without a value: clients expect as many entries as they asked for.
+/// have is returned without a value: clients expect as many entries as they have requested.
 fn select_by_name(
     all: &[EaEntry],
     request: &QueryInfoRequest,

@@ -15,7 +15,7 @@ use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_numbe
 use crate::handlers::create::links;
 use crate::handlers::set_info::open_mode;
 
-/// True if the file's [`Entry`](holdfast_vfs::Entry) has all that the request asks for.
+/// True if the file's [`DirEntry`](holdfast_vfs::DirEntry) has all the requested information.
 pub fn needs_only_entry(request: &QueryInfoRequest) -> bool {
     request.info_type == InfoType::FILE
         && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)
@@ -31,7 +31,7 @@ pub(super) async fn query(
     check_access(class, open)?;
     let stat = file.stat().await?;
     let ea_size = match class {
-        Class::FULL_EA => return extended_attributes::answer(open, file, request).await,
+        Class::FULL_EA => return extended_attributes::query(open, file, request).await,
         Class::STREAM => return encode_within_buffer(&streams(file).await?, request),
         Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
         _ => 0,
@@ -39,7 +39,7 @@ pub(super) async fn query(
     query_from_entry(ctx, open, stat, ea_size, request).await
 }
 
-/// Answers a request for which [`needs_only_entry`] is true.
+/// Serves a request for which [`needs_only_entry`] is true.
 pub(super) async fn query_from_entry(
     ctx: &RequestContext,
     open: &LocalOpen,

@@ -22,7 +22,7 @@ pub(super) async fn query(
     let output = access::select_descriptor_parts(rights::parse_descriptor(stored.as_ref())?, parts)
         .to_bytes();
     if output.len() > request.output_buffer_length as usize {
-        // The client learns the size that its buffer needs (2.2.2).
+        // The client gets the size that its buffer needs (2.2.2).
         let required = (output.len() as u32).to_le_bytes();
         return Err(RequestFailure::with_data(NtStatus::BUFFER_TOO_SMALL, required.to_vec()));
     }

@@ -48,7 +48,8 @@ pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, R
     Ok(session)
 }
 
-/// Checks that the parameters of both connections fit together. Their signing algorithms may differ.
+/// Checks that the parameters of both connections fit together. Their signing algorithms may
+/// differ.
 fn check(
     session: SecurityTerms,
     ours: &ConnectionParameters,

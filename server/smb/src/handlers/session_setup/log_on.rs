@@ -93,7 +93,8 @@ pub(super) async fn log_on(
     Ok(terms)
 }
 
-/// The SIDs of the user's Unix ids. The logon is refused if the host cannot tell whether the user has any.
+/// The SIDs of the user's Unix ids. The logon is refused if the host cannot determine whether the
+/// user has any.
 pub(super) async fn unix_sids(
     context: &ConnectionContext,
     user: &str,

@@ -1,8 +1,8 @@
 //! SESSION_SETUP ([MS-SMB2] 3.3.5.5): exchanges tokens until the user is known. Then it creates a
 //! session, or continues an existing one.
 //!
-//! LOGON_FAILURE is the answer to a wrong password, and to nothing else. If there is no leader, the
-//! connection is closed, so that the client tries another node.
+//! LOGON_FAILURE is the status for a wrong password, and to nothing else. If there is no leader,
+//! the connection is closed, so that the client tries another node.
 
 mod bind;
 mod log_on;
@@ -134,7 +134,7 @@ fn find_or_start_exchange(
     Ok((id, AuthAcceptor::default()))
 }
 
-/// Keeps an authentication until the client has answered this token.
+/// Keeps an authentication until the client has responded to this token.
 fn continue_exchange(
     context: &ConnectionContext,
     purpose: &SetupPurpose,
@@ -213,7 +213,7 @@ fn response(session_flags: SessionFlags, token: Vec<u8>) -> SessionSetupResponse
     SessionSetupResponse { session_flags, security_buffer: Bytes::from(token) }
 }
 
-/// Answers a failed logon.
+/// Responds to a failed logon.
 async fn fail(
     context: &ConnectionContext,
     purpose: &SetupPurpose,
@@ -222,7 +222,8 @@ async fn fail(
     error: &AuthError,
 ) -> HandlerResult {
     context.connection.core(|core| core.finish_preauth_chain(id));
-    // 3.3.5.5.3: a failed reauthentication ends the session and its opens. A replay must not be able to do that.
+    // 3.3.5.5.3: a failed reauthentication ends the session and its opens. A replay must not be
+    // able to do that.
     if let SetupPurpose::Reauthenticate(session) = purpose
         && !error.is_replay_cache_error()
     {
@@ -236,7 +237,8 @@ async fn fail(
     })
 }
 
-/// Logs a refused token. Each further one delays the response longer, and finally the connection is closed.
+/// Logs a refused token. Each further one delays the response longer, and finally the connection is
+/// closed.
 async fn log_refusal_and_delay(
     context: &ConnectionContext,
     user: &str,
@@ -244,7 +246,7 @@ async fn log_refusal_and_delay(
 ) -> Result<(), RequestFailure> {
     let connection = &context.connection;
     let failures = connection.record_logon_failure();
-    // Longer names are cut, so that a stranger cannot fill the log.
+    // Longer names are cut, so that an unauthenticated client cannot fill the log.
     let user: String = user.chars().take(LOGGED_USER_NAME_MAX).collect();
     info!(peer = %connection.peer, client = %connection.client_guid(), user, %error, failures,
         "logon refused");

@@ -1,4 +1,4 @@
-//! PreviousSessionId ([MS-SMB2] 3.3.5.5.3): before a logon is answered, the session that it
+//! PreviousSessionId ([MS-SMB2] 3.3.5.5.3): before the response to a logon, the session that it
 //! replaces has ended, and its opens are detached in the log.
 
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tracing::info;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two checks of the state.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How long the client waits while the session's node answers "not now", because it is syncing
+/// How long the client waits while the session's node replies "not now", because it is syncing
 /// data. A client that is refused too often gives up its handles.
 const END_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -34,8 +34,8 @@ fn belongs_to(session: &SessionRecord, user: &LoggedOnUser) -> bool {
     }
 }
 
-/// A client uses one dialect on all its connections. `LogOn` checks that, too, but would not see the previous session
-/// any more.
+/// A client uses one dialect on all its connections. `LogOn` checks that, too, but would not see
+/// the previous session any more.
 fn check_dialect(context: &ConnectionContext) -> Result<(), RequestFailure> {
     let connection = &context.connection;
     let Some(negotiated) = connection.negotiated() else { return Ok(()) };
@@ -66,7 +66,7 @@ pub(super) async fn end_previous_session(
     }
     check_dialect(context)?;
     let started_at = node.clock.boot();
-    // Time of the last answer.
+    
     let mut last_reply_at = started_at;
     let mut silence = None;
     loop {
@@ -78,16 +78,16 @@ pub(super) async fn end_previous_session(
             return Ok(());
         }
         let owner = record.incarnation;
-        // If the life is doomed, only opens on volumes without a proof are left. Requests for those
-        // wait.
+        // If the incarnation is partially fenced, only opens on volumes without a fence proof are
+        // left. Requests for those wait.
         if state.is_reclaimable_before_fence(owner) || state.is_partially_fenced(owner) {
             return Ok(());
         }
         drop(state);
-        // This node is asked in the same way: its storage may hang, too.
+        // This node gets the same request: its storage may hang, too.
         let silence = silence.get_or_insert_with(|| PeerSilenceTracker::new(node, owner));
         let request = PeerRequest::EndSession { session: previous };
-        // If the node does not answer at all, its fence ends the session.
+        // If the node does not reply at all, its fence ends the session.
         let reply = silence.request(node, request, REQUEST_TIMEOUT, "the end of a session").await;
         if reply.is_some() {
             last_reply_at = node.clock.boot();

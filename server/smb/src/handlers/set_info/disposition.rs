@@ -64,10 +64,11 @@ async fn set_pending(
     match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
         FinalOutcome::Refused(refusal) => return Err(refusal.into()),
         FinalOutcome::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
-            // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
+            // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL
+            // ([MS-SMB2] 3.3.5.16).
             if barrier::wait_ignoring_cancel(&ctx.node, &barrier).await.is_err() {
-                // A deletion that not every node knows must not take effect, so the old value is
-                // restored.
+                // A deletion that not every node has applied must not take effect, so the old value
+                // is restored.
                 if changed {
                     let undo = Command::SetDeletePending { open: open.open_ref, pending: !pending };
                     ctx.node.cluster.submit(undo).await?;

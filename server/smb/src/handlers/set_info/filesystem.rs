@@ -1,5 +1,5 @@
-//! Setting information about the file system ([MS-SMB2] 3.3.5.21.2, [MS-FSA] 2.1.5.16). No class can
-//! be set; the status depends on the class.
+//! Setting information about the file system ([MS-SMB2] 3.3.5.21.2, [MS-FSA] 2.1.5.16). No class
+//! can be set; the status depends on the class.
 
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;

@@ -141,11 +141,11 @@ fn target(open: &LocalOpen, name: &str) -> Result<TargetName, NtStatus> {
     if name.starts_with(':') {
         // A file's own data cannot be exchanged with a stream, although [MS-FSA] 2.1.5.15.12.1
         // allows that.
-        let stream = name::stream(name)?.filter(|_| is_stream);
+        let stream = name::parse_stream(name)?.filter(|_| is_stream);
         return stream.map(TargetName::Stream).ok_or(NtStatus::NOT_SUPPORTED);
     }
     if is_stream {
-        // Windows answers a path in this way.
+        // Windows returns this status for a path.
         return Err(NtStatus::SHARING_VIOLATION);
     }
     // Unlike CREATE, a rename may begin its name with a separator ([MS-FSCC] 2.4.37.2).
@@ -157,7 +157,7 @@ fn target(open: &LocalOpen, name: &str) -> Result<TargetName, NtStatus> {
     }
 }
 
-/// The place of the new name, and the file that is replaced if the name is taken.
+/// The location of the new name, and the file that is replaced if the name is taken.
 struct TargetLookup {
     to: FileLocation,
     replace: Option<FileKey>,
@@ -275,8 +275,8 @@ struct NameChange {
     replace_if_exists: bool,
 }
 
-/// The place where a file stays while it is open after its name was given to another one. None for
-/// streams, and as long as not every node knows such places.
+/// The hidden location to which a replaced file moves while it is still open. None for streams, and
+/// until the cluster's version supports such locations.
 async fn orphan_location(
     ctx: &RequestContext,
     lookup: &TargetLookup,
@@ -288,13 +288,13 @@ async fn orphan_location(
     let permit = ctx.node.gate.enter_for_lookup().await?;
     let directory = ctx.tree.volume.orphan_directory(ctx.node.issuer()).await?;
     drop(permit);
-    // No watch must report this name, so the place has no ancestors.
+    // No watch must report this name, so the location has no ancestors.
     Ok(Some(FileLocation { ancestors: Vec::new(), ..locations::child(&directory, ORPHAN_PREFIX) }))
 }
 
 /// True if the client's own opens beneath a directory move with it, instead of preventing its
-/// rename as [MS-FSA] 2.1.5.15.12 demands. macOS expects that: Time Machine renames its first backup
-/// while it has files open in it.
+/// rename as [MS-FSA] 2.1.5.15.12 demands. macOS expects that: Time Machine renames its first
+/// backup while it has files open in it.
 fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
     open.directory
         && ctx.session.has_negotiated_aapl()
@@ -369,7 +369,8 @@ for dir in duty.changed_directories() {
 fn retry_or_fail(error: VfsError, lookup: &TargetLookup) -> Result<RenameAttempt, RequestFailure> {
     match error {
         VfsError::AlreadyExists => Ok(RenameAttempt::RetryLookup),
-        // The directory of the new name, or the file that had that name, was moved since the lookup.
+        // The directory of the new name, or the file that had that name, was moved since the
+        // lookup.
         VfsError::Replaced { expected, .. }
             if expected == lookup.to.parent || Some(expected) == lookup.replace =>
         {

@@ -6,8 +6,8 @@ use holdfast_vfs::name_rules::MAX_NAME_UNITS;
 
 use crate::handlers::create::name::{DATA_TYPE, INDEX_TYPE};
 
-/// Checks `:name` or `:name:type`. `directory`: the open is a directory itself, not one of its named
-/// streams. Names that do not begin with a colon are paths, and pass.
+/// Checks `:name` or `:name:type`. `directory`: the open is a directory itself, not one of its
+/// named streams. Names that do not begin with a colon are paths, and pass.
 pub(super) fn check(new_name: &str, directory: bool) -> Result<(), NtStatus> {
     let Some(rest) = new_name.strip_prefix(':') else { return Ok(()) };
     let (name, stream_type) = rest.split_once(':').unwrap_or((rest, DATA_TYPE));

@@ -1,4 +1,5 @@
-//! Shares whose files are also used by programs on the host: modes of new files, and directory leases.
+//! Shares whose files are also used by programs on the host: modes of new files, and directory
+//! leases.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

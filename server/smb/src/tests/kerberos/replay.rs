@@ -1,4 +1,5 @@
-//! Tokens that are sent again ([MS-KILE] 3.1.1.1). `tests/real_clients/kerberos_tokens.py` does so with real tickets.
+//! Tokens that are sent again ([MS-KILE] 3.1.1.1). `tests/real_clients/kerberos_tokens.py` does so
+//! with real tickets.
 
 use super::*;
 
