@@ -9,34 +9,23 @@ use holdfast_proto::info::file::FileNameInformation;
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::query_directory::{QueryDirectoryFlags, QueryDirectoryRequest};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
-use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response};
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
+use holdfast_proto::msg::{CreateRequest, Response};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions};
 use holdfast_proto::wire::Reader;
 use holdfast_vfs::short_names::short_name;
 
-use crate::tests::file_info::rename_request;
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, close, node, open_file, open_request, rename_request, replace_request, try_open,
+};
 use crate::wire_client::WireClient;
 
 const LONG: &str = "Annual report.docx";
-
-async fn try_open(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
-    match client.call(request).await {
-        (_, Response::Create(created)) => Ok(created.file_id),
-        (header, _) => Err(header.status),
-    }
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
-}
 
 /// The entries that a listing of the share returns for a pattern.
 async fn list(client: &mut WireClient, pattern: &str) -> Vec<DirectoryEntry> {
     let directory = CreateRequest {
         create_options: CreateOptions::DIRECTORY_FILE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("")
     };
     let file_id = try_open(client, directory).await.expect("the share itself");
@@ -50,8 +39,8 @@ async fn list(client: &mut WireClient, pattern: &str) -> Vec<DirectoryEntry> {
     };
     let answer = client.call(request).await.1;
     close(client, file_id).await;
-    let Response::QueryDirectory(told) = answer else { return Vec::new() };
-    let mut entries = decode_listing(DirectoryClass::IdBoth, &told.output).expect("a listing");
+    let Response::QueryDirectory(info) = answer else { return Vec::new() };
+    let mut entries = decode_listing(DirectoryClass::IdBoth, &info.output).expect("a listing");
     entries.retain(|entry| !entry.name.starts_with('.'));
     entries
 }
@@ -89,9 +78,9 @@ async fn a_file_is_listed_and_opened_by_its_short_name() {
     };
     for (class, expected) in [(Class::ALTERNATE_NAME, &*short), (Class::NORMALIZED_NAME, LONG)] {
         let (header, response) = client.call(request(class)).await;
-        let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-        let told = FileNameInformation::decode(&mut Reader::of(&told.output)).unwrap();
-        assert_eq!(told.name, expected);
+        let Response::QueryInfo(info) = response else { panic!("{:?}", header.status) };
+        let info = FileNameInformation::decode(&mut Reader::of(&info.output)).unwrap();
+        assert_eq!(info.name, expected);
     }
 }
 
@@ -123,12 +112,9 @@ async fn a_rename_replaces_a_file_named_by_its_short_name_or_other_case() {
         let (node, _) = node();
         let mut client = client_with(&node, LONG).await;
         let file_id = open_file(&mut client, "new").await;
-        let taken = client.call(rename_request(file_id, &name, false)).await.0.status;
+        let taken = client.call(rename_request(file_id, &name)).await.0.status;
         assert_eq!(taken, NtStatus::OBJECT_NAME_COLLISION);
-        assert_eq!(
-            client.call(rename_request(file_id, &name, true)).await.0.status,
-            NtStatus::SUCCESS
-        );
+        assert_eq!(client.call(replace_request(file_id, &name)).await.0.status, NtStatus::SUCCESS);
         assert_eq!(names(&mut client, "*").await, [LONG]);
     }
 }

@@ -1,26 +1,12 @@
 //! An application that moves from one client to another ([MS-SMB2] 3.3.5.9.13).
 
-use std::sync::Arc;
-
-use holdfast_node::Node;
-use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
-use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, OplockLevel, SessionId};
+use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, OplockLevel};
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{client_with_guid, node, open_request};
 use crate::wire_client::WireClient;
-
-/// Connects a client with a ClientGuid of its own.
-async fn client(node: &Arc<Node>, guid: u8) -> WireClient {
-    let mut client = WireClient::connect(node);
-    client.client_guid = Guid([guid; 16]);
-    client.negotiate().await;
-    assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
-    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    client
-}
 
 /// Opens the file exclusively for this application.
 async fn open_exclusively(
@@ -48,8 +34,8 @@ async fn open_exclusively(
 #[tokio::test]
 async fn a_restarted_application_closes_its_earlier_open() {
     let (node, _) = node();
-    let mut old = client(&node, 1).await;
-    let mut new = client(&node, 2).await;
+    let mut old = client_with_guid(&node, 1).await;
+    let mut new = client_with_guid(&node, 2).await;
     let file_id = open_exclusively(&mut old, None).await.expect("an open");
     let write = WriteRequest { file_id, data: "written".into(), ..Default::default() };
     assert_eq!(old.call(write.clone()).await.0.status, NtStatus::SUCCESS);
@@ -64,8 +50,8 @@ async fn a_restarted_application_closes_its_earlier_open() {
 #[tokio::test]
 async fn only_a_greater_application_version_closes_an_earlier_open() {
     let (node, _) = node();
-    let mut old = client(&node, 1).await;
-    let mut new = client(&node, 2).await;
+    let mut old = client_with_guid(&node, 1).await;
+    let mut new = client_with_guid(&node, 2).await;
     let file_id = open_exclusively(&mut old, Some(5)).await.expect("an open");
     for version in [None, Some(4), Some(5)] {
         assert_eq!(open_exclusively(&mut new, version).await, Err(NtStatus::FILE_FORCED_CLOSED));

@@ -18,11 +18,12 @@ use holdfast_proto::msg::{
     CancelRequest, CloseRequest, CreateContexts, CreateRequest, FileId, Request, Response,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel, ShareAccess};
+use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel};
 use tokio::time::{sleep, timeout};
 
-use crate::tests::file_info::{encoded, set_info_request};
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, encoded, lock_request, node, open_file, open_request, set_info_request,
+};
 use crate::wire_client::WireClient;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,7 +52,7 @@ fn leased() -> CreateRequest {
     };
     CreateRequest {
         desired_access: AccessMask::FILE_GENERIC_READ,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         requested_oplock_level: OplockLevel::LEASE,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
         ..open_request("f")
@@ -74,7 +75,7 @@ async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
 /// The response to a request that is cancelled.
 async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
     send_and_cancel(client, request).await;
-    let answer = timeout(TIMEOUT, client.receive()).await.expect("CANCEL is heard");
+    let answer = timeout(TIMEOUT, client.receive()).await.expect("CANCEL takes effect");
     answer.expect("a response")
 }
 
@@ -118,8 +119,8 @@ async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
     let mut client = WireClient::on_share(&node, "data").await;
     let (header, response) = cancelled(&mut client, leased()).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
-    let told = created.contexts.lease.map(|lease| lease.lease_state);
-    assert!(told.is_none_or(|state| state == LeaseState::NONE), "{told:?}");
+    let granted = created.contexts.lease.map(|lease| lease.lease_state);
+    assert!(granted.is_none_or(|state| state == LeaseState::NONE), "{granted:?}");
     drop(permit);
 }
 

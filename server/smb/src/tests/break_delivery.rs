@@ -14,10 +14,11 @@ use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::msg::{CreateContexts, CreateRequest};
 use holdfast_proto::types::{
     AccessMask, CompletionFilter, CreateDisposition, Guid, LeaseState, OpenId, OplockLevel,
-    ShareAccess, VolumeId,
+    VolumeId,
 };
 use holdfast_vfs::memory::MemoryVolume;
 
+use crate::tests::helpers::SHARE_ALL;
 use crate::wire_client::WireClient;
 
 #[tokio::test]
@@ -35,7 +36,7 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
     let request = CreateRequest {
         requested_oplock_level: OplockLevel::LEASE,
         desired_access: AccessMask::FILE_GENERIC_READ,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         name: "f".to_owned(),
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
@@ -57,7 +58,7 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
         ack_required: true,
     };
     let waiting = node.clone();
-    let begun = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     let waits =
         tokio::spawn(async move { wait_for_grant_responses(&waiting, &notification).await });
     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -65,7 +66,7 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
     let changed = CompletionFilter::NONE;
     cluster.apply(Command::CloseOpen { open, abandoned: false, unchanged: true, changed });
     waits.await.expect("no panic");
-    assert!(begun.elapsed() < Duration::from_secs(1), "after {:?}", begun.elapsed());
+    assert!(started_at.elapsed() < Duration::from_secs(1), "after {:?}", started_at.elapsed());
 }
 
 /// [MS-SMB2] 3.3.4.1.4.
@@ -81,7 +82,7 @@ async fn an_oplock_break_is_encrypted_where_encryption_is_required() {
         let request = CreateRequest {
             requested_oplock_level: OplockLevel::BATCH,
             desired_access: AccessMask::FILE_GENERIC_READ,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             create_disposition: CreateDisposition::OPEN_IF,
             name: name.to_owned(),
             ..CreateRequest::default()

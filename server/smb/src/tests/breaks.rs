@@ -1,14 +1,12 @@
 //! Lease and oplock breaks ([MS-SMB2] 3.3.4.6, 3.3.4.7): their content, the connection on which
 //! they are sent, and the responses to their acknowledgements (3.3.5.22).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits::FILE_WAITS;
 use holdfast_cluster::state::{FileState, LeaseId};
-use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
@@ -22,27 +20,20 @@ use holdfast_proto::msg::oplock_break::{
     OplockBreakResponse,
 };
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, FileId, ReadRequest,
-    Response, WriteRequest,
+    CloseRequest, CreateContexts, CreateRequest, EchoRequest, FileId, ReadRequest, Response,
+    WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Dialect, Guid, LeaseState, OplockLevel,
-    SessionId, ShareAccess,
-};
+use holdfast_proto::types::{CreateOptions, Dialect, Guid, LeaseState, OplockLevel, SessionId};
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{
+    client_with_guid, expect_created, final_response, node, shared_request,
+};
 use crate::wire_client::WireClient;
 
 /// Opens or creates a file that all others may open, too.
 fn shared(name: &str, requested_oplock_level: OplockLevel) -> CreateRequest {
-    CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        requested_oplock_level,
-        ..open_request(name)
-    }
+    CreateRequest { requested_oplock_level, ..shared_request(name) }
 }
 
 pub(super) fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateRequest {
@@ -56,45 +47,19 @@ pub(super) fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateReq
     CreateRequest { contexts, ..shared(name, OplockLevel::LEASE) }
 }
 
-async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
-    match client.call(request).await {
-        (_, Response::Create(created)) => created,
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
-
-/// Connects a client with another ClientGuid.
-async fn other_client(node: &Arc<Node>) -> WireClient {
-    let mut client = WireClient::connect(node);
-    client.client_guid = Guid([0xC2; 16]);
-    client.negotiate().await;
-    assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
-    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    client
-}
-
 /// Sends a CREATE that will have to wait.
 async fn contend(client: &mut WireClient, request: CreateRequest) {
     let header = client.header(Opcode::CREATE);
     client.send(vec![(header, request.into())]).await;
 }
 
-async fn final_response(client: &mut WireClient) -> (Header, Response) {
-    loop {
-        let (header, response) = client.receive().await.expect("a response");
-        if header.status != NtStatus::PENDING {
-            return (header, response);
-        }
-    }
-}
-
 /// Receives the next message, which has to be a notification.
-async fn told(client: &mut WireClient) -> (Header, OplockBreakResponse) {
+async fn next_notification(client: &mut WireClient) -> (Header, OplockBreakResponse) {
     let (header, response) = client.receive().await.expect("a notification");
     assert_eq!((header.command, header.message_id), (Opcode::OPLOCK_BREAK, UNSOLICITED));
     assert_eq!(header.tree_id(), Some(0));
-    let Response::OplockBreak(told) = response else { panic!("{response:?}") };
-    (header, told)
+    let Response::OplockBreak(lease_break) = response else { panic!("{response:?}") };
+    (header, lease_break)
 }
 
 /// The log has room for a limited number of requests that wait for one file. Further requests wait
@@ -105,14 +70,14 @@ async fn many_requests_can_wait_for_the_same_file() {
     let (node, cluster) = node();
     let mut holder = WireClient::on_share(&node, "data").await;
     let file_id = expect_created(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
-    let mut others = other_client(&node).await;
+    let mut others = client_with_guid(&node, 0xC2).await;
     while others.credits < others.next_id() + MANY as u64 {
         others.call(EchoRequest).await;
     }
     for _ in 0..MANY {
         contend(&mut others, shared("f", OplockLevel::NONE)).await;
     }
-    told(&mut holder).await;
+    next_notification(&mut holder).await;
     let file = node.sessions.get(holder.session).unwrap().file_opens()[0].file;
     while !cluster.state().file(file).is_some_and(FileState::has_max_waiters) {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -149,9 +114,9 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
         link: false,
         moves_own_opens: false,
     };
-    let begun = cluster.apply(rename);
-    let Outcome::DutyStarted { duty } = begun else { panic!("{begun:?}") };
-    let mut others = other_client(&node).await;
+    let outcome = cluster.apply(rename);
+    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
+    let mut others = client_with_guid(&node, 0xC2).await;
     while others.credits < others.next_id() + MANY as u64 {
         others.call(EchoRequest).await;
     }
@@ -175,9 +140,9 @@ async fn an_oplock_break_reaches_a_client_that_encrypts() {
     let mut holder = WireClient::on_share(&node, "vault").await;
     holder.encrypt = true;
     let file_id = expect_created(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
-    let mut contender = other_client(&node).await;
+    let mut contender = client_with_guid(&node, 0xC2).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
-    let (header, notification) = told(&mut holder).await;
+    let (header, notification) = next_notification(&mut holder).await;
     assert_eq!(header.session_id, holder.session);
     let lower = OplockBreak { oplock_level: OplockLevel::LEVEL_II, file_id };
     assert_eq!(notification, OplockBreakResponse::Oplock(lower));
@@ -202,9 +167,9 @@ async fn an_oplock_break_names_its_open_and_uses_a_live_connection() {
             holder.disconnect().await;
             holder = second;
         }
-        let mut contender = other_client(&node).await;
+        let mut contender = client_with_guid(&node, 0xC2).await;
         contend(&mut contender, shared("f", OplockLevel::NONE)).await;
-        let (header, notification) = told(&mut holder).await;
+        let (header, notification) = next_notification(&mut holder).await;
         assert_eq!(header.session_id, holder.session);
         let lower = OplockBreak { oplock_level: OplockLevel::LEVEL_II, file_id };
         assert_eq!(notification, OplockBreakResponse::Oplock(lower));
@@ -231,9 +196,9 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
         let granted = created.contexts.lease.expect("a lease");
         assert_eq!(granted.v2.is_some(), v2);
         let epoch = granted.v2.map_or(0, |v2| v2.epoch);
-        let mut contender = other_client(&node).await;
+        let mut contender = client_with_guid(&node, 0xC2).await;
         contend(&mut contender, shared("f", OplockLevel::NONE)).await;
-        let (header, notification) = told(&mut holder).await;
+        let (header, notification) = next_notification(&mut holder).await;
         assert_eq!(header.session_id, SessionId(0));
         let expected = LeaseBreakNotification {
             new_epoch: if v2 { epoch + 1 } else { 0 },
@@ -259,7 +224,7 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
         // A lease with READ alone is broken without an acknowledgement.
         let write = WriteRequest { file_id: other.file_id, data: "x".into(), ..Default::default() };
         assert_eq!(contender.call(write).await.0.status, NtStatus::SUCCESS);
-        let (_, notification) = told(&mut holder).await;
+        let (_, notification) = next_notification(&mut holder).await;
         let expected = LeaseBreakNotification {
             new_epoch: if v2 { epoch + 2 } else { 0 },
             flags: LeaseBreakFlags::NONE,
@@ -287,13 +252,16 @@ async fn a_lease_break_comes_on_any_connection_of_its_client() {
     // Another session of the client, which does not have the file open.
     let mut second = WireClient::logged_on(&node).await;
     first.disconnect().await;
-    let mut contender = other_client(&node).await;
+    let mut contender = client_with_guid(&node, 0xC2).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
-    let (_, notification) = told(&mut second).await;
-    let OplockBreakResponse::LeaseNotification(told) = notification else {
+    let (_, notification) = next_notification(&mut second).await;
+    let OplockBreakResponse::LeaseNotification(lease_break) = notification else {
         panic!("{notification:?}")
     };
-    assert_eq!((told.lease_key, told.new_lease_state), (Guid([7; 16]), LeaseState::RH));
+    assert_eq!(
+        (lease_break.lease_key, lease_break.new_lease_state),
+        (Guid([7; 16]), LeaseState::RH)
+    );
 }
 
 #[tokio::test]
@@ -311,15 +279,15 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     while cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
         tokio::task::yield_now().await;
     }
-    let mut contender = other_client(&node).await;
+    let mut contender = client_with_guid(&node, 0xC2).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
-    let (_, earlier) = told(&mut second).await;
+    let (_, earlier) = next_notification(&mut second).await;
 
     let mut reconnect = leased("f", LeaseState::RWH, true);
     reconnect.contexts.durable_reconnect_v2 =
         Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
     expect_created(&mut second, reconnect).await;
-    assert_eq!(told(&mut second).await.1, earlier);
+    assert_eq!(next_notification(&mut second).await.1, earlier);
 
     // The same delivery, if the log has recorded the earlier copy by the time that it runs.
     let incarnation = cluster.incarnation();
@@ -331,7 +299,7 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     let notification = *lease.pending_notification().expect("it is breaking");
     drop(state);
     tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
-    let again = tokio::time::timeout(Duration::from_secs(5), told(&mut second)).await;
+    let again = tokio::time::timeout(Duration::from_secs(5), next_notification(&mut second)).await;
     assert_eq!(again.expect("the break is sent again").1, earlier);
 }
 
@@ -364,7 +332,7 @@ async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
     )
     .await;
     fill_socket(&mut holder).await;
-    let mut creator = other_client(&node).await;
+    let mut creator = client_with_guid(&node, 0xC2).await;
     let mut create = shared(r"d\f", OplockLevel::NONE);
     let flags = DurableHandleFlags::PERSISTENT;
     let create_guid = Guid([9; 16]);

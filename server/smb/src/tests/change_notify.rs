@@ -17,23 +17,19 @@ use holdfast_proto::msg::{
     Response, TreeDisconnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, FileTime,
-    ShareAccess,
-};
+use holdfast_proto::types::{CompletionFilter, CreateOptions, FileAttributes, FileTime};
 
-use crate::tests::{file_info, node, open_file, open_request};
+use crate::tests::helpers::{
+    close, encoded, node, open_file, rename_request, set_info_request, shared_request,
+};
 use crate::wire_client::WireClient;
 
 const ANYTHING: CompletionFilter = CompletionFilter::ALL;
 
 async fn open_directory(client: &mut WireClient, name: &str, options: CreateOptions) -> FileId {
     let request = CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
         create_options: CreateOptions::DIRECTORY_FILE | options,
-        ..open_request(name)
+        ..shared_request(name)
     };
     let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
@@ -61,11 +57,6 @@ fn changes((header, response): (Header, Response)) -> Vec<(FileAction, String)> 
     changes.into_iter().map(|change| (change.action, change.name)).collect()
 }
 
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
-}
-
 async fn write_some_data(client: &mut WireClient, file_id: FileId) {
     let data = Bytes::from_static(b"news");
     let (header, _) = client.call(WriteRequest { file_id, data, ..Default::default() }).await;
@@ -73,7 +64,7 @@ async fn write_some_data(client: &mut WireClient, file_id: FileId) {
 }
 
 async fn rename_to(client: &mut WireClient, file_id: FileId, name: &str) {
-    let (header, _) = client.call(file_info::rename_request(file_id, name, false)).await;
+    let (header, _) = client.call(rename_request(file_id, name)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
 }
 
@@ -86,8 +77,8 @@ async fn changes_of_other_clients_are_reported_in_order() {
 
     let mut other = WireClient::on_share(&node, "data").await;
     let inner = open_directory(&mut other, r"d\in", CreateOptions::NONE).await;
-    let told = changes(watcher.receive().await.expect("a response"));
-    assert_eq!(told, [(FileAction::ADDED, "in".to_owned())], "the first is told at once");
+    let reported = changes(watcher.receive().await.expect("a response"));
+    assert_eq!(reported, [(FileAction::ADDED, "in".to_owned())], "the first is reported at once");
 
     close(&mut other, inner).await;
     let file = open_file(&mut other, r"d\in\a").await;
@@ -96,7 +87,7 @@ async fn changes_of_other_clients_are_reported_in_order() {
     close(&mut other, file).await;
     let gone = open_directory(&mut other, r"d\gone", CreateOptions::DELETE_ON_CLOSE).await;
     close(&mut other, gone).await;
-    let told = changes(watcher.call(watch_request(dir, ANYTHING)).await);
+    let reported = changes(watcher.call(watch_request(dir, ANYTHING)).await);
     let expected = [
         (FileAction::ADDED, r"in\a"),
         (FileAction::RENAMED_OLD_NAME, r"in\a"),
@@ -105,15 +96,15 @@ async fn changes_of_other_clients_are_reported_in_order() {
         (FileAction::ADDED, "gone"),
         (FileAction::REMOVED, "gone"),
     ];
-    assert_eq!(told, expected.map(|(action, name)| (action, name.to_owned())));
+    assert_eq!(reported, expected.map(|(action, name)| (action, name.to_owned())));
 
     // The end of a session reports what was changed through it.
     let file = open_file(&mut other, r"d\in\b").await;
     write_some_data(&mut other, file).await;
     send_until_interim(&mut watcher, watch_request(dir, ANYTHING)).await;
     other.disconnect().await;
-    let told = changes(watcher.receive().await.expect("a response"));
-    assert_eq!(told, [(FileAction::MODIFIED, r"in\b".to_owned())]);
+    let reported = changes(watcher.receive().await.expect("a response"));
+    assert_eq!(reported, [(FileAction::MODIFIED, r"in\b".to_owned())]);
 }
 
 #[tokio::test]
@@ -126,12 +117,12 @@ async fn changes_of_a_stream_are_reported_in_the_directory_of_its_file() {
 
     let mut other = WireClient::on_share(&node, "data").await;
     let stream = open_file(&mut other, r"d\f:s").await;
-    let told = changes(watcher.receive().await.expect("a response"));
-    assert_eq!(told, [(FileAction::ADDED, "f".to_owned())], "its file comes first");
+    let reported = changes(watcher.receive().await.expect("a response"));
+    assert_eq!(reported, [(FileAction::ADDED, "f".to_owned())], "its file comes first");
     write_some_data(&mut other, stream).await;
     rename_to(&mut other, stream, ":t").await;
     close(&mut other, stream).await;
-    let told = changes(watcher.call(near()).await);
+    let reported = changes(watcher.call(near()).await);
     let expected = [
         (FileAction::ADDED_STREAM, "f:s"),
         (FileAction::REMOVED_STREAM, "f:s"),
@@ -139,7 +130,7 @@ async fn changes_of_a_stream_are_reported_in_the_directory_of_its_file() {
         (FileAction::MODIFIED, "f"),
         (FileAction::MODIFIED_STREAM, "f:t"),
     ];
-    assert_eq!(told, expected.map(|(action, name)| (action, name.to_owned())));
+    assert_eq!(reported, expected.map(|(action, name)| (action, name.to_owned())));
 }
 
 #[tokio::test]
@@ -211,7 +202,7 @@ async fn waiting_notifications_do_not_block_other_requests() {
     assert_eq!((header.status, header.form), (NtStatus::CANCELLED, cancel.form));
 }
 
-/// Waits for the answer to a CHANGE_NOTIFY, and fails instead of hanging if none comes.
+/// Waits for the response to a CHANGE_NOTIFY, and fails instead of hanging if none comes.
 async fn next_changes(watcher: &mut WireClient) -> Vec<(FileAction, String)> {
     let answer = tokio::time::timeout(Duration::from_secs(20), watcher.receive()).await;
     changes(answer.expect("a notification in time").expect("a response"))
@@ -221,7 +212,7 @@ async fn next_changes(watcher: &mut WireClient) -> Vec<(FileAction, String)> {
 async fn changes_are_reported_while_their_file_stays_open() {
     let (node, _cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let basic = |information| (Class::BASIC, file_info::encoded(&information));
+    let basic = |information| (Class::BASIC, encoded(&information));
     let hidden = FileBasicInformation { attributes: FileAttributes::HIDDEN, ..Default::default() };
     let dated = FileBasicInformation { creation_time: FileTime(1 << 56), ..Default::default() };
     let cases = [
@@ -236,7 +227,7 @@ async fn changes_are_reported_while_their_file_stays_open() {
         let file = open_file(&mut client, &number.to_string()).await;
         send_until_interim(&mut watcher, watch_request(dir, filter)).await;
         assert_eq!(
-            client.call(file_info::set_info_request(file, class, buffer)).await.0.status,
+            client.call(set_info_request(file, class, buffer)).await.0.status,
             NtStatus::SUCCESS
         );
         watchers.push(watcher);

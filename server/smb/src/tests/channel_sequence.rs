@@ -19,8 +19,9 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid};
 
-use crate::tests::file_info::{encoded, set_info_request};
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{
+    encoded, lock_request, node, open_file, open_request, set_info_request,
+};
 use crate::wire_client::WireClient;
 
 /// Sends a request with this ChannelSequence, and the replay flag if it is set.
@@ -125,17 +126,17 @@ async fn a_lost_channel_cancels_its_waits_but_not_its_session() {
     let exclusive = |file_id| lock_request(file_id, LockFlags::EXCLUSIVE_LOCK);
     assert_eq!(holder.call(exclusive(held)).await.0.status, NtStatus::SUCCESS);
     let mut first = WireClient::on_share(&node, "data").await;
-    let wanted = open_file(&mut first, "f").await;
+    let contending = open_file(&mut first, "f").await;
     let mut second = WireClient::connect(&node);
     second.negotiate().await;
     assert_eq!(second.bind(&first, USER, PASSWORD).await, NtStatus::SUCCESS);
     let header = first.header(Opcode::LOCK);
-    first.send(vec![(header, exclusive(wanted).into())]).await;
+    first.send(vec![(header, exclusive(contending).into())]).await;
     assert_eq!(first.receive().await.expect("a response").0.status, NtStatus::PENDING);
     assert_eq!(cluster.state().waits().count(), 1);
     first.disconnect().await;
     while cluster.state().waits().count() > 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(second.call(write(wanted)).await.0.status, NtStatus::FILE_LOCK_CONFLICT);
+    assert_eq!(second.call(write(contending)).await.0.status, NtStatus::FILE_LOCK_CONFLICT);
 }

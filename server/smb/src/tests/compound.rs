@@ -12,17 +12,17 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateOptions, OplockLevel, SessionId, ShareAccess};
 
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
-/// Sends requests as one chain, and returns the status of each.
+/// Sends requests as one compound, and returns the status of each.
 pub(super) async fn send_related(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {
     let mut members = members(client, requests);
     members[0].0.flags = HeaderFlags::NONE;
     send_compound(client, members).await
 }
 
-/// The members of a chain, all of them related.
+/// The members of a compound, all of them related.
 fn members(client: &mut WireClient, requests: Vec<Request>) -> Vec<(Header, Request)> {
     let related = |request: Request| {
         let mut header = client.header(request.opcode());
@@ -43,11 +43,11 @@ async fn send_compound(client: &mut WireClient, members: Vec<(Header, Request)>)
     statuses
 }
 
-fn read(offset: u64) -> Request {
+fn read_inherited(offset: u64) -> Request {
     ReadRequest { file_id: FileId::ANY, offset, length: 10, ..Default::default() }.into()
 }
 
-fn close() -> Request {
+fn close_inherited() -> Request {
     CloseRequest { file_id: FileId::ANY, ..Default::default() }.into()
 }
 
@@ -59,12 +59,13 @@ async fn a_failed_request_in_a_compound_does_not_fail_the_close() {
     client.call(WriteRequest { file_id, data: "0123456789".into(), ..Default::default() }).await;
     client.call(CloseRequest { file_id, ..Default::default() }).await;
     let alone = || CreateRequest { share_access: ShareAccess::NONE, ..open_request("f") };
-    let past_end = vec![alone().into(), read(100), close()];
+    let past_end = vec![alone().into(), read_inherited(100), close_inherited()];
     let expected = [NtStatus::SUCCESS, NtStatus::END_OF_FILE, NtStatus::SUCCESS];
     assert_eq!(send_related(&mut client, past_end).await, expected);
-    // The open has ended with its chain, so another client can open the file exclusively.
+    // The open has ended with its compound, so another client can open the file exclusively.
     let write = WriteRequest { file_id: FileId::ANY, data: "x".into(), ..Default::default() };
-    let denied = vec![alone().into(), read(0), write.into(), read(0), close()];
+    let denied =
+        vec![alone().into(), read_inherited(0), write.into(), read_inherited(0), close_inherited()];
     let fine = NtStatus::SUCCESS;
     let refused = NtStatus::ACCESS_DENIED;
     assert_eq!(send_related(&mut client, denied).await, [fine, fine, refused, fine, fine]);
@@ -84,9 +85,11 @@ async fn a_compound_closes_its_open_after_file_closed() {
         ReadRequest { file_id, length: 10, ..Default::default() }.into(),
     ];
     for request in failing {
-        let statuses =
-            send_related(&mut client, vec![open_request("f").into(), request, read(0), close()])
-                .await;
+        let statuses = send_related(
+            &mut client,
+            vec![open_request("f").into(), request, read_inherited(0), close_inherited()],
+        )
+        .await;
         let closed = NtStatus::FILE_CLOSED;
         assert_eq!(statuses, [NtStatus::SUCCESS, closed, closed, NtStatus::SUCCESS]);
         assert_eq!(node.cluster.state().open_count(), 0);
@@ -110,7 +113,7 @@ async fn a_close_inherits_the_open_of_a_request_that_reached_no_handler() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let underpaid = ReadRequest { file_id, length: 1 << 20, ..Default::default() };
-    let statuses = send_related(&mut client, vec![underpaid.into(), close()]).await;
+    let statuses = send_related(&mut client, vec![underpaid.into(), close_inherited()]).await;
     assert_eq!(statuses, [NtStatus::INVALID_PARAMETER, NtStatus::SUCCESS]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
@@ -120,7 +123,8 @@ async fn a_failed_create_fails_the_related_requests() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let missing = CreateRequest { desired_access: AccessMask::READ_DATA, ..open_request("none") };
-    let statuses = send_related(&mut client, vec![missing.into(), read(0), close()]).await;
+    let statuses =
+        send_related(&mut client, vec![missing.into(), read_inherited(0), close_inherited()]).await;
     assert_eq!(statuses, [NtStatus::OBJECT_NAME_NOT_FOUND; 3]);
 }
 
@@ -128,10 +132,15 @@ async fn a_failed_create_fails_the_related_requests() {
 async fn a_missing_open_fails_all_related_requests() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    assert_eq!(send_related(&mut client, vec![read(0), close()]).await, [NtStatus::FILE_CLOSED; 2]);
-    // A request that is not related begins a new chain (<268>).
-    let mut mixed =
-        members(&mut client, vec![open_request("none").into(), close(), read(0), close()]);
+    assert_eq!(
+        send_related(&mut client, vec![read_inherited(0), close_inherited()]).await,
+        [NtStatus::FILE_CLOSED; 2]
+    );
+    // A request that is not related begins a new compound (<268>).
+    let mut mixed = members(
+        &mut client,
+        vec![open_request("none").into(), close_inherited(), read_inherited(0), close_inherited()],
+    );
     mixed[0].0.flags = HeaderFlags::NONE;
     mixed[2].0.flags = HeaderFlags::NONE;
     let missing = NtStatus::OBJECT_NAME_NOT_FOUND;
@@ -143,7 +152,8 @@ async fn a_missing_open_fails_all_related_requests() {
 async fn an_unknown_session_is_not_inherited_in_a_compound() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let mut lost = members(&mut client, vec![close(), close(), close()]);
+    let mut lost =
+        members(&mut client, vec![close_inherited(), close_inherited(), close_inherited()]);
     lost[0].0.flags = HeaderFlags::NONE;
     lost[0].0.session_id = SessionId(u64::MAX);
     let gone = NtStatus::USER_SESSION_DELETED;
@@ -157,7 +167,7 @@ async fn an_unknown_command_in_a_compound_fails_alone() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let read = ReadRequest { file_id, length: 10, ..Default::default() };
-    let mut requests = members(&mut client, vec![read.into(), close()]);
+    let mut requests = members(&mut client, vec![read.into(), close_inherited()]);
     requests[0].0.flags = HeaderFlags::NONE;
     requests[1].0.command = Opcode(0xFF);
     let expected = [NtStatus::END_OF_FILE, NtStatus::INVALID_PARAMETER];
@@ -165,7 +175,7 @@ async fn an_unknown_command_in_a_compound_fails_alone() {
     // A single request with an unknown command ends the connection.
     let mut header = client.header(Opcode::CLOSE);
     header.command = Opcode(0xFF);
-    client.send(vec![(header, close())]).await;
+    client.send(vec![(header, close_inherited())]).await;
     assert!(client.receive().await.is_none());
 }
 
@@ -185,10 +195,10 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
         holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
         let waits = |file_id| Request::from(lock_request(file_id, LockFlags::SHARED_LOCK));
         let requests = match first_waits {
-            true => vec![waits(file_id), read(0), close()],
+            true => vec![waits(file_id), read_inherited(0), close_inherited()],
             false => {
                 let beyond = ReadRequest { file_id, offset: 100, length: 1, ..Default::default() };
-                vec![beyond.into(), waits(FileId::ANY), close()]
+                vec![beyond.into(), waits(FileId::ANY), close_inherited()]
             }
         };
         let mut members = members(&mut waiter, requests);
@@ -216,9 +226,9 @@ pub(super) fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Req
         ..Default::default()
     };
     vec![
-        CreateRequest { desired_access, share_access: ShareAccess(7), ..open_request(name) }.into(),
+        CreateRequest { desired_access, share_access: SHARE_ALL, ..open_request(name) }.into(),
         query.into(),
-        close(),
+        close_inherited(),
     ]
 }
 
@@ -253,12 +263,12 @@ async fn a_compound_reads_no_attributes_of_a_file_that_is_to_be_deleted() {
     open_file(&mut client, "f").await;
     let deletes = CreateRequest {
         desired_access: AccessMask::DELETE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_options: CreateOptions::DELETE_ON_CLOSE,
         ..open_request("f")
     };
     assert_eq!(
-        send_related(&mut client, vec![deletes.into(), close()]).await,
+        send_related(&mut client, vec![deletes.into(), close_inherited()]).await,
         [NtStatus::SUCCESS; 2]
     );
     let statuses =

@@ -14,15 +14,13 @@ use holdfast_proto::msg::{
     Response, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileTime, ShareAccess, VolumeId,
-};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileTime, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{
     ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, SubmittedOperation,
 };
 
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 #[tokio::test]
@@ -112,7 +110,7 @@ async fn append_access_cannot_overwrite() {
     client.call(write(file_id, 0, "first ")).await;
     let appending = CreateRequest {
         desired_access: AccessMask::APPEND_DATA,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("log")
     };
     let (_, response) = client.call(appending).await;
@@ -151,7 +149,7 @@ async fn unbuffered_io_needs_no_alignment() {
     };
     let (_, response) = client.call(unbuffered).await;
     let Response::Create(CreateResponse { file_id, .. }) = response else { panic!("{response:?}") };
-    let text: Vec<u8> = (0..1025).map(|place| (place % 251) as u8).collect();
+    let text: Vec<u8> = (0..1025).map(|index| (index % 251) as u8).collect();
     for (offset, range) in [(0, 0..512), (512, 512..700), (700, 700..701), (u64::MAX, 701..1025)] {
         let data = Bytes::copy_from_slice(&text[range]);
         let write = WriteRequest { file_id, offset, data, ..Default::default() };
@@ -175,7 +173,7 @@ async fn a_search_is_answered_although_its_close_follows_at_once() {
     for _ in 0..300 {
         let directory = CreateRequest {
             create_options: CreateOptions::DIRECTORY_FILE,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             ..open_request("")
         };
         let (_, response) = client.call(directory).await;

@@ -11,8 +11,8 @@ use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2, QueryMaximalAccess};
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, CreateResponse, FileId, ReadRequest, Request,
-    Response, TreeConnectRequest, TreeDisconnectRequest, WriteRequest,
+    CloseRequest, CreateContexts, CreateRequest, FileId, ReadRequest, Request, Response,
+    TreeConnectRequest, TreeDisconnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
@@ -20,14 +20,8 @@ use holdfast_proto::types::{
     VolumeId,
 };
 
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, expect_created, node, open_file, open_request};
 use crate::wire_client::WireClient;
-
-async fn created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
-    let (header, response) = client.call(request).await;
-    let Response::Create(created) = response else { panic!("{:?}", header.status) };
-    created
-}
 
 /// Creates a READONLY file and closes it.
 async fn make_read_only(client: &mut WireClient, name: &str) {
@@ -37,7 +31,7 @@ async fn make_read_only(client: &mut WireClient, name: &str) {
         file_attributes: FileAttributes::READONLY,
         ..open_request(name)
     };
-    let file_id = created(client, request).await.file_id;
+    let file_id = expect_created(client, request).await.file_id;
     client.call(CloseRequest { file_id, ..Default::default() }).await;
 }
 
@@ -69,7 +63,7 @@ async fn a_read_only_share_is_not_overwritten() {
         let request = CreateRequest { create_disposition: disposition, ..open_request("f") };
         assert_eq!(client.call(request).await.0.status, NtStatus::ACCESS_DENIED);
     }
-    assert_eq!(created(&mut client, open_request("f")).await.end_of_file, 4);
+    assert_eq!(expect_created(&mut client, open_request("f")).await.end_of_file, 4);
 }
 
 #[tokio::test]
@@ -80,10 +74,10 @@ async fn a_file_opened_without_write_sharing_is_not_overwritten() {
     client.call(WriteRequest { file_id, data: "kept".into(), ..Default::default() }).await;
     client.call(CloseRequest { file_id, ..Default::default() }).await;
     let reader = CreateRequest { share_access: ShareAccess::READ, ..open_request("f") };
-    created(&mut client, reader.clone()).await;
+    expect_created(&mut client, reader.clone()).await;
     let overwriter = CreateRequest {
         create_disposition: CreateDisposition::OVERWRITE_IF,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..reader.clone()
     };
     let writer =
@@ -91,7 +85,7 @@ async fn a_file_opened_without_write_sharing_is_not_overwritten() {
     assert_eq!(client.call(writer).await.0.status, NtStatus::SHARING_VIOLATION);
     // [MS-SMB2] 3.3.5.9 <315>: a client that only reads may open the file, which is not
     // overwritten.
-    let let_in = created(&mut client, overwriter).await;
+    let let_in = expect_created(&mut client, overwriter).await;
     assert_eq!((let_in.create_action, let_in.end_of_file), (CreateAction::Opened, 4));
 }
 
@@ -109,10 +103,10 @@ async fn maximum_access_to_a_read_only_file_does_not_include_writing() {
         contexts,
         ..open_request("f")
     };
-    let created = created(&mut client, request).await;
-    let told = created.contexts.max_access.expect("a response").maximal_access;
-    assert!(told.contains(AccessMask::READ_DATA | AccessMask::DELETE), "{told:?}");
-    assert!(!told.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA), "{told:?}");
+    let created = expect_created(&mut client, request).await;
+    let maximal = created.contexts.max_access.expect("a response").maximal_access;
+    assert!(maximal.contains(AccessMask::READ_DATA | AccessMask::DELETE), "{maximal:?}");
+    assert!(!maximal.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA), "{maximal:?}");
     let file_id = created.file_id;
     let write = WriteRequest { file_id, data: "x".into(), ..Default::default() };
     assert_eq!(client.call(write).await.0.status, NtStatus::ACCESS_DENIED);
@@ -140,11 +134,11 @@ async fn a_replayed_create_is_not_refused_for_its_own_attributes() {
             desired_access: AccessMask::FILE_ALL,
             create_disposition: disposition,
             file_attributes: FileAttributes::READONLY,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             contexts,
             ..open_request(name)
         };
-        let first = created(&mut client, request.clone()).await;
+        let first = expect_created(&mut client, request.clone()).await;
         let mut header = client.header(Opcode::CREATE);
         header.flags |= HeaderFlags::REPLAY_OPERATION;
         client.send(vec![(header, request.clone().into())]).await;
@@ -172,24 +166,26 @@ async fn a_directory_with_content_is_not_deleted_on_close() {
         desired_access: AccessMask::FILE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         create_options: CreateOptions::DIRECTORY_FILE | create_options,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("d")
     };
     // Another open of the directory exists.
-    created(&mut client, directory(CreateOptions::NONE)).await;
+    expect_created(&mut client, directory(CreateOptions::NONE)).await;
     let inside = open_file(&mut client, "d\\f").await;
-    let deleting = created(&mut client, directory(CreateOptions::DELETE_ON_CLOSE)).await.file_id;
+    let deleting =
+        expect_created(&mut client, directory(CreateOptions::DELETE_ON_CLOSE)).await.file_id;
     client.call(CloseRequest { file_id: deleting, ..Default::default() }).await;
-    created(&mut client, directory(CreateOptions::NONE)).await;
+    expect_created(&mut client, directory(CreateOptions::NONE)).await;
 
     let request = CreateRequest {
         desired_access: AccessMask::DELETE,
         create_options: CreateOptions::DELETE_ON_CLOSE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("d\\f")
     };
-    let last = created(&mut client, request).await.file_id;
-    let deleting = created(&mut client, directory(CreateOptions::DELETE_ON_CLOSE)).await.file_id;
+    let last = expect_created(&mut client, request).await.file_id;
+    let deleting =
+        expect_created(&mut client, directory(CreateOptions::DELETE_ON_CLOSE)).await.file_id;
     for file_id in [inside, last, deleting] {
         client.call(CloseRequest { file_id, ..Default::default() }).await;
     }
@@ -218,11 +214,11 @@ async fn a_replay_flag_does_not_bypass_access_checks() {
         let request = CreateRequest {
             desired_access: access,
             create_disposition: CreateDisposition::OPEN_IF,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             contexts,
             ..open_request("mine")
         };
-        let file_id = created(&mut client, request.clone()).await.file_id;
+        let file_id = expect_created(&mut client, request.clone()).await.file_id;
         // The open was used, so another CREATE may have its CreateGuid.
         client.call(ReadRequest { file_id, length: 1, ..Default::default() }).await;
         if !is_left_open {
@@ -259,11 +255,11 @@ async fn an_unfit_volume_grants_no_new_persistent_opens() {
             CreateContexts { durable_request_v2: Some(durable), ..CreateContexts::default() };
         let request = CreateRequest {
             create_disposition: CreateDisposition::OPEN_IF,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             contexts,
             ..open_request("f")
         };
-        let granted = created(client, request).await.contexts.durable_v2;
+        let granted = expect_created(client, request).await.contexts.durable_v2;
         let is_persistent =
             granted.is_some_and(|granted| granted.flags == DurableHandleFlags::PERSISTENT);
         (tree.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY), is_persistent)
@@ -336,10 +332,10 @@ async fn the_pipes_of_a_session_are_limited() {
     let mut client = WireClient::on_share(&node, "IPC$").await;
     let mut last = FileId::ANY;
     for _ in 0..limits::PIPES_PER_SESSION_MAX {
-        last = created(&mut client, open_request("srvsvc")).await.file_id;
+        last = expect_created(&mut client, open_request("srvsvc")).await.file_id;
     }
     let refused = client.call(open_request("srvsvc")).await.0.status;
     assert_eq!(refused, NtStatus::INSUFFICIENT_RESOURCES);
     client.call(CloseRequest { file_id: last, ..Default::default() }).await;
-    created(&mut client, open_request("srvsvc")).await;
+    expect_created(&mut client, open_request("srvsvc")).await;
 }

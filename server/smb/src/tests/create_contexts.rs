@@ -3,52 +3,25 @@
 use bytes::Bytes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::HeaderFlags;
+use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{
     FileIdInformation, FileInternalInformation, FileNetworkOpenInformation,
 };
-use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{
     AppleQuery, AppleTopics, AppleVolumeCapabilities, ContextTag, OnDiskId, QueryOnDiskId,
     UnknownCreateContext,
 };
-use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, CreateResponse, FileId, FlushRequest,
-    QueryInfoRequest, ReadRequest, Request, Response, WriteRequest,
+    CloseRequest, CreateContexts, CreateRequest, FileId, FlushRequest, ReadRequest, Request,
+    WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CreateAction, CreateDisposition, FileAttributes, ShareAccess,
+use holdfast_proto::types::{AccessMask, CreateAction, CreateDisposition, FileAttributes};
+
+use crate::tests::helpers::{
+    SHARE_ALL, expect_created, node, open_file, open_request, query_file_info,
 };
-use holdfast_proto::wire::Reader;
-
-use crate::tests::{node, open_file, open_request};
 use crate::wire_client::WireClient;
-
-async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
-    match client.call(request).await {
-        (_, Response::Create(created)) => created,
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
-
-async fn query_file_info<T: Information>(
-    client: &mut WireClient,
-    file_id: FileId,
-    class: Class,
-) -> T {
-    let request = QueryInfoRequest {
-        info_type: InfoType::FILE,
-        file_info_class: class.0,
-        output_buffer_length: 100,
-        file_id,
-        ..Default::default()
-    };
-    match client.call(request).await {
-        (_, Response::QueryInfo(told)) => T::decode(&mut Reader::of(&told.output)).expect("facts"),
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
 
 #[tokio::test]
 async fn wrong_lengths_in_a_create_are_invalid_parameters() {
@@ -91,7 +64,7 @@ async fn a_lease_context_has_one_of_two_sizes() {
         let tag = ContextTag(Bytes::from_static(name.as_bytes()));
         let context = UnknownCreateContext { tag, data: vec![0; size].into() };
         let contexts = CreateContexts { unknown: vec![context], ..CreateContexts::default() };
-        let request = CreateRequest { contexts, share_access: ShareAccess(7), ..open_request("f") };
+        let request = CreateRequest { contexts, share_access: SHARE_ALL, ..open_request("f") };
         assert_eq!(client.call(request).await.0.status, expected, "{name}, {size}");
     }
 }
@@ -118,7 +91,7 @@ async fn a_create_response_describes_the_file() {
         assert_ne!(file_id, last);
         let facts: FileNetworkOpenInformation =
             query_file_info(&mut client, file_id, Class::NETWORK_OPEN).await;
-        let told = FileNetworkOpenInformation {
+        let expected = FileNetworkOpenInformation {
             creation_time: created.creation_time,
             last_access_time: created.last_access_time,
             last_write_time: created.last_write_time,
@@ -127,8 +100,8 @@ async fn a_create_response_describes_the_file() {
             end_of_file: created.end_of_file,
             attributes: created.file_attributes,
         };
-        assert_eq!(told, facts);
-        assert!(told.attributes.contains(FileAttributes::HIDDEN));
+        assert_eq!(expected, facts);
+        assert!(expected.attributes.contains(FileAttributes::HIDDEN));
         let number: FileInternalInformation =
             query_file_info(&mut client, file_id, Class::INTERNAL).await;
         let id: FileIdInformation = query_file_info(&mut client, file_id, Class::ID).await;
@@ -145,14 +118,14 @@ async fn a_create_response_describes_the_file() {
 async fn clients_of_apple_can_request_a_full_sync() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    for (topics, told) in [(7, [true; 3]), (2, [false, true, false])] {
+    for (topics, expected) in [(7, [true; 3]), (2, [false, true, false])] {
         let apple = AppleQuery { topics: AppleTopics(topics), ..AppleQuery::default() };
         let contexts = CreateContexts { apple: Some(apple), ..CreateContexts::default() };
-        let root = CreateRequest { contexts, share_access: ShareAccess(7), ..open_request("") };
+        let root = CreateRequest { contexts, share_access: SHARE_ALL, ..open_request("") };
         let answer = expect_created(&mut client, root).await.contexts.apple.expect("a response");
         let capabilities = answer.capabilities;
         let volume = answer.volume;
-        assert_eq!([capabilities.is_some(), volume.is_some(), answer.model.is_some()], told);
+        assert_eq!([capabilities.is_some(), volume.is_some(), answer.model.is_some()], expected);
         assert_eq!(volume, Some(AppleVolumeCapabilities::FULL_SYNC));
     }
     let file_id = open_file(&mut client, "f").await;
@@ -183,7 +156,7 @@ async fn dfs_flags_and_attributes_of_pipes_are_ignored() {
     open_file(&mut client, "f").await;
     let mut header = client.header(Opcode::CREATE);
     header.flags |= HeaderFlags::DFS_OPERATIONS;
-    let request = CreateRequest { share_access: ShareAccess(7), ..open_request("f") };
+    let request = CreateRequest { share_access: SHARE_ALL, ..open_request("f") };
     client.send(vec![(header, request.into())]).await;
     assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::SUCCESS);
     let mut client = WireClient::on_share(&node, "IPC$").await;

@@ -12,7 +12,7 @@ use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::FileDispositionInformation;
-use holdfast_proto::msg::{CloseRequest, FileId, ReadRequest, Request, Response, WriteRequest};
+use holdfast_proto::msg::{CloseRequest, FileId, ReadRequest, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{FileTime, Incarnation, NodeId, VolumeId};
 use holdfast_vfs::memory::{
@@ -21,8 +21,9 @@ use holdfast_vfs::memory::{
 };
 use holdfast_vfs::{EntryRef, IoIssuer, Vfs, VfsError, VolumePath};
 
-use crate::tests::file_info::{encoded, rename_request, set_info_request};
-use crate::tests::{open_file, open_request};
+use crate::tests::helpers::{
+    encoded, open_file, open_request, rename_request, set_info_request, status_of,
+};
 use crate::wire_client::WireClient;
 
 /// A storage that counts how often files were opened for clients, and whose syncs can fail.
@@ -31,7 +32,7 @@ struct InstrumentedStorage {
     world: ImmediateEnvironment,
     opened: AtomicUsize,
     fails_syncs: AtomicBool,
-    /// Operations of opens are not answered.
+    /// Operations of opens fail as if the storage were unreachable.
     is_unreachable: AtomicBool,
 }
 
@@ -81,11 +82,7 @@ fn read_request(file_id: FileId) -> ReadRequest {
     ReadRequest { file_id, length: 100, ..Default::default() }
 }
 
-async fn status(client: &mut WireClient, request: impl Into<Request>) -> NtStatus {
-    client.call(request).await.0.status
-}
-
-async fn read(client: &mut WireClient, file_id: FileId) -> Result<Bytes, NtStatus> {
+async fn try_read(client: &mut WireClient, file_id: FileId) -> Result<Bytes, NtStatus> {
     match client.call(read_request(file_id)).await {
         (_, Response::Read(read)) => Ok(read.data),
         (header, _) => Err(header.status),
@@ -95,7 +92,7 @@ async fn read(client: &mut WireClient, file_id: FileId) -> Result<Bytes, NtStatu
 /// Creates a file whose content is its own name.
 async fn create_with_content(client: &mut WireClient, name: &str) -> FileId {
     let file_id = open_file(client, name).await;
-    assert_eq!(status(client, write_request(file_id, name)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(client, write_request(file_id, name)).await, NtStatus::SUCCESS);
     file_id
 }
 
@@ -130,14 +127,14 @@ async fn a_renamed_file_is_found_after_its_descriptor_was_closed() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file = create_with_content(&mut client, "a").await;
     let renamer = open_file(&mut client, "a").await;
-    assert_eq!(status(&mut client, rename_request(renamer, "b", false)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, rename_request(renamer, "b")).await, NtStatus::SUCCESS);
     // Another file has got the old name.
     let other = create_with_content(&mut client, "a").await;
-    assert_eq!(status(&mut client, write_request(other, "!")).await, NtStatus::SUCCESS);
-    assert_eq!(read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
-    assert_eq!(status(&mut client, rename_request(file, "c", false)).await, NtStatus::SUCCESS);
-    assert_eq!(read(&mut client, other).await, Ok(Bytes::from_static(b"!")));
-    assert_eq!(read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
+    assert_eq!(status_of(&mut client, write_request(other, "!")).await, NtStatus::SUCCESS);
+    assert_eq!(try_read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
+    assert_eq!(status_of(&mut client, rename_request(file, "c")).await, NtStatus::SUCCESS);
+    assert_eq!(try_read(&mut client, other).await, Ok(Bytes::from_static(b"!")));
+    assert_eq!(try_read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
 }
 
 #[tokio::test]
@@ -147,12 +144,12 @@ async fn a_file_with_a_pending_deletion_exists_until_its_last_close() {
     let file = create_with_content(&mut client, "a").await;
     let information = FileDispositionInformation { delete_pending: true };
     let request = set_info_request(file, Class::DISPOSITION, encoded(&information));
-    assert_eq!(status(&mut client, request).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, request).await, NtStatus::SUCCESS);
     create_with_content(&mut client, "b").await;
-    assert_eq!(read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
+    assert_eq!(try_read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
     let close = CloseRequest { file_id: file, ..Default::default() };
-    assert_eq!(status(&mut client, close).await, NtStatus::SUCCESS);
-    assert_eq!(status(&mut client, open_request("a")).await, NtStatus::OBJECT_NAME_NOT_FOUND);
+    assert_eq!(status_of(&mut client, close).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, open_request("a")).await, NtStatus::OBJECT_NAME_NOT_FOUND);
 }
 
 #[tokio::test]
@@ -161,14 +158,14 @@ async fn an_idle_descriptor_is_closed_after_its_storage_was_unreachable() {
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = create_with_content(&mut client, "a").await;
     let close = CloseRequest { file_id, ..Default::default() };
-    assert_eq!(status(&mut client, close).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, close).await, NtStatus::SUCCESS);
     create_with_content(&mut client, "b").await;
     let mut other = WireClient::on_share(&node, "data").await;
     storage.is_unreachable.store(true, Ordering::Relaxed);
     assert!(other.try_call(open_request("a")).await.is_none(), "the connection is closed");
     storage.is_unreachable.store(false, Ordering::Relaxed);
     let mut other = WireClient::on_share(&node, "data").await;
-    assert_eq!(status(&mut other, open_request("a")).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut other, open_request("a")).await, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
@@ -178,15 +175,15 @@ async fn the_descriptor_of_a_file_without_a_name_is_not_closed() {
     let other = create_with_content(&mut client, "b").await;
     let file = create_with_content(&mut client, "a").await;
     // The file is deleted on the storage itself, without the server.
-    let by = IoIssuer::node(NodeId(9), Incarnation(9));
-    let dir = volume.share_root(by, &VolumePath::root()).await.unwrap();
-    let key = volume.lookup(by, &dir, "a").await.unwrap().expect("a file").stat.key;
-    volume.remove(by, EntryRef { dir: &dir, name: "a", key }).await.unwrap();
-    assert_eq!(read(&mut client, other).await, Err(NtStatus::INSUFFICIENT_RESOURCES));
-    assert_eq!(read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
+    let issuer = IoIssuer::node(NodeId(9), Incarnation(9));
+    let dir = volume.share_root(issuer, &VolumePath::root()).await.unwrap();
+    let key = volume.lookup(issuer, &dir, "a").await.unwrap().expect("a file").stat.key;
+    volume.remove(issuer, EntryRef { dir: &dir, name: "a", key }).await.unwrap();
+    assert_eq!(try_read(&mut client, other).await, Err(NtStatus::INSUFFICIENT_RESOURCES));
+    assert_eq!(try_read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
     let close = CloseRequest { file_id: file, ..Default::default() };
-    assert_eq!(status(&mut client, close).await, NtStatus::SUCCESS);
-    assert_eq!(read(&mut client, other).await, Ok(Bytes::from_static(b"b")));
+    assert_eq!(status_of(&mut client, close).await, NtStatus::SUCCESS);
+    assert_eq!(try_read(&mut client, other).await, Ok(Bytes::from_static(b"b")));
 }
 
 #[tokio::test]
@@ -196,9 +193,9 @@ async fn a_descriptor_with_unsynced_data_is_not_closed() {
     let other = create_with_content(&mut client, "b").await;
     let file = create_with_content(&mut client, "a").await;
     storage.fails_syncs.store(true, Ordering::Relaxed);
-    assert_eq!(status(&mut client, write_request(file, "x")).await, NtStatus::DATA_ERROR);
-    assert_eq!(read(&mut client, other).await, Err(NtStatus::INSUFFICIENT_RESOURCES));
+    assert_eq!(status_of(&mut client, write_request(file, "x")).await, NtStatus::DATA_ERROR);
+    assert_eq!(try_read(&mut client, other).await, Err(NtStatus::INSUFFICIENT_RESOURCES));
     storage.fails_syncs.store(false, Ordering::Relaxed);
-    assert_eq!(read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
-    assert_eq!(read(&mut client, other).await, Ok(Bytes::from_static(b"b")));
+    assert_eq!(try_read(&mut client, file).await, Ok(Bytes::from_static(b"a")));
+    assert_eq!(try_read(&mut client, other).await, Ok(Bytes::from_static(b"b")));
 }

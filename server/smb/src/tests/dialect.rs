@@ -23,7 +23,7 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, SessionId};
 
-use crate::tests::{node, open_file};
+use crate::tests::helpers::{node, open_file};
 use crate::wire_client::WireClient;
 
 const ALL: [Dialect; 5] = [
@@ -265,12 +265,12 @@ async fn error_data_has_the_form_of_the_dialect() {
     }
 }
 
-fn validate(offered: &ValidateNegotiateInfoRequest, room: u32) -> IoctlRequest {
+fn validate(offered: &ValidateNegotiateInfoRequest, capacity: u32) -> IoctlRequest {
     IoctlRequest {
         ctl_code: CtlCode::VALIDATE_NEGOTIATE_INFO,
         file_id: FileId::ANY,
         input: offered.to_bytes(),
-        max_output_response: room,
+        max_output_response: capacity,
         flags: IoctlFlags::IS_FSCTL,
         ..Default::default()
     }

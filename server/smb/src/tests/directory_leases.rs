@@ -1,11 +1,8 @@
 //! Directory leases: a request that changes a listing is answered only after clients that cache the
 //! listing were notified ([MS-FSA] 2.1.4.12, PARENT_OBJECT).
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_node::Node;
-use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{
@@ -20,25 +17,16 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileAttributes, Guid, LeaseState, OplockLevel,
-    SessionId, ShareAccess,
 };
 use tokio::time::timeout;
 
-use crate::tests::file_info::{encoded, rename_request, set_info_request};
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, client_with_guid, encoded, node, open_request, rename_request, set_info_request,
+};
 use crate::wire_client::WireClient;
 
 const DIRECTORY: Guid = Guid([1; 16]);
 const FILE: Guid = Guid([2; 16]);
-
-async fn client(node: &Arc<Node>, number: u8) -> WireClient {
-    let mut client = WireClient::connect(node);
-    client.client_guid = Guid([number; 16]);
-    client.negotiate().await;
-    assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
-    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    client
-}
 
 fn leased(name: &str, lease_key: Guid, parent: Option<Guid>) -> CreateRequest {
     let flags = if parent.is_some() { LeaseFlags::PARENT_LEASE_KEY_SET } else { LeaseFlags::NONE };
@@ -52,7 +40,7 @@ fn leased(name: &str, lease_key: Guid, parent: Option<Guid>) -> CreateRequest {
     CreateRequest {
         requested_oplock_level: OplockLevel::LEASE,
         desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
         ..open_request(name)
@@ -79,16 +67,17 @@ async fn lease_directory(client: &mut WireClient) {
 }
 
 /// Returns the notification that has arrived by now, and acknowledges it.
-async fn told(client: &mut WireClient) -> LeaseBreakNotification {
+async fn acknowledge_break(client: &mut WireClient) -> LeaseBreakNotification {
     let arrived = timeout(Duration::from_millis(1), client.receive()).await;
-    let (_, response) = arrived.expect("told before the answer").expect("a message");
-    let Response::OplockBreak(OplockBreakResponse::LeaseNotification(told)) = response else {
+    let (_, response) = arrived.expect("a break before the response").expect("a message");
+    let Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification)) = response
+    else {
         panic!("{response:?}")
     };
-    let acknowledgment = LeaseBreak { lease_key: told.lease_key, ..Default::default() };
+    let acknowledgment = LeaseBreak { lease_key: notification.lease_key, ..Default::default() };
     let (header, _) = client.call(OplockBreakAcknowledgment::Lease(acknowledgment)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
-    told
+    notification
 }
 
 async fn expect_success(client: &mut WireClient, request: SetInfoRequest) {
@@ -109,7 +98,7 @@ async fn change_all(
     let longer = FileEndOfFileInformation { end_of_file: 10 };
     expect_success(changer, set_info_request(file_id, Class::END_OF_FILE, encoded(&longer))).await;
     after("size", changer).await;
-    expect_success(changer, rename_request(file_id, r"d\g", false)).await;
+    expect_success(changer, rename_request(file_id, r"d\g")).await;
     after("rename", changer).await;
     let write = WriteRequest { file_id, data: "data".into(), ..Default::default() };
     assert_eq!(changer.call(write).await.0.status, NtStatus::SUCCESS);
@@ -126,13 +115,13 @@ async fn change_all(
 #[tokio::test]
 async fn a_cached_listing_is_broken_before_a_change_is_answered() {
     let (node, _) = node();
-    let mut holder = client(&node, 1).await;
-    let mut changer = client(&node, 2).await;
+    let mut holder = client_with_guid(&node, 1).await;
+    let mut changer = client_with_guid(&node, 2).await;
     lease_directory(&mut holder).await;
     change_all(&mut changer, None, async |change: &str, _: &mut WireClient| {
-        let told = told(&mut holder).await;
+        let notification = acknowledge_break(&mut holder).await;
         assert_eq!(
-            (told.lease_key, told.new_lease_state),
+            (notification.lease_key, notification.new_lease_state),
             (DIRECTORY, LeaseState::NONE),
             "{change}"
         );
@@ -145,15 +134,15 @@ async fn a_cached_listing_is_broken_before_a_change_is_answered() {
 #[tokio::test]
 async fn a_client_keeps_its_cached_listing_after_its_own_changes() {
     let (node, _) = node();
-    let mut client = client(&node, 1).await;
+    let mut client = client_with_guid(&node, 1).await;
     lease_directory(&mut client).await;
     change_all(&mut client, Some(DIRECTORY), async |change: &str, client: &mut WireClient| {
-        let told = timeout(Duration::from_millis(1), client.receive()).await;
-        assert!(told.is_err(), "{change}: {told:?}");
+        let notification = timeout(Duration::from_millis(1), client.receive()).await;
+        assert!(notification.is_err(), "{change}: {notification:?}");
     })
     .await;
     // The lease key of another client does not count.
-    let mut other = self::client(&node, 2).await;
+    let mut other = self::client_with_guid(&node, 2).await;
     open_leased(&mut other, leased(r"d\h", FILE, Some(DIRECTORY))).await;
-    assert_eq!(told(&mut client).await.lease_key, DIRECTORY);
+    assert_eq!(acknowledge_break(&mut client).await.lease_key, DIRECTORY);
 }

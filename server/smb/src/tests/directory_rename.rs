@@ -11,46 +11,20 @@ use holdfast_node::testing;
 use holdfast_node::{Node, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::AppleQuery;
-use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, FileId, ReadRequest, Response,
-};
+use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, ReadRequest, Response};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Dialect, ShareAccess, VolumeId,
-};
+use holdfast_proto::types::{AccessMask, CreateOptions, Dialect, VolumeId};
 use holdfast_vfs::memory::MemoryVolume;
 use holdfast_vfs::{EntryRef, RenameMode};
 
-use crate::tests::file_info::rename_request;
-use crate::tests::stream::{read, write};
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, close, node, open_file, open_request, open_with, read, rename_request, try_open,
+    write,
+};
 use crate::wire_client::WireClient;
 
-async fn try_open(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
-    match client.call(request).await {
-        (_, Response::Create(created)) => Ok(created.file_id),
-        (header, _) => Err(header.status),
-    }
-}
-
-async fn open_with(client: &mut WireClient, name: &str, create_options: CreateOptions) -> FileId {
-    let request = CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        create_options,
-        ..open_request(name)
-    };
-    try_open(client, request).await.expect(name)
-}
-
 async fn open_existing(client: &mut WireClient, name: &str) -> Result<FileId, NtStatus> {
-    try_open(client, CreateRequest { share_access: ShareAccess(7), ..open_request(name) }).await
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
+    try_open(client, CreateRequest { share_access: SHARE_ALL, ..open_request(name) }).await
 }
 
 /// Connects a client that negotiates AAPL, as macOS does when it mounts a share.
@@ -66,19 +40,32 @@ async fn mac_client(node: &Arc<Node>) -> WireClient {
 }
 
 async fn rename_to(client: &mut WireClient, file_id: FileId, name: &str) -> NtStatus {
-    client.call(rename_request(file_id, name, false)).await.0.status
+    client.call(rename_request(file_id, name)).await.0.status
 }
 
 #[tokio::test]
 async fn a_mac_renames_a_directory_with_its_own_open_files() {
     let (node, _) = node();
     let mut client = mac_client(&node).await;
-    let bundle = open_with(&mut client, "incomplete", CreateOptions::DIRECTORY_FILE).await;
-    open_with(&mut client, r"incomplete\bands", CreateOptions::DIRECTORY_FILE).await;
+    let bundle =
+        open_with(&mut client, "incomplete", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE)
+            .await;
+    open_with(
+        &mut client,
+        r"incomplete\bands",
+        AccessMask::FILE_ALL,
+        CreateOptions::DIRECTORY_FILE,
+    )
+    .await;
     let band = open_file(&mut client, r"incomplete\bands\0").await;
     let stream = open_file(&mut client, r"incomplete\bands\0:fork").await;
-    let temporary =
-        open_with(&mut client, r"incomplete\lock", CreateOptions::DELETE_ON_CLOSE).await;
+    let temporary = open_with(
+        &mut client,
+        r"incomplete\lock",
+        AccessMask::FILE_ALL,
+        CreateOptions::DELETE_ON_CLOSE,
+    )
+    .await;
     assert_eq!(rename_to(&mut client, bundle, "done").await, NtStatus::SUCCESS);
 
     for (file_id, name) in [(band, r"done\bands\0"), (stream, r"done\bands\0:fork")] {
@@ -87,7 +74,7 @@ async fn a_mac_renames_a_directory_with_its_own_open_files() {
         assert_eq!(read(&mut client, again).await, name.as_bytes());
         close(&mut client, again).await;
     }
-    // A stream is renamed within its file, which is looked up by the node's copy of the place.
+    // A stream is renamed within its file, which is looked up by the node's copy of the location.
     assert_eq!(rename_to(&mut client, stream, ":other").await, NtStatus::SUCCESS);
     close(&mut client, temporary).await;
     let deleted = open_existing(&mut client, r"done\lock").await;
@@ -99,13 +86,15 @@ async fn open_files_keep_other_clients_from_renaming_their_directory() {
     let (node, _) = node();
     let mut other = WireClient::logged_on_with_dialect(&node, Dialect::SMB_3_0).await;
     assert_eq!(other.tree_connect("data").await, NtStatus::SUCCESS);
-    let directory = open_with(&mut other, "d", CreateOptions::DIRECTORY_FILE).await;
+    let directory =
+        open_with(&mut other, "d", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE).await;
     let file = open_file(&mut other, r"d\f").await;
     // Without AAPL, a client's own opens count.
     assert_eq!(rename_to(&mut other, directory, "e").await, NtStatus::ACCESS_DENIED);
 
     let mut client = mac_client(&node).await;
-    let directory = open_with(&mut client, "d", CreateOptions::DIRECTORY_FILE).await;
+    let directory =
+        open_with(&mut client, "d", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE).await;
     open_file(&mut client, r"d\f").await;
     assert_eq!(rename_to(&mut client, directory, "e").await, NtStatus::ACCESS_DENIED);
     close(&mut other, file).await;
@@ -118,7 +107,8 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
     let volumes = BTreeMap::from([(VolumeId(1), volume.clone())]);
     let (node, cluster) = testing::node_with(2, volumes);
     let mut client = mac_client(&node).await;
-    let directory = open_with(&mut client, "d", CreateOptions::DIRECTORY_FILE).await;
+    let directory =
+        open_with(&mut client, "d", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE).await;
     let created = open_file(&mut client, r"d\f").await;
     assert_eq!(write(&mut client, created, 0, b"data").await, NtStatus::SUCCESS);
     close(&mut client, created).await;
@@ -135,7 +125,7 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
     assert!(!local(file).descriptor.is_open());
     let from = local(directory).state.lock().location.clone();
     let root = locations::parent_dir(&from).expect("a valid place");
-    let begun = cluster.apply(Command::BeginRename {
+    let outcome = cluster.apply(Command::BeginRename {
         open: local(directory).open_ref,
         to: locations::child(&root, "e"),
         replace: None,
@@ -144,7 +134,7 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
         link: false,
         moves_own_opens: true,
     });
-    let Outcome::DutyStarted { duty } = begun else { panic!("{begun:?}") };
+    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
     let old_name = EntryRef { dir: &root, name: "d", key: local(directory).file };
     let renamed = volume.rename(node.issuer(), old_name, &root, "e", RenameMode::NeverReplace);
     renamed.await.expect("renamed on the storage");

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use holdfast_node::Node;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
-use holdfast_proto::header::Header;
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
     LeaseV2,
@@ -19,11 +18,13 @@ use holdfast_proto::msg::{
     CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, Response,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
+use holdfast_proto::types::{FileId, 
     AccessMask, CreateDisposition, Guid, LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 
-use crate::tests::{lock_request, node, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, expect_created, final_response, lock_request, node, open_request,
+};
 use crate::wire_client::WireClient;
 
 /// What another client does while the holder is away.
@@ -96,25 +97,8 @@ async fn client(node: &Arc<Node>, number: u8) -> WireClient {
     client
 }
 
-async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
-    match client.call(request).await {
-        (_, Response::Create(created)) => created,
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
-
 fn lease_of(created: &CreateResponse) -> LeaseState {
     created.contexts.lease.map_or(NONE, |lease| lease.lease_state)
-}
-
-/// Waits for the final response to a request that was sent before.
-async fn answer(client: &mut WireClient) -> (Header, Response) {
-    loop {
-        let (header, response) = client.receive().await.expect("a response");
-        if header.status != NtStatus::PENDING {
-            return (header, response);
-        }
-    }
 }
 
 /// The change of the holder's lease, as a notification reports it. The holder may get two: one when
@@ -159,6 +143,22 @@ fn persistent_open(
     request
 }
 
+/// Opens the file as the holder, locks a range if `locked`, and waits until its session has ended.
+async fn open_and_disconnect(node: &Arc<Node>, request: CreateRequest, locked: bool) -> FileId {
+    let mut holder = client(node, 1).await;
+    let file_id = expect_created(&mut holder, request).await.file_id;
+    if locked {
+        let exclusive =
+            lock_request(file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
+        assert_eq!(holder.call(exclusive).await.0.status, NtStatus::SUCCESS);
+    }
+    holder.disconnect().await;
+    while !node.sessions.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    file_id
+}
+
 async fn check_case(
     node: &Arc<Node>,
     name: &str,
@@ -171,22 +171,12 @@ async fn check_case(
     let flags = DurableHandleFlags::PERSISTENT;
     let mut request = persistent_open(name, lease, contending_open);
 
-    let mut holder = client(node, 1).await;
-    let file_id = expect_created(&mut holder, request.clone()).await.file_id;
-    if locked {
-        let exclusive =
-            lock_request(file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
-        assert_eq!(holder.call(exclusive).await.0.status, NtStatus::SUCCESS);
-    }
-    holder.disconnect().await;
-    while !node.sessions.is_empty() {
-        tokio::task::yield_now().await;
-    }
+    let file_id = open_and_disconnect(node, request.clone(), locked).await;
 
     let mut other = client(node, 2).await;
     let contending = CreateRequest {
         name: name.to_owned(),
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: match contending_open {
             ContendingOpen::Overwrite => CreateDisposition::OVERWRITE,
             ContendingOpen::Read | ContendingOpen::ReadUnshared => CreateDisposition::OPEN,
@@ -196,7 +186,7 @@ async fn check_case(
     let header = other.header(Opcode::CREATE);
     other.send(vec![(header, contending.into())]).await;
     let immediate = match expected {
-        Refused | Granted(_) => Some(answer(&mut other).await),
+        Refused | Granted(_) => Some(final_response(&mut other).await),
         Waits(..) => {
             while node.cluster.state().waits().count() == 0 {
                 tokio::task::yield_now().await;
@@ -228,7 +218,7 @@ async fn check_case(
 
     let (header, response) = match immediate {
         Some(answer) => answer,
-        None => answer(&mut other).await,
+        None => final_response(&mut other).await,
     };
     assert_eq!(header.status, status, "{case}");
     if let Response::Create(created) = response {

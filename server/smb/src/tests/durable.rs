@@ -21,13 +21,12 @@ use holdfast_proto::msg::create::{
     LeaseFlags, LeaseV2, QueryOnDiskId,
 };
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, CreateResponse, FileId, FlushRequest, ReadRequest,
-    Response, WriteRequest,
+    CloseRequest, CreateContexts, CreateRequest, FileId, FlushRequest, ReadRequest, Response,
+    WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Dialect, FileTime, Guid, LeaseState, OplockLevel,
-    SessionId, ShareAccess, VolumeId,
+    CreateOptions, Dialect, FileTime, Guid, LeaseState, OplockLevel, SessionId, VolumeId,
 };
 use holdfast_vfs::VfsError;
 use holdfast_vfs::memory::{
@@ -35,18 +34,11 @@ use holdfast_vfs::memory::{
     SubmittedOperation,
 };
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{expect_created, node, shared_request};
 use crate::wire_client::WireClient;
 
 fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRequest {
-    CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        requested_oplock_level: level,
-        contexts,
-        ..open_request(name)
-    }
+    CreateRequest { requested_oplock_level: level, contexts, ..shared_request(name) }
 }
 
 fn persistent_context(timeout: u32, guid: u8) -> DurableHandleRequestV2 {
@@ -54,20 +46,13 @@ fn persistent_context(timeout: u32, guid: u8) -> DurableHandleRequestV2 {
     DurableHandleRequestV2 { timeout, flags, create_guid: Guid([guid; 16]) }
 }
 
-fn again(file_id: FileId, guid: u8) -> DurableHandleReconnectV2 {
+fn reconnect_context(file_id: FileId, guid: u8) -> DurableHandleReconnectV2 {
     let flags = DurableHandleFlags::PERSISTENT;
     DurableHandleReconnectV2 { file_id, create_guid: Guid([guid; 16]), flags }
 }
 
-async fn expect_created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
-    match client.call(request).await {
-        (_, Response::Create(created)) => created,
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
-
 /// Closes the client's connection, and connects the client again.
-async fn back(node: &Arc<Node>, client: WireClient) -> WireClient {
+async fn reconnect_client(node: &Arc<Node>, client: WireClient) -> WireClient {
     client.disconnect().await;
     while !node.sessions.is_empty() {
         tokio::task::yield_now().await;
@@ -100,7 +85,7 @@ async fn durable_handles_of_version_1_need_a_batch_oplock_on_a_file() {
         let write =
             WriteRequest { file_id: created.file_id, data: "x".into(), ..Default::default() };
         client.call(write).await;
-        client = back(&node, client).await;
+        client = reconnect_client(&node, client).await;
         // In a reconnect, neither the request for durability nor the name counts.
         let reconnect = DurableHandleReconnect { file_id: created.file_id };
         let contexts = CreateContexts { durable_reconnect: Some(reconnect), ..durable() };
@@ -119,16 +104,16 @@ async fn durable_handles_of_version_1_need_a_batch_oplock_on_a_file() {
 async fn a_replayed_create_returns_the_same_durable_timeout() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    for (guid, asked, expected) in [(1, 0, 180_000), (2, 1_000, 1_000), (3, 900_000, 300_000)] {
+    for (guid, requested, expected) in [(1, 0, 180_000), (2, 1_000, 1_000), (3, 900_000, 300_000)] {
         let contexts = CreateContexts {
-            durable_request_v2: Some(persistent_context(asked, guid)),
+            durable_request_v2: Some(persistent_context(requested, guid)),
             ..CreateContexts::default()
         };
         let request = request("f", OplockLevel::NONE, contexts);
-        let told =
+        let granted =
             DurableHandleResponseV2 { timeout: expected, flags: persistent_context(0, 0).flags };
         let created = expect_created(&mut client, request.clone()).await;
-        assert_eq!(created.contexts.durable_v2, Some(told));
+        assert_eq!(created.contexts.durable_v2, Some(granted));
         let repeated = client.call(request.clone()).await.0.status;
         assert_eq!(repeated, NtStatus::DUPLICATE_OBJECTID);
         let mut header = client.header(Opcode::CREATE);
@@ -137,7 +122,7 @@ async fn a_replayed_create_returns_the_same_durable_timeout() {
         let (_, response) = client.receive().await.expect("a response");
         let Response::Create(replayed) = response else { panic!("{response:?}") };
         assert_eq!(replayed.file_id, created.file_id);
-        assert_eq!(replayed.contexts.durable_v2, Some(told));
+        assert_eq!(replayed.contexts.durable_v2, Some(granted));
     }
 }
 
@@ -149,7 +134,7 @@ async fn durable_contexts_that_exclude_each_other() {
     let v1 = DurableHandleRequest;
     let v1_again = DurableHandleReconnect { file_id };
     let v2 = persistent_context(0, 1);
-    let v2_again = again(file_id, 1);
+    let v2_again = reconnect_context(file_id, 1);
     for (durable_request, durable_reconnect, durable_request_v2, durable_reconnect_v2) in [
         (Some(v1), None, Some(v2), None),
         (None, Some(v1_again), Some(v2), None),
@@ -193,9 +178,9 @@ async fn a_reconnect_returns_the_lease_of_the_open() {
         assert_eq!(granted.flags, lease.flags);
         assert_eq!(granted.v2, lease.v2.map(|v2| LeaseV2 { epoch: 5, ..v2 }));
 
-        client = back(&node, client).await;
+        client = reconnect_client(&node, client).await;
         let contexts = CreateContexts {
-            durable_reconnect_v2: Some(again(created.file_id, guid)),
+            durable_reconnect_v2: Some(reconnect_context(created.file_id, guid)),
             // Of the requested lease only the key counts.
             lease: Some(LeaseContext { lease_state: LeaseState::NONE, ..lease }),
             query_on_disk_id: Some(QueryOnDiskId),
@@ -223,11 +208,13 @@ async fn a_flush_may_come_before_its_open_is_reclaimed() {
         expect_created(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
     let other =
         expect_created(&mut client, request("other", OplockLevel::NONE, Default::default())).await;
-    client = back(&node, client).await;
+    client = reconnect_client(&node, client).await;
     let flush = |file_id| FlushRequest { file_id, ..Default::default() };
     assert_eq!(client.call(flush(kept)).await.0.status, NtStatus::SUCCESS);
-    let contexts =
-        CreateContexts { durable_reconnect_v2: Some(again(kept, 1)), ..CreateContexts::default() };
+    let contexts = CreateContexts {
+        durable_reconnect_v2: Some(reconnect_context(kept, 1)),
+        ..CreateContexts::default()
+    };
     let found =
         expect_created(&mut client, request("kept", OplockLevel::NONE, contexts)).await.file_id;
     for (file_id, expected) in [
@@ -281,7 +268,7 @@ async fn a_reconnect_closes_no_other_open_of_the_application() {
     let mut client = WireClient::on_share(&node, "data").await;
     let contexts = with(Some(persistent_context(0, 1)), None);
     let first = expect_created(&mut client, request("f", OplockLevel::NONE, contexts)).await;
-    let mut client = back(&node, client).await;
+    let mut client = reconnect_client(&node, client).await;
     let mut other = WireClient::connect(&node);
     other.client_guid = Guid([0xC2; 16]);
     other.negotiate().await;
@@ -289,7 +276,7 @@ async fn a_reconnect_closes_no_other_open_of_the_application() {
     assert_eq!(other.tree_connect("data").await, NtStatus::SUCCESS);
     let contexts = with(Some(persistent_context(0, 2)), None);
     let second = expect_created(&mut other, request("g", OplockLevel::NONE, contexts)).await;
-    let contexts = with(None, Some(again(first.file_id, 1)));
+    let contexts = with(None, Some(reconnect_context(first.file_id, 1)));
     expect_created(&mut client, request("g", OplockLevel::NONE, contexts)).await;
     let write = WriteRequest { file_id: second.file_id, data: "x".into(), ..Default::default() };
     assert_eq!(other.call(write).await.0.status, NtStatus::SUCCESS);
@@ -347,7 +334,7 @@ async fn reconnected(node: Arc<Node>, previous: SessionId, file_id: FileId) -> F
     expect_created(&mut client, request("f", OplockLevel::BATCH, contexts)).await.file_id
 }
 
-/// A storage that does not answer the first syncs.
+/// A storage that does not complete the first syncs.
 #[derive(Default)]
 struct UnreachableStorage {
     world: ImmediateEnvironment,

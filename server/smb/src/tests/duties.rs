@@ -90,9 +90,9 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
         has_hard_links: false,
     };
     let location = FileLocation { path: "gone/new".to_owned(), ..location };
-    let begun =
+    let outcome =
         cluster.apply(Command::BeginCreate { terms, location, target: None, directory: false });
-    let Outcome::Intent { intent, .. } = begun else { panic!("{begun:?}") };
+    let Outcome::Intent { intent, .. } = outcome else { panic!("{outcome:?}") };
     assert_eq!(
         resolution_of_intent(&node, intent).await,
         Ok(Some(Command::FailCreate { intent, untouched: false }))

@@ -10,7 +10,7 @@ use holdfast_proto::msg::{CloseRequest, FileId, QueryInfoRequest, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::CompletionFilter;
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{node, open_request};
 use crate::wire_client::WireClient;
 
 /// StructureSize 9, OutputBufferOffset 72, OutputBufferLength 0.

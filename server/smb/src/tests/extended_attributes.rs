@@ -10,17 +10,11 @@ use holdfast_proto::msg::query_info::{InfoType, QueryInfoFlags, QueryInfoRequest
 use holdfast_proto::msg::{
     CloseRequest, CreateContexts, CreateRequest, FileId, Response, SetInfoRequest,
 };
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
-use holdfast_proto::wire::{Reader, Writer};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions};
+use holdfast_proto::wire::Reader;
 
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, encoded, node, open_file, open_request};
 use crate::wire_client::WireClient;
-
-fn encoded(information: &impl Information) -> Bytes {
-    let mut w = Writer::new();
-    information.encode(&mut w);
-    w.into_bytes()
-}
 
 fn list(names: &[&str]) -> Bytes {
     let entry = |name: &&str| EaEntry {
@@ -28,14 +22,14 @@ fn list(names: &[&str]) -> Bytes {
         name: name.as_bytes().to_vec(),
         value: name.to_lowercase().into_bytes(),
     };
-    encoded(&FileFullEaInformation(names.iter().map(entry).collect()))
+    Bytes::from(encoded(&FileFullEaInformation(names.iter().map(entry).collect())))
 }
 
 /// A CREATE with a list of extended attributes.
 fn create_request(name: &str, disposition: CreateDisposition, data: Bytes) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: disposition,
         contexts: CreateContexts {
             ext_attributes: Some(ExtAttributes { data }),
@@ -56,13 +50,13 @@ fn query_request(file_id: FileId) -> QueryInfoRequest {
 }
 
 /// The names that a query returns, or its status. `=` marks a name without a value.
-async fn told(
+async fn query_names(
     client: &mut WireClient,
     request: QueryInfoRequest,
 ) -> Result<(NtStatus, Vec<String>), NtStatus> {
     let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { return Err(header.status) };
-    let list = FileFullEaInformation::decode(&mut Reader::of(&told.output)).unwrap();
+    let Response::QueryInfo(result) = response else { return Err(header.status) };
+    let list = FileFullEaInformation::decode(&mut Reader::of(&result.output)).unwrap();
     let name = |entry: EaEntry| {
         let name = String::from_utf8(entry.name).unwrap();
         if entry.value.is_empty() {
@@ -87,27 +81,30 @@ async fn extended_attributes_of_a_create_apply_only_to_a_new_file() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let broken = Bytes::from_static(b"broken");
-    let mut made = async |disposition, list| {
+    let mut create_and_query = async |disposition, list| {
         let (header, response) = client.call(create_request("f", disposition, list)).await;
-        let Response::Create(made) = response else { return Err(header.status) };
-        let told = told(&mut client, query_request(made.file_id)).await;
-        let close = CloseRequest { file_id: made.file_id, ..Default::default() };
+        let Response::Create(created) = response else { return Err(header.status) };
+        let result = query_names(&mut client, query_request(created.file_id)).await;
+        let close = CloseRequest { file_id: created.file_id, ..Default::default() };
         assert_eq!(client.call(close).await.0.status, NtStatus::SUCCESS);
-        told
+        result
     };
-    let refused = made(CreateDisposition::CREATE, broken.clone()).await;
+    let refused = create_and_query(CreateDisposition::CREATE, broken.clone()).await;
     assert_eq!(refused, Err(NtStatus::EA_LIST_INCONSISTENT));
-    let refused = made(CreateDisposition::OPEN, list(&["ONE"])).await;
+    let refused = create_and_query(CreateDisposition::OPEN, list(&["ONE"])).await;
     assert_eq!(refused, Err(NtStatus::OBJECT_NAME_NOT_FOUND), "nothing was made");
-    let new = made(CreateDisposition::CREATE, list(&["ONE", "TWO"])).await;
+    let new = create_and_query(CreateDisposition::CREATE, list(&["ONE", "TWO"])).await;
     assert_eq!(new, whole(&["ONE", "TWO"]));
     // 3.3.5.9.1: for an existing file the list has no meaning, even if it is invalid.
     for ignored in [list(&["THREE"]), broken.clone()] {
         for disposition in [CreateDisposition::OPEN, CreateDisposition::OPEN_IF] {
-            assert_eq!(made(disposition, ignored.clone()).await, whole(&["ONE", "TWO"]));
+            assert_eq!(
+                create_and_query(disposition, ignored.clone()).await,
+                whole(&["ONE", "TWO"])
+            );
         }
     }
-    let anew = made(CreateDisposition::OVERWRITE_IF, broken).await;
+    let anew = create_and_query(CreateDisposition::OVERWRITE_IF, broken).await;
     assert_eq!(anew, Err(NtStatus::NO_EAS_ON_FILE));
     let knowing_none = CreateRequest {
         create_options: CreateOptions::NO_EA_KNOWLEDGE,
@@ -121,10 +118,14 @@ async fn an_attribute_query_continues_where_the_last_one_stopped() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
-    assert_eq!(told(&mut client, query_request(file_id)).await, Err(NtStatus::NO_EAS_ON_FILE));
+    assert_eq!(
+        query_names(&mut client, query_request(file_id)).await,
+        Err(NtStatus::NO_EAS_ON_FILE)
+    );
     let names = FileGetEaInformation(vec![b"A".to_vec()]);
-    let by_name = QueryInfoRequest { input: encoded(&names), ..query_request(file_id) };
-    assert_eq!(told(&mut client, by_name).await, whole(&["A="]));
+    let by_name =
+        QueryInfoRequest { input: Bytes::from(encoded(&names)), ..query_request(file_id) };
+    assert_eq!(query_names(&mut client, by_name).await, whole(&["A="]));
     let set = SetInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: Class::FULL_EA.0,
@@ -136,20 +137,20 @@ async fn an_attribute_query_continues_where_the_last_one_stopped() {
 
     // There is room for two entries of twelve bytes each, but not for three.
     let two = QueryInfoRequest { output_buffer_length: 30, ..query_request(file_id) };
-    assert_eq!(told(&mut client, two.clone()).await, part(&["A", "B"]));
-    assert_eq!(told(&mut client, two.clone()).await, whole(&["C"]));
-    assert_eq!(told(&mut client, two.clone()).await, Err(NtStatus::NO_EAS_ON_FILE));
+    assert_eq!(query_names(&mut client, two.clone()).await, part(&["A", "B"]));
+    assert_eq!(query_names(&mut client, two.clone()).await, whole(&["C"]));
+    assert_eq!(query_names(&mut client, two.clone()).await, Err(NtStatus::NO_EAS_ON_FILE));
     let anew = QueryInfoRequest { flags: QueryInfoFlags::RESTART_SCAN, ..two };
-    assert_eq!(told(&mut client, anew).await, part(&["A", "B"]));
+    assert_eq!(query_names(&mut client, anew).await, part(&["A", "B"]));
     let single =
         QueryInfoRequest { flags: QueryInfoFlags::RETURN_SINGLE_ENTRY, ..query_request(file_id) };
-    assert_eq!(told(&mut client, single).await, whole(&["C"]));
+    assert_eq!(query_names(&mut client, single).await, whole(&["C"]));
     let none = QueryInfoRequest {
         output_buffer_length: 5,
         flags: QueryInfoFlags::RESTART_SCAN,
         ..query_request(file_id)
     };
-    assert_eq!(told(&mut client, none).await, Err(NtStatus::BUFFER_TOO_SMALL));
+    assert_eq!(query_names(&mut client, none).await, Err(NtStatus::BUFFER_TOO_SMALL));
 
     // Queries by number or by name do not move the position of the scan.
     for (index, expected) in [
@@ -163,14 +164,15 @@ async fn an_attribute_query_continues_where_the_last_one_stopped() {
             flags: QueryInfoFlags::INDEX_SPECIFIED | QueryInfoFlags::RESTART_SCAN,
             ..query_request(file_id)
         };
-        assert_eq!(told(&mut client, from).await, expected, "{index}");
+        assert_eq!(query_names(&mut client, from).await, expected, "{index}");
     }
     let names = FileGetEaInformation(vec![b"c".to_vec(), b"none".to_vec(), b"A".to_vec()]);
-    let by_name = QueryInfoRequest { input: encoded(&names), ..query_request(file_id) };
-    assert_eq!(told(&mut client, by_name.clone()).await, whole(&["C", "none=", "A"]));
+    let by_name =
+        QueryInfoRequest { input: Bytes::from(encoded(&names)), ..query_request(file_id) };
+    assert_eq!(query_names(&mut client, by_name.clone()).await, whole(&["C", "none=", "A"]));
     let broken = QueryInfoRequest { input: Bytes::from_static(b"broken!"), ..by_name };
-    assert_eq!(told(&mut client, broken).await, Err(NtStatus::EA_LIST_INCONSISTENT));
-    assert_eq!(told(&mut client, query_request(file_id)).await, whole(&["A", "B", "C"]));
+    assert_eq!(query_names(&mut client, broken).await, Err(NtStatus::EA_LIST_INCONSISTENT));
+    assert_eq!(query_names(&mut client, query_request(file_id)).await, whole(&["A", "B", "C"]));
 
     let broken = SetInfoRequest { buffer: Bytes::from_static(b"broken!"), ..set.clone() };
     assert_eq!(client.call(broken).await.0.status, NtStatus::EA_LIST_INCONSISTENT);
@@ -178,5 +180,5 @@ async fn an_attribute_query_continues_where_the_last_one_stopped() {
     let unfit = SetInfoRequest { buffer: list(&["D", "*"]), ..set };
     assert_eq!(client.call(unfit).await.0.status, NtStatus::INVALID_EA_NAME);
     let anew = QueryInfoRequest { flags: QueryInfoFlags::RESTART_SCAN, ..query_request(file_id) };
-    assert_eq!(told(&mut client, anew).await, whole(&["A", "B", "C"]));
+    assert_eq!(query_names(&mut client, anew).await, whole(&["A", "B", "C"]));
 }

@@ -22,52 +22,23 @@ use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::query_directory::QueryDirectoryRequest;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::set_info::SetInfoRequest;
-use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileTime, ShareAccess, Sid,
-    VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileTime, Sid, VolumeId,
 };
-use holdfast_proto::wire::{Reader, Writer};
+use holdfast_proto::wire::Reader;
 use holdfast_vfs::memory::{
     ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, StorageOperation,
     SubmittedOperation,
 };
 use holdfast_vfs::{Vfs, VfsError};
 
+use crate::tests::helpers::{
+    SHARE_ALL, encoded, ioctl, node, open_file, open_request, open_with, query_info,
+    rename_request, replace_request, set_info_request, write,
+};
 use crate::tests::security_descriptors::add_and_connect_user;
-use crate::tests::stream::{ioctl, write};
-use crate::tests::{node, open_file, open_request};
 use crate::wire_client::WireClient;
-
-pub(super) fn set_info_request(
-    file_id: FileId,
-    class: Class,
-    buffer: impl Into<Bytes>,
-) -> SetInfoRequest {
-    SetInfoRequest {
-        info_type: InfoType::FILE,
-        file_info_class: class.0,
-        file_id,
-        buffer: buffer.into(),
-        ..Default::default()
-    }
-}
-
-pub(super) fn encoded(information: &impl Information) -> Vec<u8> {
-    let mut w = Writer::new();
-    information.encode(&mut w);
-    w.into_bytes().to_vec()
-}
-
-pub(super) fn rename_request(
-    file_id: FileId,
-    name: &str,
-    replace_if_exists: bool,
-) -> SetInfoRequest {
-    let information =
-        FileRenameInformation { replace_if_exists, root_directory: 0, name: name.to_owned() };
-    set_info_request(file_id, Class::RENAME, encoded(&information))
-}
 
 #[tokio::test]
 async fn read_only_files_and_directories_are_not_replaced_by_a_rename() {
@@ -84,14 +55,14 @@ async fn read_only_files_and_directories_are_not_replaced_by_a_rename() {
         [("kept", CreateOptions::NONE), ("directory", CreateOptions::DIRECTORY_FILE)]
     {
         let (_, response) = client.call(kept(name, options)).await;
-        let Response::Create(made) = response else { panic!("{name}") };
-        client.call(CloseRequest { file_id: made.file_id, ..Default::default() }).await;
-        let status = client.call(rename_request(file_id, name, true)).await.0.status;
+        let Response::Create(created) = response else { panic!("{name}") };
+        client.call(CloseRequest { file_id: created.file_id, ..Default::default() }).await;
+        let status = client.call(replace_request(file_id, name)).await.0.status;
         assert_eq!(status, NtStatus::ACCESS_DENIED, "{name}");
-        let status = client.call(rename_request(file_id, name, false)).await.0.status;
+        let status = client.call(rename_request(file_id, name)).await.0.status;
         assert_eq!(status, NtStatus::OBJECT_NAME_COLLISION, "{name}");
     }
-    assert_eq!(client.call(rename_request(file_id, "g", true)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(replace_request(file_id, "g")).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
@@ -100,10 +71,7 @@ async fn a_name_query_returns_the_name_after_a_rename() {
     let mut client = WireClient::on_share(&node, "data").await;
     let renamer = open_file(&mut client, "before").await;
     let file_id = open_file(&mut client, "before").await;
-    assert_eq!(
-        client.call(rename_request(renamer, "after", false)).await.0.status,
-        NtStatus::SUCCESS
-    );
+    assert_eq!(client.call(rename_request(renamer, "after")).await.0.status, NtStatus::SUCCESS);
     let request = QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: Class::NORMALIZED_NAME.0,
@@ -112,9 +80,9 @@ async fn a_name_query_returns_the_name_after_a_rename() {
         ..Default::default()
     };
     let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-    let told = FileNameInformation::decode(&mut Reader::of(&told.output)).unwrap();
-    assert_eq!(told.name, "after");
+    let Response::QueryInfo(info) = response else { panic!("{:?}", header.status) };
+    let info = FileNameInformation::decode(&mut Reader::of(&info.output)).unwrap();
+    assert_eq!(info.name, "after");
 }
 
 #[tokio::test]
@@ -155,7 +123,7 @@ async fn directory_queries_refuse_other_information_classes() {
     let mut client = WireClient::on_share(&node, "data").await;
     let directory = CreateRequest {
         create_options: CreateOptions::DIRECTORY_FILE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("")
     };
     let (_, response) = client.call(directory).await;
@@ -203,7 +171,7 @@ async fn a_pattern_is_no_longer_than_a_name() {
     let mut client = WireClient::on_share(&node, "data").await;
     let directory = CreateRequest {
         create_options: CreateOptions::DIRECTORY_FILE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("")
     };
     let (_, response) = client.call(directory).await;
@@ -291,25 +259,6 @@ async fn a_create_keeps_or_ignores_every_defined_attribute() {
     assert_eq!(client.call(undefined).await.0.status, NtStatus::INVALID_PARAMETER);
 }
 
-/// Queries one class of information about a file or its file system.
-pub(super) async fn query_info<T: Information>(
-    client: &mut WireClient,
-    file_id: FileId,
-    info_type: InfoType,
-    file_info_class: u8,
-) -> T {
-    let request = QueryInfoRequest {
-        info_type,
-        file_info_class,
-        output_buffer_length: 1000,
-        file_id,
-        ..Default::default()
-    };
-    let (header, response) = client.call(request).await;
-    let Response::QueryInfo(response) = response else { panic!("{:?}", header.status) };
-    T::decode(&mut Reader::of(&response.output)).expect("information")
-}
-
 #[tokio::test]
 async fn physical_sectors_have_4096_bytes_and_logical_ones_512() {
     let (node, _) = node();
@@ -322,25 +271,6 @@ async fn physical_sectors_have_4096_bytes_and_logical_ones_512() {
     assert_eq!(sizes.physical_bytes_per_sector_for_atomicity, 4096);
     assert_eq!(sizes.physical_bytes_per_sector_for_performance, 4096);
     assert_eq!(sizes.effective_physical_bytes_per_sector_for_atomicity, 4096);
-}
-
-/// Opens or creates a file or directory that all others may open, too.
-pub(super) async fn open_with(
-    client: &mut WireClient,
-    name: &str,
-    desired_access: AccessMask,
-    create_options: CreateOptions,
-) -> FileId {
-    let request = CreateRequest {
-        desired_access,
-        create_options,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        ..open_request(name)
-    };
-    let (header, response) = client.call(request).await;
-    let Response::Create(created) = response else { panic!("{name}: {:?}", header.status) };
-    created.file_id
 }
 
 #[tokio::test]
@@ -457,11 +387,7 @@ async fn a_stream_cannot_be_renamed_to_a_malformed_name_or_another_type() {
         (dir, "::$DATA", NtStatus::INVALID_PARAMETER),
         (stream, ":t:$data", NtStatus::SUCCESS),
     ]) {
-        assert_eq!(
-            client.call(rename_request(file_id, name, true)).await.0.status,
-            expected,
-            "{name}"
-        );
+        assert_eq!(client.call(replace_request(file_id, name)).await.0.status, expected, "{name}");
     }
 }
 

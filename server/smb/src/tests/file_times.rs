@@ -9,8 +9,7 @@ use holdfast_proto::msg::{FileId, Response, WriteRequest};
 use holdfast_proto::types::FileTime;
 use holdfast_proto::wire::Reader;
 
-use crate::tests::file_info::encoded;
-use crate::tests::{file_info, node, open_file};
+use crate::tests::helpers::{encoded, node, open_file, set_info_request};
 use crate::wire_client::WireClient;
 
 const FREEZE: FileTime = FileTime(-1i64 as u64);
@@ -23,7 +22,7 @@ async fn set_times(client: &mut WireClient, file_id: FileId, write: FileTime, ch
         change_time: change,
         ..FileBasicInformation::default()
     };
-    let request = file_info::set_info_request(file_id, Class::BASIC, encoded(&information));
+    let request = set_info_request(file_id, Class::BASIC, encoded(&information));
     assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
 }
 

@@ -7,30 +7,30 @@ use bytes::Bytes;
 use holdfast_node::Node;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{
     FileBasicInformation, FileDispositionInformation, FileLinkInformation, FileNameInformation,
     FileStandardInformation,
 };
-use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
-use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, FileId, ReadRequest, Response, WriteRequest,
+    CreateContexts, CreateRequest, FileId, ReadRequest, Response, WriteRequest,
 };
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId,
 };
-use holdfast_proto::wire::Reader;
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
-use crate::tests::file_info::{encoded, rename_request, set_info_request};
-use crate::tests::{open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, close, encoded, open_file, open_request, query_file_info, rename_request,
+    replace_request, set_info_request, status_of,
+};
 use crate::wire_client::WireClient;
 
-fn node() -> (Arc<Node>, StorageControl) {
+fn node_with_control() -> (Arc<Node>, StorageControl) {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
     let volume: Arc<dyn Vfs> = Arc::new(volume);
@@ -41,11 +41,6 @@ fn node() -> (Arc<Node>, StorageControl) {
 fn files(storage: &StorageControl) -> Vec<String> {
     let paths = storage.tree().into_iter().map(|(path, _)| path.as_str().to_owned());
     paths.filter(|path| path != ".holdfast").collect()
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let (header, _) = client.call(CloseRequest { file_id, ..Default::default() }).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
 }
 
 async fn write_file(client: &mut WireClient, name: &str, data: &'static str) {
@@ -65,31 +60,14 @@ async fn read(client: &mut WireClient, file_id: FileId) -> Bytes {
 
 async fn rename_over(client: &mut WireClient, from: &str, to: &str) -> NtStatus {
     let file_id = open_file(client, from).await;
-    let status = client.call(rename_request(file_id, to, true)).await.0.status;
+    let status = client.call(replace_request(file_id, to)).await.0.status;
     close(client, file_id).await;
     status
 }
 
-async fn query_file_info<T: Information>(
-    client: &mut WireClient,
-    file_id: FileId,
-    class: Class,
-) -> T {
-    let request = QueryInfoRequest {
-        info_type: InfoType::FILE,
-        file_info_class: class.0,
-        output_buffer_length: 1000,
-        file_id,
-        ..Default::default()
-    };
-    let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-    T::decode(&mut Reader::of(&told.output)).unwrap()
-}
-
 #[tokio::test]
 async fn a_replaced_open_file_stays_readable_without_a_name() {
-    let (node, storage) = node();
+    let (node, storage) = node_with_control();
     let mut reader = WireClient::on_share(&node, "data").await;
     write_file(&mut reader, "v", "old").await;
     let old = open_file(&mut reader, "v").await;
@@ -106,8 +84,8 @@ async fn a_replaced_open_file_stays_readable_without_a_name() {
     let standard: FileStandardInformation =
         query_file_info(&mut reader, old, Class::STANDARD).await;
     assert_eq!((standard.number_of_links, standard.delete_pending), (0, true));
-    let told: FileNameInformation = query_file_info(&mut reader, old, Class::NORMALIZED_NAME).await;
-    assert_eq!(told.name, "v");
+    let info: FileNameInformation = query_file_info(&mut reader, old, Class::NORMALIZED_NAME).await;
+    assert_eq!(info.name, "v");
     let stays = FileDispositionInformation { delete_pending: false };
     let kept =
         status_of(&mut reader, set_info_request(old, Class::DISPOSITION, encoded(&stays))).await;
@@ -118,16 +96,9 @@ async fn a_replaced_open_file_stays_readable_without_a_name() {
     assert_eq!(files(&storage), ["v"]);
 }
 
-async fn status_of(
-    client: &mut WireClient,
-    request: impl Into<holdfast_proto::msg::Request>,
-) -> NtStatus {
-    client.call(request).await.0.status
-}
-
 #[tokio::test]
 async fn a_persistent_open_finds_its_replaced_file_again() {
-    let (node, storage) = node();
+    let (node, storage) = node_with_control();
     let mut client = WireClient::on_share(&node, "data").await;
     write_file(&mut client, "v", "old").await;
     let create_guid = Guid([7; 16]);
@@ -135,7 +106,7 @@ async fn a_persistent_open_finds_its_replaced_file_again() {
     let persistent = DurableHandleRequestV2 { timeout: 60_000, flags, create_guid };
     let contexts =
         CreateContexts { durable_request_v2: Some(persistent), ..CreateContexts::default() };
-    let request = CreateRequest { share_access: ShareAccess(7), contexts, ..open_request("v") };
+    let request = CreateRequest { share_access: SHARE_ALL, contexts, ..open_request("v") };
     let Response::Create(created) = client.call(request).await.1 else { panic!("not opened") };
     client.disconnect().await;
     while !node.sessions.is_empty() {
@@ -148,7 +119,7 @@ async fn a_persistent_open_finds_its_replaced_file_again() {
     let again = DurableHandleReconnectV2 { file_id: created.file_id, create_guid, flags };
     let contexts =
         CreateContexts { durable_reconnect_v2: Some(again), ..CreateContexts::default() };
-    let request = CreateRequest { share_access: ShareAccess(7), contexts, ..open_request("v") };
+    let request = CreateRequest { share_access: SHARE_ALL, contexts, ..open_request("v") };
     let (header, response) = client.call(request).await;
     let Response::Create(found) = response else { panic!("{:?}", header.status) };
     assert_eq!(read(&mut client, found.file_id).await, "old");
@@ -158,7 +129,7 @@ async fn a_persistent_open_finds_its_replaced_file_again() {
 
 #[tokio::test]
 async fn a_file_opened_without_delete_sharing_is_not_replaced() {
-    let (node, storage) = node();
+    let (node, storage) = node_with_control();
     let mut reader = WireClient::on_share(&node, "data").await;
     write_file(&mut reader, "v", "old").await;
     let request = CreateRequest { share_access: ShareAccess::READ, ..open_request("v") };
@@ -173,9 +144,9 @@ async fn a_file_opened_without_delete_sharing_is_not_replaced() {
 
 #[tokio::test]
 async fn a_directory_does_not_replace_another_one() {
-    let (node, _) = node();
+    let (node, _) = node_with_control();
     let mut client = WireClient::on_share(&node, "data").await;
-    let mut made = Vec::new();
+    let mut file_ids = Vec::new();
     for name in ["a", "b"] {
         let request = CreateRequest {
             desired_access: AccessMask::FILE_ALL,
@@ -184,16 +155,16 @@ async fn a_directory_does_not_replace_another_one() {
             ..open_request(name)
         };
         let Response::Create(created) = client.call(request).await.1 else { panic!("{name}") };
-        made.push(created.file_id);
+        file_ids.push(created.file_id);
     }
     write_file(&mut client, r"b\f", "").await;
-    let status = client.call(rename_request(made[0], "b", true)).await.0.status;
+    let status = client.call(replace_request(file_ids[0], "b")).await.0.status;
     assert_eq!(status, NtStatus::OBJECT_NAME_COLLISION);
 }
 
 #[tokio::test]
 async fn deleting_one_name_of_a_file_leaves_the_other() {
-    let (node, storage) = node();
+    let (node, storage) = node_with_control();
     let mut client = WireClient::on_share(&node, "data").await;
     write_file(&mut client, "downloaded", "film").await;
     let file_id = open_file(&mut client, "downloaded").await;
@@ -232,7 +203,7 @@ async fn deleting_one_name_of_a_file_leaves_the_other() {
 
 #[tokio::test]
 async fn a_file_that_is_saved_by_renaming_keeps_its_creation_time() {
-    let (node, _) = node();
+    let (node, _) = node_with_control();
     let mut client = WireClient::on_share(&node, "data").await;
     write_file(&mut client, "report", "first").await;
     let report = open_file(&mut client, "report").await;
@@ -242,7 +213,7 @@ async fn a_file_that_is_saved_by_renaming_keeps_its_creation_time() {
     let own: FileBasicInformation = query_file_info(&mut client, new, Class::BASIC).await;
     assert_ne!(own.creation_time, before.creation_time);
     for (file_id, name) in [(report, "backup"), (new, "report")] {
-        let renamed = status_of(&mut client, rename_request(file_id, name, false)).await;
+        let renamed = status_of(&mut client, rename_request(file_id, name)).await;
         assert_eq!(renamed, NtStatus::SUCCESS);
     }
     let after: FileBasicInformation = query_file_info(&mut client, new, Class::BASIC).await;

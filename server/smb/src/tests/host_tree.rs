@@ -23,14 +23,13 @@ use holdfast_proto::msg::{
     CloseRequest, CreateRequest, FileId, QueryDirectoryRequest, ReadRequest, Response,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileAttributes, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::tests::file_info::rename_request;
-use crate::tests::open_request;
+use crate::tests::helpers::{SHARE_ALL, open_request, rename_request};
 use crate::wire_client::WireClient;
 
 /// Connects a client to a share. `follow_links` is set if the server follows links there.
@@ -53,7 +52,7 @@ async fn try_open_shared(
     client: &mut WireClient,
     request: CreateRequest,
 ) -> Result<FileId, NtStatus> {
-    match client.call(CreateRequest { share_access: ShareAccess(7), ..request }).await {
+    match client.call(CreateRequest { share_access: SHARE_ALL, ..request }).await {
         (_, Response::Create(created)) => Ok(created.file_id),
         (header, _) => Err(header.status),
     }
@@ -63,7 +62,7 @@ async fn try_close(client: &mut WireClient, file_id: FileId) -> NtStatus {
     client.call(CloseRequest { file_id, ..Default::default() }).await.0.status
 }
 
-async fn read(client: &mut WireClient, name: &str) -> Result<Vec<u8>, NtStatus> {
+async fn read_file(client: &mut WireClient, name: &str) -> Result<Vec<u8>, NtStatus> {
     let file_id = try_open_shared(client, open_request(name)).await?;
     let request = ReadRequest { file_id, length: 100, ..Default::default() };
     let answer = client.call(request).await;
@@ -98,9 +97,11 @@ async fn list(client: &mut WireClient, dir: &str) -> BTreeMap<String, DirectoryE
         output_buffer_length: 65_536,
         ..Default::default()
     };
-    let Response::QueryDirectory(told) = client.call(request).await.1 else { panic!("no listing") };
+    let Response::QueryDirectory(response) = client.call(request).await.1 else {
+        panic!("no listing")
+    };
     assert_eq!(try_close(client, file_id).await, NtStatus::SUCCESS);
-    let entries = decode_listing(DirectoryClass::IdBoth, &told.output).expect("a listing");
+    let entries = decode_listing(DirectoryClass::IdBoth, &response.output).expect("a listing");
     let is_name = |entry: &DirectoryEntry| !matches!(entry.name.as_str(), "." | "..");
     entries.into_iter().filter(is_name).map(|entry| (entry.name.clone(), entry)).collect()
 }
@@ -118,14 +119,14 @@ async fn names_of_other_character_sets_lead_back_to_their_files() {
     let names: Vec<String> = list(&mut client, "latin").await.into_keys().collect();
     assert_eq!(names, ["Gesch\u{efe4}ft.txt", "\u{effc}ber"]);
     assert_eq!(
-        read(&mut client, "latin\\GESCH\u{efe4}FT.TXT").await.as_deref(),
+        read_file(&mut client, "latin\\GESCH\u{efe4}FT.TXT").await.as_deref(),
         Ok(&b"business"[..])
     );
     let below = "latin\\\u{effc}ber\\\u{efdf}";
-    assert_eq!(read(&mut client, below).await.as_deref(), Ok(&b"below"[..]));
+    assert_eq!(read_file(&mut client, below).await.as_deref(), Ok(&b"below"[..]));
     let moved = CreateRequest { desired_access: AccessMask::FILE_ALL, ..open_request(below) };
     let file_id = try_open_shared(&mut client, moved).await.expect("the file");
-    let renamed = client.call(rename_request(file_id, "latin\\\u{efe9}t\u{efe9}", false)).await;
+    let renamed = client.call(rename_request(file_id, "latin\\\u{efe9}t\u{efe9}")).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
     try_close(&mut client, file_id).await;
     assert_eq!(fs::read(raw(b"\xe9t\xe9")).expect("the file"), b"below");
@@ -152,7 +153,7 @@ async fn sockets_and_pipes_are_shown_and_never_opened() {
     let mut client = client(&scratch, false).await;
     for name in ["pipe", "socket"] {
         assert_eq!(list(&mut client, "").await[name].attributes, FileAttributes::NORMAL);
-        assert_eq!(read(&mut client, name).await, Err(NtStatus::ACCESS_DENIED));
+        assert_eq!(read_file(&mut client, name).await, Err(NtStatus::ACCESS_DENIED));
         let new =
             CreateRequest { create_disposition: CreateDisposition::CREATE, ..open_request(name) };
         assert_eq!(try_open_shared(&mut client, new).await, Err(NtStatus::OBJECT_NAME_COLLISION));
@@ -186,7 +187,7 @@ async fn links_within_the_share_are_followed_for_clients() {
     let content = Ok(&b"content"[..]);
     for name in ["document", "up", r"FOLDER\file", r"absolute\below\file", r"dir\root\dir\root\up"]
     {
-        assert_eq!(read(&mut client, name).await.as_deref(), content, "{name}");
+        assert_eq!(read_file(&mut client, name).await.as_deref(), content, "{name}");
     }
     let listed = list(&mut client, "").await;
     for (name, attributes, len) in [
@@ -217,7 +218,7 @@ async fn links_within_the_share_are_followed_for_clients() {
         ..open_request(r"folder\new")
     };
     let file_id = try_open_shared(&mut client, new).await.expect("a new file");
-    let renamed = client.call(rename_request(file_id, r"absolute\moved", false)).await;
+    let renamed = client.call(rename_request(file_id, r"absolute\moved")).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
     assert!(share.join("dir/moved").exists());
     // Deleting a link leaves its target.
@@ -259,13 +260,13 @@ async fn links_made_by_clients_are_resolved_by_clients() {
         let (header, response) = client.call(open_request(name)).await;
         assert_eq!(header.status, NtStatus::STOPPED_ON_SYMLINK);
         let Response::Error(error) = response else { panic!("{response:?}") };
-        let told = SymlinkError::decode(error.error_data()).expect("a link");
-        assert_eq!((told.unparsed_path_length, told.link), (0, link.clone()));
+        let symlink_error = SymlinkError::decode(error.error_data()).expect("a link");
+        assert_eq!((symlink_error.unparsed_path_length, symlink_error.link), (0, link.clone()));
     }
     let listed = &list(&mut client, "folder").await["made"];
     assert!(listed.attributes.contains(FileAttributes::REPARSE_POINT));
     // No client could follow this link there.
-    assert_eq!(read(&mut client, "through").await.as_deref(), Ok(&b"content"[..]));
+    assert_eq!(read_file(&mut client, "through").await.as_deref(), Ok(&b"content"[..]));
 }
 
 #[tokio::test]
@@ -289,7 +290,7 @@ async fn links_out_of_the_share_are_not_followed_and_can_be_deleted() {
                 true => [NtStatus::OBJECT_NAME_NOT_FOUND, NtStatus::OBJECT_PATH_NOT_FOUND],
                 false => [NtStatus::STOPPED_ON_SYMLINK, NtStatus::ACCESS_DENIED],
             };
-            let read = read(&mut client, name).await.expect_err("a link out of the share");
+            let read = read_file(&mut client, name).await.expect_err("a link out of the share");
             assert!(refused.contains(&read), "{name}: {read:?}");
         }
         if !follow_links {

@@ -18,18 +18,18 @@ use holdfast_proto::msg::create::{
     ImpersonationLevel,
 };
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
-use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, NodeId, SessionId, ShareAccess};
+use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, NodeId, SessionId};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::tests::node;
+use crate::tests::helpers::{SHARE_ALL, node};
 use crate::wire_client::WireClient;
 
 fn open_with_disposition(create_disposition: CreateDisposition) -> CreateRequest {
     CreateRequest {
         impersonation_level: ImpersonationLevel::IMPERSONATION,
         desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition,
         name: "f".to_owned(),
         ..CreateRequest::default()
@@ -75,7 +75,7 @@ async fn with_hung_operation(node: &Arc<Node>) -> (SessionId, FileId, IoPermit) 
     (session.id, created.file_id, permit)
 }
 
-/// Moves the node's clock in steps, each as long as a request takes that gets no answer. Returns
+/// Moves the node's clock in steps, each as long as a request takes that gets no reply. Returns
 /// the highest number of tasks after a step.
 async fn advance_clock(steps: u32, step: Duration, request_timeout: Duration) -> usize {
     let mut tasks = 0;
@@ -94,9 +94,9 @@ async fn a_logon_that_replaces_a_session_with_hung_storage_waits_for_it() {
     let mut second = WireClient::connect(&node);
     second.negotiate().await;
     let logon = tokio::spawn(async move { second.log_on(USER, PASSWORD, previous).await });
-    let question = Duration::from_millis(1_100);
-    let before = advance_clock(2, Duration::from_secs(2), question).await;
-    let after = advance_clock(3, Duration::from_secs(2), question).await;
+    let request_timeout = Duration::from_millis(1_100);
+    let before = advance_clock(2, Duration::from_secs(2), request_timeout).await;
+    let after = advance_clock(3, Duration::from_secs(2), request_timeout).await;
     assert_eq!(cluster.reported_stuck(), []);
     assert!(after <= before, "each question left a task: {before}, then {after}");
     assert!(!logon.is_finished());
@@ -112,8 +112,8 @@ async fn a_reconnect_to_an_open_with_hung_storage_waits_for_it() {
     let mut second = WireClient::on_share(&node, "data").await;
     let reclaim =
         tokio::spawn(async move { second.call(reconnect_request(file_id)).await.0.status });
-    let question = Duration::from_millis(400);
-    advance_clock(7, Duration::from_secs(2), question).await;
+    let request_timeout = Duration::from_millis(400);
+    advance_clock(7, Duration::from_secs(2), request_timeout).await;
     assert_eq!(cluster.reported_stuck(), []);
     assert!(!reclaim.is_finished(), "the call may still write");
     drop(permit);

@@ -20,9 +20,7 @@ use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
     ImpersonationLevel, LeaseContext, LeaseFlags, LeaseV2, QueryMaximalAccess,
 };
-use holdfast_proto::msg::{
-    CloseRequest, CreateRequest, EchoRequest, FileId, Response, WriteRequest,
-};
+use holdfast_proto::msg::{CreateRequest, EchoRequest, FileId, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, FileTime, Guid,
@@ -35,7 +33,7 @@ use holdfast_vfs::memory::{
 };
 use parking_lot::Mutex;
 
-use crate::tests::file_info::rename_request;
+use crate::tests::helpers::{SHARE_ALL, close, expect_open, rename_request, status_of};
 use crate::wire_client::WireClient;
 
 /// A storage that can run out of file descriptors, and on which operations of opens can fail.
@@ -94,7 +92,7 @@ fn open_with_disposition(name: &str, create_disposition: CreateDisposition) -> C
         impersonation_level: ImpersonationLevel::IMPERSONATION,
         desired_access: AccessMask::FILE_ALL,
         file_attributes: FileAttributes::NONE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition,
         create_options: CreateOptions::NONE,
         name: name.to_owned(),
@@ -105,10 +103,6 @@ fn open_with_disposition(name: &str, create_disposition: CreateDisposition) -> C
 const OPEN: CreateDisposition = CreateDisposition::OPEN;
 const OPEN_IF: CreateDisposition = CreateDisposition::OPEN_IF;
 
-async fn status(client: &mut WireClient, request: CreateRequest) -> NtStatus {
-    client.call(request).await.0.status
-}
-
 /// Sends a CREATE over another connection of the client's session. The connection is closed without
 /// a response.
 async fn stays_unanswered(node: &Arc<Node>, session: &WireClient, request: CreateRequest) {
@@ -116,17 +110,6 @@ async fn stays_unanswered(node: &Arc<Node>, session: &WireClient, request: Creat
     further.negotiate().await;
     assert_eq!(further.bind(session, USER, PASSWORD).await, NtStatus::SUCCESS);
     assert!(further.try_call(request).await.is_none(), "the connection is closed");
-}
-
-async fn expect_open(client: &mut WireClient, request: CreateRequest) -> FileId {
-    let (header, response) = client.call(request).await;
-    let Response::Create(created) = response else { panic!("{:?}", header.status) };
-    created.file_id
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let request = CloseRequest { file_id, ..CloseRequest::default() };
-    assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
 }
 
 /// Waits until a condition holds, while the tasks of the node continue.
@@ -150,12 +133,12 @@ async fn a_failed_open_deletes_no_file_and_leaves_no_open() {
         create_options: CreateOptions::DELETE_ON_CLOSE,
         ..open_with_disposition("f", OPEN)
     };
-    let failed = status(&mut client, deleting).await;
+    let failed = status_of(&mut client, deleting).await;
     assert_eq!(failed, NtStatus::INSUFFICIENT_RESOURCES);
     assert_eq!(cluster.state().open_count(), 0);
     assert_eq!(cluster.state().duties().count(), 0);
     storage.exhausted.store(false, Ordering::Relaxed);
-    assert_eq!(status(&mut client, open_with_disposition("f", OPEN)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, open_with_disposition("f", OPEN)).await, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
@@ -172,15 +155,15 @@ async fn a_create_that_has_changed_the_storage_succeeds_without_a_descriptor() {
             contexts: CreateContexts { max_access, ..CreateContexts::default() },
             ..open_with_disposition("f", disposition)
         };
-        assert_eq!(status(&mut client, request).await, NtStatus::SUCCESS, "{disposition:?}");
+        assert_eq!(status_of(&mut client, request).await, NtStatus::SUCCESS, "{disposition:?}");
     }
     assert_eq!(
-        status(&mut client, open_with_disposition("f", OPEN)).await,
+        status_of(&mut client, open_with_disposition("f", OPEN)).await,
         NtStatus::INSUFFICIENT_RESOURCES
     );
 }
 
-fn persistent(name: &str) -> CreateRequest {
+fn persistent_request(name: &str) -> CreateRequest {
     let durable = DurableHandleRequestV2 {
         timeout: 0,
         flags: DurableHandleFlags::PERSISTENT,
@@ -206,18 +189,18 @@ fn reconnect_request(name: &str, file_id: FileId) -> CreateRequest {
 async fn a_reconnect_that_failed_can_be_sent_again() {
     let (node, _cluster, storage) = node();
     let mut first = WireClient::on_share(&node, "data").await;
-    let file = expect_open(&mut first, persistent("f")).await;
+    let file = expect_open(&mut first, persistent_request("f")).await;
     first.disconnect().await;
     wait_until(|| node.sessions.is_empty()).await;
     let mut second = WireClient::on_share(&node, "data").await;
     *storage.failing.lock() = Some(VfsError::TooManyOpenFiles);
-    let failed = status(&mut second, reconnect_request("f", file)).await;
+    let failed = status_of(&mut second, reconnect_request("f", file)).await;
     assert_eq!(failed, NtStatus::INSUFFICIENT_RESOURCES);
     *storage.failing.lock() = None;
     // On the same session the reconnect succeeds, but not a second time.
-    assert_eq!(status(&mut second, reconnect_request("f", file)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut second, reconnect_request("f", file)).await, NtStatus::SUCCESS);
     assert_eq!(
-        status(&mut second, reconnect_request("f", file)).await,
+        status_of(&mut second, reconnect_request("f", file)).await,
         NtStatus::OBJECT_NAME_NOT_FOUND
     );
     second.disconnect().await;
@@ -225,13 +208,13 @@ async fn a_reconnect_that_failed_can_be_sent_again() {
     // On another session, while the first one still exists.
     let mut third = WireClient::on_share(&node, "data").await;
     *storage.failing.lock() = Some(VfsError::TooManyOpenFiles);
-    let failed = status(&mut third, reconnect_request("f", file)).await;
+    let failed = status_of(&mut third, reconnect_request("f", file)).await;
     assert_eq!(failed, NtStatus::INSUFFICIENT_RESOURCES);
     *storage.failing.lock() = None;
     let mut fourth = WireClient::on_share(&node, "data").await;
-    assert_eq!(status(&mut fourth, reconnect_request("f", file)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut fourth, reconnect_request("f", file)).await, NtStatus::SUCCESS);
     assert_eq!(
-        status(&mut third, reconnect_request("f", file)).await,
+        status_of(&mut third, reconnect_request("f", file)).await,
         NtStatus::OBJECT_NAME_NOT_FOUND
     );
 }
@@ -240,7 +223,7 @@ async fn a_reconnect_that_failed_can_be_sent_again() {
 async fn a_reconnect_needs_no_descriptor() {
     let (node, _cluster, storage) = node();
     let mut first = WireClient::on_share(&node, "data").await;
-    let file_id = expect_open(&mut first, persistent("f")).await;
+    let file_id = expect_open(&mut first, persistent_request("f")).await;
     first.disconnect().await;
     wait_until(|| node.sessions.is_empty()).await;
     storage.exhausted.store(true, Ordering::Relaxed);
@@ -257,14 +240,14 @@ async fn a_reconnect_needs_no_descriptor() {
 async fn a_reconnect_whose_answer_failed_can_be_sent_again() {
     let (node, _cluster, storage) = node();
     let mut first = WireClient::on_share(&node, "data").await;
-    let file = expect_open(&mut first, persistent("f")).await;
+    let file = expect_open(&mut first, persistent_request("f")).await;
     first.disconnect().await;
     wait_until(|| node.sessions.is_empty()).await;
     let mut second = WireClient::on_share(&node, "data").await;
     *storage.failing.lock() = Some(VfsError::Unavailable);
     stays_unanswered(&node, &second, reconnect_request("f", file)).await;
     *storage.failing.lock() = None;
-    assert_eq!(status(&mut second, reconnect_request("f", file)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut second, reconnect_request("f", file)).await, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
@@ -277,7 +260,7 @@ async fn a_node_fenced_by_its_storage_ends_its_incarnation() {
     let header = client.header(Opcode::WRITE);
     let request = WriteRequest { file_id, data, ..WriteRequest::default() };
     client.send(vec![(header, request.into())]).await;
-    assert!(client.receive().await.is_none(), "nothing is said about the open");
+    assert!(client.receive().await.is_none(), "no response concerns the open");
     assert!(cluster.node_lease().is_fenced());
 }
 
@@ -288,7 +271,7 @@ async fn a_fenced_node_sends_no_responses() {
     cluster.node_lease().set_fenced();
     let header = client.header(Opcode::ECHO);
     client.send(vec![(header, EchoRequest.into())]).await;
-    assert!(client.receive().await.is_none(), "an answer that concerns no open");
+    assert!(client.receive().await.is_none(), "a response that concerns no open");
 }
 
 #[tokio::test]
@@ -326,7 +309,7 @@ async fn the_reconciler_finishes_decisions_of_abandoned_requests() {
         cluster.apply_late();
         cluster.set_late(false);
     };
-    // An intent, which would block its name as long as the node lives.
+    // An intent, which would block its name until the incarnation ends.
     late(open_with_disposition("new", OPEN_IF)).await;
     assert_eq!(cluster.state().intents().count(), 1);
     leftovers.scan(&node);
@@ -363,7 +346,7 @@ async fn the_reconciler_finishes_decisions_of_abandoned_requests() {
     wait_until(|| cluster.state().duties().count() == 0).await;
     let mut client = WireClient::on_share(&node, "data").await;
     assert_eq!(
-        status(&mut client, open_with_disposition("f", OPEN)).await,
+        status_of(&mut client, open_with_disposition("f", OPEN)).await,
         NtStatus::OBJECT_NAME_NOT_FOUND
     );
 }
@@ -414,7 +397,7 @@ async fn an_open_without_replay_is_closed_if_its_response_fails() {
     let file = expect_open(&mut client, open_with_disposition("f", OPEN_IF)).await;
     close(&mut client, file).await;
     let mut looking =
-        CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..persistent("f") };
+        CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..persistent_request("f") };
     let durable = looking.contexts.durable_request_v2.as_mut().expect("it asks for that");
     durable.flags = DurableHandleFlags::NONE;
     *storage.failing.lock() = Some(VfsError::Unavailable);
@@ -427,7 +410,7 @@ async fn an_abandoned_persistent_open_waits_for_its_client_as_usual() {
     let (node, cluster, storage) = node();
     let mut leftovers = WorkReconciler::default();
     let client = WireClient::on_share(&node, "data").await;
-    let mut request = persistent("f");
+    let mut request = persistent_request("f");
     for attempt in ["to make it", "to have it back"] {
         *storage.failing.lock() = Some(VfsError::Unavailable);
         stays_unanswered(&node, &client, request).await;
@@ -455,7 +438,7 @@ async fn an_abandoned_persistent_open_waits_for_its_client_as_usual() {
     assert_eq!(cluster.state().open_count(), 0);
 }
 
-/// The session continues over another connection, whose client never learns of the open.
+/// The session continues over another connection, whose client never gets the FileId.
 #[tokio::test]
 async fn an_open_whose_answer_is_lost_with_its_connection_is_closed() {
     let (node, cluster, storage) = node();
@@ -478,7 +461,7 @@ async fn an_open_whose_answer_is_lost_with_its_connection_is_closed() {
     first.disconnect().await;
     held.raise();
     wait_until(|| cluster.state().open_count() == 0).await;
-    assert_eq!(status(&mut second, open_with_disposition("f", OPEN)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut second, open_with_disposition("f", OPEN)).await, NtStatus::SUCCESS);
 }
 
 /// On an overloaded node, a request can get its turn seconds after the cluster's decision.
@@ -523,9 +506,8 @@ async fn a_late_rename_gets_the_result_of_the_reconciler() {
         wait_until(|| cluster.state().duties().count() == 0).await;
         turn.raise();
     };
-    let (response, ()) =
-        tokio::join!(client.try_call(rename_request(file, "new", false)), overtake);
+    let (response, ()) = tokio::join!(client.try_call(rename_request(file, "new")), overtake);
     assert!(!cluster.node_lease().is_fenced(), "the node has ended itself");
     assert_eq!(response.expect("a response").0.status, NtStatus::SUCCESS);
-    assert_eq!(status(&mut client, open_with_disposition("new", OPEN)).await, NtStatus::SUCCESS);
+    assert_eq!(status_of(&mut client, open_with_disposition("new", OPEN)).await, NtStatus::SUCCESS);
 }

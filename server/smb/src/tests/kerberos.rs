@@ -34,8 +34,8 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, EchoRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId, Sid};
 use tracing::level_filters::LevelFilter;
 
+use crate::tests::helpers::{node, open_request};
 use crate::tests::logon_and_unix_rights::accept_unsigned;
-use crate::tests::{node, open_request};
 use crate::wire_client::{SESSION_KEY, WireClient};
 
 /// The data that a Samba domain controller has sent for the user `HF\alice`.
@@ -317,20 +317,20 @@ async fn tokens_of_users_in_many_groups_are_accepted_up_to_a_limit() {
 #[tokio::test]
 async fn only_mechanisms_that_work_are_offered() {
     let (node, cluster) = node();
-    let told = async || {
+    let offered = async || {
         let mut client = WireClient::connect(&node);
         let buffer = client.negotiate().await.security_buffer;
         let init = NegTokenInit::decode(&buffer).expect("a hint");
         let all = [Mechanism::MS_KERBEROS, Mechanism::KERBEROS, Mechanism::NTLMSSP];
         all.map(|mechanism| init.mech_types.contains(&mechanism))
     };
-    assert_eq!(told().await, [false, false, true]);
+    assert_eq!(offered().await, [false, false, true]);
     join_domain(&cluster, DomainSettings::default());
-    assert_eq!(told().await, [false, false, true], "this node has no library");
+    assert_eq!(offered().await, [false, false, true], "this node has no library");
     node.set_kerberos(Arc::new(MockKerberos::default()));
-    assert_eq!(told().await, [true, true, true]);
+    assert_eq!(offered().await, [true, true, true]);
     join_domain(&cluster, DomainSettings { ntlm: NtlmRule::Nobody, ..DomainSettings::default() });
-    assert_eq!(told().await, [true, true, false]);
+    assert_eq!(offered().await, [true, true, false]);
     let log = LogCapture::start(LevelFilter::INFO);
     let mut client = WireClient::connect(&node);
     client.negotiate().await;

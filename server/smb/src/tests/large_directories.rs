@@ -12,12 +12,12 @@ use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
 use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, QueryDirectoryRequest, Response};
-use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId};
+use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::tests::open_request;
+use crate::tests::helpers::{SHARE_ALL, open_request};
 use crate::wire_client::WireClient;
 
 const NAMES: usize = 100_000;
@@ -34,8 +34,9 @@ async fn next_names(client: &mut WireClient, file_id: FileId) -> Option<Vec<Stri
         ..Default::default()
     };
     match client.call(request).await {
-        (_, Response::QueryDirectory(told)) => {
-            let entries = decode_listing(DirectoryClass::Names, &told.output).expect("a listing");
+        (_, Response::QueryDirectory(response)) => {
+            let entries =
+                decode_listing(DirectoryClass::Names, &response.output).expect("a listing");
             Some(entries.into_iter().map(|entry| entry.name).collect())
         }
         (header, _) => {
@@ -61,7 +62,7 @@ async fn a_listing_continues_after_a_reconnect() {
     let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let request = CreateRequest {
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_options: CreateOptions::DIRECTORY_FILE,
         contexts: CreateContexts { durable_request_v2: Some(durable), ..Default::default() },
         ..open_request("many")
@@ -108,7 +109,7 @@ async fn a_lost_part_of_a_listing_is_sent_again() {
     let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let directory = CreateRequest {
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_options: CreateOptions::DIRECTORY_FILE,
         create_disposition: CreateDisposition::OPEN_IF,
         ..open_request("d")
@@ -120,9 +121,9 @@ async fn a_lost_part_of_a_listing_is_sent_again() {
     let (_, response) = client.call(request.clone()).await;
     let Response::Create(created) = response else { panic!("{response:?}") };
     let mut file_id = created.file_id;
-    let made =
+    let creation =
         CreateRequest { create_disposition: CreateDisposition::CREATE, ..open_request("d\\f") };
-    assert_eq!(client.call(made).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(creation).await.0.status, NtStatus::SUCCESS);
     let all = [".", "..", "f"].map(str::to_owned).to_vec();
     for round in 0..3 {
         assert_eq!(next_names(&mut client, file_id).await, Some(all.clone()), "{round}");

@@ -12,7 +12,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use tracing::level_filters::LevelFilter;
 
-use crate::tests::{node, open_file};
+use crate::tests::helpers::{node, open_file};
 use crate::wire_client::{SESSION_KEY, WireClient};
 
 /// Sends a request that is neither signed nor encrypted.
@@ -144,8 +144,8 @@ async fn no_secret_is_in_the_log_of_a_logon() {
     }
     assert_eq!(secrets.len(), 1 + 3 * 5, "four keys and a hash each");
     let text = log.text();
-    for told in ["logged on", "logon refused", "user=\"alice\""] {
-        assert!(text.contains(told), "{told}\n{text}");
+    for message in ["logged on", "logon refused", "user=\"alice\""] {
+        assert!(text.contains(message), "{message}\n{text}");
     }
     for password in [RIGHT, WRONG] {
         assert!(!text.contains(password));

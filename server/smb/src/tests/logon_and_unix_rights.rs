@@ -18,13 +18,13 @@ use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::msg::{
     CreateRequest, EchoRequest, LogoffRequest, ReadRequest, TreeConnectRequest, WriteRequest,
 };
-use holdfast_proto::types::{AccessMask, Dialect, SessionId, ShareAccess, VolumeId};
+use holdfast_proto::types::{AccessMask, Dialect, SessionId, VolumeId};
 use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::unix_rights::{UnixAccount, UnixRights};
 use holdfast_vfs::{OpenAccess, Vfs, VolumePath};
 use tempfile::TempDir;
 
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 pub(super) fn accept_unsigned(cluster: &SingleNodeCluster, share: &str) {
@@ -218,7 +218,6 @@ async fn files_of_other_unix_users_are_closed() {
 }
 
 async fn open_status(client: &mut WireClient, name: &str, desired_access: AccessMask) -> NtStatus {
-    let request =
-        CreateRequest { desired_access, share_access: ShareAccess(7), ..open_request(name) };
+    let request = CreateRequest { desired_access, share_access: SHARE_ALL, ..open_request(name) };
     client.call(request).await.0.status
 }

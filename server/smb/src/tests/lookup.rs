@@ -10,7 +10,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{
@@ -21,8 +21,9 @@ use parking_lot::Mutex;
 use super::alternative_names::names;
 use super::breaks::leased;
 use super::compound::{read_attributes, send_related};
-use super::file_info::{open_with, rename_request};
-use super::{open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, open_file, open_request, open_with, rename_request, replace_request,
+};
 use crate::wire_client::WireClient;
 
 /// A storage that counts its operations.
@@ -96,7 +97,7 @@ async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
 async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireClient) {
     let request = CreateRequest {
         desired_access: AccessMask::DELETE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: CreateDisposition::CREATE,
         create_options: CreateOptions::DIRECTORY_FILE,
         ..open_request("d")
@@ -104,7 +105,7 @@ async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireC
     let (header, response) = mover.call(request).await;
     let Response::Create(directory) = response else { panic!("{:?}", header.status) };
     *storage.after_next_operation.lock() = Some(Box::pin(async move {
-        let (header, _) = mover.call(rename_request(directory.file_id, "moved", false)).await;
+        let (header, _) = mover.call(rename_request(directory.file_id, "moved")).await;
         assert_eq!(header.status, NtStatus::SUCCESS);
         let close = CloseRequest { file_id: directory.file_id, ..Default::default() };
         assert_eq!(mover.call(close).await.0.status, NtStatus::SUCCESS);
@@ -125,7 +126,7 @@ async fn a_rename_finds_no_path_if_its_destination_moves_after_the_lookup() {
     let (storage, mut client, mover) = set_up().await;
     let file_id = open_file(&mut client, "g").await;
     move_directory_after_lookup(&storage, mover).await;
-    let (header, _) = client.call(rename_request(file_id, "d\\g", false)).await;
+    let (header, _) = client.call(rename_request(file_id, "d\\g")).await;
     assert_eq!(header.status, NtStatus::OBJECT_PATH_NOT_FOUND);
 }
 
@@ -136,10 +137,10 @@ async fn a_rename_keeps_its_spelling_if_the_file_to_replace_moves_after_the_look
     let source = open_with(&mut client, "g", AccessMask::DELETE, options).await;
     let target = open_with(&mut mover, "B", AccessMask::DELETE, options).await;
     *storage.after_next_operation.lock() = Some(Box::pin(async move {
-        let (header, _) = mover.call(rename_request(target, "moved", false)).await;
+        let (header, _) = mover.call(rename_request(target, "moved")).await;
         assert_eq!(header.status, NtStatus::SUCCESS);
     }));
-    assert_eq!(client.call(rename_request(source, "b", true)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(replace_request(source, "b")).await.0.status, NtStatus::SUCCESS);
     assert_eq!(names(&mut client, "b").await, ["b"]);
 }
 

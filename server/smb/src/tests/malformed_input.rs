@@ -10,8 +10,8 @@ use holdfast_node::Node;
 use holdfast_node::testing::PanicCounter;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
+use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{EaEntry, FileFullEaInformation, FileRenameInformation};
-use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{AllocationSize, ExtAttributes, QueryMaximalAccess};
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
@@ -22,10 +22,9 @@ use holdfast_proto::msg::{
     SetInfoRequest, TreeConnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
-use holdfast_proto::wire::Writer;
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions};
 
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, encoded, lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 /// A response that takes longer counts as missing.
@@ -72,12 +71,6 @@ fn mangle(message: &mut Vec<u8>, rng: &mut TestRng) {
     }
 }
 
-fn encoded(information: &impl Information) -> Bytes {
-    let mut w = Writer::new();
-    information.encode(&mut w);
-    w.into_bytes()
-}
-
 /// A client with a file and a directory open.
 struct FuzzClient {
     client: WireClient,
@@ -92,7 +85,7 @@ impl FuzzClient {
         let file = open_file(&mut client, "f").await;
         let root = CreateRequest {
             create_options: CreateOptions::DIRECTORY_FILE,
-            share_access: ShareAccess(7),
+            share_access: SHARE_ALL,
             ..open_request("")
         };
         let (header, response) = client.call(root).await;
@@ -112,12 +105,12 @@ impl FuzzClient {
         match rng.below(12) {
             0 => CreateRequest {
                 desired_access: AccessMask::FILE_ALL,
-                share_access: ShareAccess(7),
+                share_access: SHARE_ALL,
                 create_disposition: CreateDisposition::OPEN_IF,
                 contexts: CreateContexts {
                     max_access: Some(QueryMaximalAccess::default()),
                     allocation_size: Some(AllocationSize { allocation_size: 4096 }),
-                    ext_attributes: Some(ExtAttributes { data: encoded(&eas) }),
+                    ext_attributes: Some(ExtAttributes { data: Bytes::from(encoded(&eas)) }),
                     ..CreateContexts::default()
                 },
                 ..open_request(["new", "f", "a\\b"][rng.below(3)])
@@ -165,8 +158,8 @@ impl FuzzClient {
             10 => {
                 let name = FileRenameInformation { name: "g".to_owned(), ..Default::default() };
                 let (class, buffer) = match rng.below(3) {
-                    0 => (Class::RENAME.0, encoded(&name)),
-                    1 => (Class::FULL_EA.0, encoded(&eas)),
+                    0 => (Class::RENAME.0, Bytes::from(encoded(&name))),
+                    1 => (Class::FULL_EA.0, Bytes::from(encoded(&eas))),
                     _ => (rng.below(60) as u8, Bytes::from_static(&[0; 40])),
                 };
                 SetInfoRequest {

@@ -13,7 +13,7 @@ use holdfast_proto::msg::{EchoRequest, FileId, ReadRequest, Request, WriteReques
 use holdfast_proto::opcode::Opcode;
 
 use crate::dispatch::run_compound;
-use crate::tests::{lock_request, node, open_file};
+use crate::tests::helpers::{lock_request, node, open_file};
 use crate::wire_client::WireClient;
 
 /// Sends a request that is padded to a message of `length` bytes.
@@ -106,11 +106,11 @@ async fn a_waiting_lock_does_not_keep_its_message_in_memory() {
     let mut waiter = WireClient::on_share(&node, "data").await;
     let connection = node.connections().pop().expect("the newest is the waiter's");
     let held = open_file(&mut holder, "f").await;
-    let wanted = open_file(&mut waiter, "f").await;
+    let contending = open_file(&mut waiter, "f").await;
     holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
 
     let header = waiter.header(Opcode::LOCK);
-    let request = Request::from(lock_request(wanted, LockFlags::EXCLUSIVE_LOCK));
+    let request = Request::from(lock_request(contending, LockFlags::EXCLUSIVE_LOCK));
     let mut message = request.to_message(&header).to_bytes().to_vec();
     waiter.sign(&mut message);
     let header = Header::decode(&message).unwrap();

@@ -1,166 +1,78 @@
 //! Tests with a node and a client that are connected by a pipe in memory: negotiation, logon, tree
 //! connects, protection.
 
-#[cfg(test)]
-pub mod alternative_names;
-#[cfg(test)]
-pub mod app_instance;
-#[cfg(test)]
-pub mod barrier;
+mod alternative_names;
+mod app_instance;
+mod barrier;
 mod break_delivery;
-#[cfg(test)]
-pub mod breaks;
-#[cfg(test)]
-pub mod change_notify;
-#[cfg(test)]
-pub mod channel_sequence;
-#[cfg(test)]
-pub mod compound;
-#[cfg(test)]
-pub mod concurrent_io;
-#[cfg(test)]
-pub mod create;
-#[cfg(test)]
-pub mod create_contexts;
-#[cfg(test)]
-pub mod descriptor_cache;
-#[cfg(test)]
-pub mod dialect;
-#[cfg(test)]
-pub mod directory_leases;
-#[cfg(test)]
-pub mod directory_rename;
-#[cfg(test)]
-pub mod disconnected_holder;
-#[cfg(test)]
-pub mod durable;
+mod breaks;
+mod change_notify;
+mod channel_sequence;
+mod compound;
+mod concurrent_io;
+mod create;
+mod create_contexts;
+mod descriptor_cache;
+mod dialect;
+mod directory_leases;
+mod directory_rename;
+mod disconnected_holder;
+mod durable;
 mod duties;
-#[cfg(test)]
-pub mod empty_output;
-#[cfg(test)]
-pub mod extended_attributes;
-#[cfg(test)]
-pub mod file_info;
-#[cfg(test)]
-pub mod file_times;
-#[cfg(test)]
-pub mod hard_links;
-#[cfg(test)]
-pub mod host_tree;
-#[cfg(test)]
-pub mod hung_storage;
-#[cfg(test)]
-pub mod interrupted_create;
-#[cfg(test)]
-pub mod kerberos;
-#[cfg(test)]
-pub mod large_directories;
-#[cfg(test)]
-pub mod logging;
-#[cfg(test)]
-pub mod logon_and_unix_rights;
+mod empty_output;
+mod extended_attributes;
+mod file_info;
+mod file_times;
+mod hard_links;
+mod helpers;
+mod host_tree;
+mod hung_storage;
+mod interrupted_create;
+mod kerberos;
+mod large_directories;
+mod logging;
+mod logon_and_unix_rights;
 mod lookup;
-#[cfg(test)]
-pub mod malformed_input;
-#[cfg(test)]
-pub mod message_limits;
-#[cfg(test)]
-pub mod multichannel;
-#[cfg(test)]
-pub mod pipelining;
-#[cfg(test)]
-pub mod previous_versions;
-#[cfg(test)]
-pub mod protection;
-#[cfg(test)]
-pub mod refusal_statuses;
-#[cfg(test)]
-pub mod resilient;
-#[cfg(test)]
-pub mod security_descriptors;
-#[cfg(test)]
-pub mod session;
+mod malformed_input;
+mod message_limits;
+mod multichannel;
+mod pipelining;
+mod previous_versions;
+mod protection;
+mod refusal_statuses;
+mod resilient;
+mod security_descriptors;
+mod session;
 mod session_end;
-#[cfg(test)]
-pub mod share_access;
-#[cfg(test)]
-pub mod slow_storage;
-#[cfg(test)]
-pub mod sparse;
-#[cfg(test)]
-pub mod stable_writes;
-#[cfg(test)]
-pub mod storage_outage;
-#[cfg(test)]
-pub mod stream;
+mod share_access;
+mod slow_storage;
+mod sparse;
+mod stable_writes;
+mod storage_outage;
+mod stream;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_node::Node;
-use holdfast_node::ports::{Cluster, Vfs};
-use holdfast_node::testing;
-use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::Smb1Negotiate;
 use holdfast_proto::frame::smb1_negotiate::SMB_2_WILDCARD;
 use holdfast_proto::header::HeaderFlags;
-use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2, ImpersonationLevel};
-use holdfast_proto::msg::lock::{LockElement, LockFlags};
+use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2};
+use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{
-    CancelRequest, CloseRequest, CreateContexts, CreateRequest, EchoRequest, FileId, LockRequest,
-    LogoffRequest, ReadRequest, Response, TreeConnectRequest, TreeDisconnectRequest, WriteRequest,
+    CancelRequest, CloseRequest, CreateContexts, CreateRequest, EchoRequest, FileId, LogoffRequest,
+    ReadRequest, Response, TreeConnectRequest, TreeDisconnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::rpc::pdu::{Bind, PresentationContext};
 use holdfast_proto::rpc::{Pdu, PduBody, SyntaxId, srvsvc};
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, Guid, OplockLevel,
-    SessionId, ShareAccess, VolumeId,
-};
-use holdfast_vfs::memory::MemoryVolume;
+use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId};
 
+use crate::tests::helpers::{SHARE_ALL, lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
-
-pub(super) fn node() -> (Arc<Node>, Arc<SingleNodeCluster>) {
-    let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
-    testing::node(BTreeMap::from([(VolumeId(1), volume)]))
-}
-
-/// Opens or creates a file that all others may open, too.
-pub(super) async fn open_file(client: &mut WireClient, name: &str) -> FileId {
-    let request = CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        ..open_request(name)
-    };
-    let (header, response) = client.call(request).await;
-    let Response::Create(created) = response else { panic!("{:?}", header.status) };
-    created.file_id
-}
-
-pub(super) fn lock_request(file_id: FileId, flags: LockFlags) -> LockRequest {
-    let locks = vec![LockElement { offset: 0, length: 10, flags }];
-    LockRequest { lock_sequence_number: 0, lock_sequence_index: 0, file_id, locks }
-}
-
-pub(super) fn open_request(name: &str) -> CreateRequest {
-    CreateRequest {
-        security_flags: 0,
-        requested_oplock_level: OplockLevel::NONE,
-        impersonation_level: ImpersonationLevel::IMPERSONATION,
-        desired_access: AccessMask::FILE_GENERIC_READ,
-        file_attributes: FileAttributes::NONE,
-        share_access: ShareAccess::NONE,
-        create_disposition: CreateDisposition::OPEN,
-        create_options: CreateOptions::NONE,
-        name: name.to_owned(),
-        contexts: Default::default(),
-    }
-}
 
 #[tokio::test]
 async fn an_smb1_negotiate_leads_to_smb2() {
@@ -302,12 +214,12 @@ async fn a_waiting_lock_gets_an_interim_and_a_final_response() {
     let mut holder = WireClient::on_share(&node, "data").await;
     let mut waiter = WireClient::on_share(&node, "data").await;
     let held = open_file(&mut holder, "f").await;
-    let wanted = open_file(&mut waiter, "f").await;
+    let contending = open_file(&mut waiter, "f").await;
     let (header, _) = holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
 
     let header = waiter.header(Opcode::LOCK);
-    waiter.send(vec![(header, lock_request(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
+    waiter.send(vec![(header, lock_request(contending, LockFlags::EXCLUSIVE_LOCK).into())]).await;
     let (interim, _) = waiter.receive().await.unwrap();
     assert_eq!((interim.status, interim.message_id), (NtStatus::PENDING, header.message_id));
     assert!(!interim.flags.contains(HeaderFlags::SIGNED) && interim.credits > 0);
@@ -328,10 +240,10 @@ async fn a_waiting_lock_can_be_cancelled() {
     let mut holder = WireClient::on_share(&node, "data").await;
     let mut waiter = WireClient::on_share(&node, "data").await;
     let held = open_file(&mut holder, "f").await;
-    let wanted = open_file(&mut waiter, "f").await;
+    let contending = open_file(&mut waiter, "f").await;
     holder.call(lock_request(held, LockFlags::EXCLUSIVE_LOCK)).await;
     let header = waiter.header(Opcode::LOCK);
-    waiter.send(vec![(header, lock_request(wanted, LockFlags::EXCLUSIVE_LOCK).into())]).await;
+    waiter.send(vec![(header, lock_request(contending, LockFlags::EXCLUSIVE_LOCK).into())]).await;
     let (interim, _) = waiter.receive().await.unwrap();
     // CANCEL has the id of the interim response, and no message id of its own.
     let mut cancel = interim;
@@ -355,7 +267,7 @@ async fn a_compound_can_open_read_and_close_a_file() {
     let mut close = client.header(Opcode::CLOSE);
     read.flags |= HeaderFlags::RELATED_OPERATIONS;
     close.flags |= HeaderFlags::RELATED_OPERATIONS;
-    let request = CreateRequest { share_access: ShareAccess(7), ..open_request("f") };
+    let request = CreateRequest { share_access: SHARE_ALL, ..open_request("f") };
     let from = ReadRequest { file_id: FileId::ANY, length: 100, ..Default::default() };
     let last = CloseRequest { file_id: FileId::ANY, ..Default::default() };
     client.send(vec![(create, request.into()), (read, from.into()), (close, last.into())]).await;

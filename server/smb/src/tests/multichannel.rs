@@ -17,9 +17,9 @@ use holdfast_proto::msg::{
     CloseRequest, CreateRequest, EchoRequest, LogoffRequest, ReadRequest, Response,
     TreeDisconnectRequest, WriteRequest,
 };
-use holdfast_proto::types::{Dialect, SessionId, ShareAccess};
+use holdfast_proto::types::{Dialect, SessionId};
 
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, lock_request, node, open_file, open_request};
 use crate::wire_client::WireClient;
 
 /// Binds another connection to the client's session.
@@ -185,7 +185,7 @@ async fn after_anonymous_reauthentication_nothing_new_can_be_opened() {
     assert_eq!(client.reauthenticate_anonymously().await, NtStatus::SUCCESS);
     let write = || WriteRequest { file_id, data: "x".into(), ..Default::default() };
     assert_eq!(client.call(write()).await.0.status, NtStatus::SUCCESS);
-    let create = CreateRequest { share_access: ShareAccess(7), ..open_request("f") };
+    let create = CreateRequest { share_access: SHARE_ALL, ..open_request("f") };
     assert_eq!(client.call(create.clone()).await.0.status, NtStatus::ACCESS_DENIED);
     let tree = client.tree;
     assert_eq!(client.tree_connect("data").await, NtStatus::ACCESS_DENIED);

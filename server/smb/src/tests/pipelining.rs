@@ -11,7 +11,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags};
 use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, Request, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, FileTime, Guid, LeaseState, OplockLevel, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, FileTime, Guid, LeaseState, OplockLevel, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{
@@ -20,8 +20,7 @@ use holdfast_vfs::memory::{
 };
 use tokio::time::timeout;
 
-use crate::tests::file_info::rename_request;
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, node, open_file, open_request, rename_request};
 use crate::wire_client::WireClient;
 
 /// A storage on which renames take some time.
@@ -47,8 +46,8 @@ impl StorageEnvironment for SlowRenames {
 /// Sends a rename, and directly after it a CREATE of the new name. Returns the status of the
 /// CREATE.
 async fn rename_and_open(client: &mut WireClient, file_id: FileId, name: &str) -> NtStatus {
-    let opening = CreateRequest { share_access: ShareAccess(7), ..open_request(name) };
-    for request in [Request::from(rename_request(file_id, name, false)), opening.into()] {
+    let opening = CreateRequest { share_access: SHARE_ALL, ..open_request(name) };
+    for request in [Request::from(rename_request(file_id, name)), opening.into()] {
         let header = client.header(request.opcode());
         client.send(vec![(header, request)]).await;
     }
@@ -84,7 +83,7 @@ async fn the_new_name_is_free_while_a_rename_waits_for_a_lease_break() {
     };
     let held = CreateRequest {
         requested_oplock_level: OplockLevel::LEASE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         desired_access: AccessMask::FILE_GENERIC_READ,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
@@ -96,7 +95,7 @@ async fn the_new_name_is_free_while_a_rename_waits_for_a_lease_break() {
     let file_id = open_file(&mut client, "before").await;
     let status = rename_and_open(&mut client, file_id, "after").await;
     assert_eq!(status, NtStatus::OBJECT_NAME_NOT_FOUND);
-    let told = timeout(Duration::from_millis(1), holder.receive()).await;
-    let told = told.expect("asked before the answer").expect("a message").1;
-    assert!(matches!(told, Response::OplockBreak(_)), "{told:?}");
+    let notification = timeout(Duration::from_millis(1), holder.receive()).await;
+    let notification = notification.expect("a break before the response").expect("a message").1;
+    assert!(matches!(notification, Response::OplockBreak(_)), "{notification:?}");
 }

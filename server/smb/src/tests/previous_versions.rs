@@ -24,15 +24,8 @@ use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::{SnapshotPattern, Vfs};
 use tempfile::TempDir;
 
-use crate::tests::{open_file, open_request};
+use crate::tests::helpers::{SHARE_ALL, open_file, open_request, try_open};
 use crate::wire_client::WireClient;
-
-async fn try_open(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
-    match client.call(request).await {
-        (_, Response::Create(created)) => Ok(created.file_id),
-        (header, _) => Err(header.status),
-    }
-}
 
 async fn read(client: &mut WireClient, file_id: FileId) -> Vec<u8> {
     let request = ReadRequest { file_id, length: 100, ..Default::default() };
@@ -51,7 +44,7 @@ async fn versions(client: &mut WireClient, file_id: FileId) -> Vec<FileTime> {
         ..Default::default()
     };
     match client.call(request).await {
-        (_, Response::Ioctl(told)) => SrvSnapshotArray::decode(&told.output).unwrap().snapshots,
+        (_, Response::Ioctl(info)) => SrvSnapshotArray::decode(&info.output).unwrap().snapshots,
         (header, _) => panic!("{:?}", header.status),
     }
 }
@@ -77,7 +70,7 @@ async fn earlier_versions_are_listed_and_read() {
     assert_eq!(times.iter().map(|at| token(*at)).collect::<Vec<_>>(), ["@GMT-2024.02.29-00.00.00"]);
     let directory = CreateRequest {
         create_options: CreateOptions::DIRECTORY_FILE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request("")
     };
     let root = try_open(&mut client, directory).await.expect("the share itself");
@@ -100,9 +93,9 @@ async fn earlier_versions_are_listed_and_read() {
             file_id: was,
             ..Default::default()
         };
-        let Response::QueryInfo(told) = client.call(name).await.1 else { panic!("no name") };
-        let told = FileNameInformation::decode(&mut Reader::of(&told.output)).unwrap();
-        assert_eq!(told.name, r"dir\file");
+        let Response::QueryInfo(info) = client.call(name).await.1 else { panic!("no name") };
+        let info = FileNameInformation::decode(&mut Reader::of(&info.output)).unwrap();
+        assert_eq!(info.name, r"dir\file");
         let write = WriteRequest { file_id: was, data: "x".into(), ..Default::default() };
         assert_eq!(client.call(write).await.0.status, NtStatus::ACCESS_DENIED);
         for (desired_access, create_disposition) in [

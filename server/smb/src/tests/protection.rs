@@ -13,7 +13,7 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 
-use crate::tests::node;
+use crate::tests::helpers::node;
 use crate::wire_client::WireClient;
 
 #[tokio::test]

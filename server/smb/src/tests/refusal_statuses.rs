@@ -11,9 +11,9 @@ use holdfast_proto::msg::{
     CreateRequest, FileId, Request, Response, TreeConnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
+use holdfast_proto::types::CreateOptions;
 
-use crate::tests::{node, open_file, open_request};
+use crate::tests::helpers::{node, open_file, open_request, shared_request};
 use crate::wire_client::WireClient;
 
 /// [MS-SMB2] 3.3.5.7, 2.2.9.
@@ -72,13 +72,7 @@ async fn a_write_through_needs_an_unbuffered_write_or_open() {
         (CreateOptions::NONE, unbuffered, NtStatus::SUCCESS),
         (CreateOptions::NO_INTERMEDIATE_BUFFERING, through, NtStatus::SUCCESS),
     ] {
-        let request = CreateRequest {
-            desired_access: AccessMask::FILE_ALL,
-            share_access: ShareAccess(7),
-            create_disposition: CreateDisposition::OPEN_IF,
-            create_options,
-            ..open_request("f")
-        };
+        let request = CreateRequest { create_options, ..shared_request("f") };
         let (header, response) = client.call(request).await;
         let Response::Create(created) = response else { panic!("{:?}", header.status) };
         let file_id = created.file_id;

@@ -4,18 +4,17 @@
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest};
+use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
-use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{CreateContexts, DurableHandleReconnect};
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
 use holdfast_proto::types::Dialect;
-use holdfast_proto::wire::Reader;
 
-use crate::tests::file_info::{encoded, set_info_request};
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{
+    encoded, lock_request, node, open_file, open_request, query_file_info, set_info_request,
+};
 use crate::wire_client::WireClient;
 
 async fn request_resiliency(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus {
@@ -27,24 +26,6 @@ async fn request_resiliency(client: &mut WireClient, file_id: FileId, timeout: u
         ..Default::default()
     };
     client.call(request).await.0.status
-}
-
-async fn query_file_info<T: Information>(
-    client: &mut WireClient,
-    file_id: FileId,
-    class: Class,
-) -> T {
-    let request = QueryInfoRequest {
-        info_type: InfoType::FILE,
-        file_info_class: class.0,
-        output_buffer_length: 64,
-        file_id,
-        ..Default::default()
-    };
-    match client.call(request).await {
-        (_, Response::QueryInfo(told)) => T::decode(&mut Reader::of(&told.output)).expect("facts"),
-        (header, _) => panic!("{:?}", header.status),
-    }
 }
 
 #[tokio::test]

@@ -12,16 +12,14 @@ use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{QueryMaximalAccess, SecurityDescriptorBuffer};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest, SecurityInformation};
 use holdfast_proto::msg::set_info::SetInfoRequest;
-use holdfast_proto::msg::{CloseRequest, CreateContexts, CreateRequest, FileId, Response};
+use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, Response};
 use holdfast_proto::types::security_descriptor::{
     Ace, AceFlags, AceType, Acl, AclField, SecurityDescriptor,
 };
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, SessionId, ShareAccess, Sid,
-};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, SessionId, Sid};
 use holdfast_proto::wire::Reader;
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{SHARE_ALL, close, expect_open, node, open_request};
 use crate::wire_client::WireClient;
 
 const READ: AccessMask = AccessMask::FILE_GENERIC_READ;
@@ -63,7 +61,7 @@ fn shared(name: &str, desired_access: AccessMask, disposition: CreateDisposition
     CreateRequest {
         desired_access,
         create_disposition: disposition,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         ..open_request(name)
     }
 }
@@ -79,22 +77,12 @@ fn descriptor_with(aces: Vec<Ace>) -> SecurityDescriptor {
     SecurityDescriptor { dacl: AclField::List(Acl::new(aces)), ..SecurityDescriptor::default() }
 }
 
-async fn status(client: &mut WireClient, request: CreateRequest) -> NtStatus {
+async fn open_and_close(client: &mut WireClient, request: CreateRequest) -> NtStatus {
     let (header, response) = client.call(request).await;
     if let Response::Create(created) = response {
         close(client, created.file_id).await;
     }
     header.status
-}
-
-async fn expect_open(client: &mut WireClient, request: CreateRequest) -> FileId {
-    let (header, response) = client.call(request).await;
-    let Response::Create(created) = response else { panic!("{:?}", header.status) };
-    created.file_id
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    client.call(CloseRequest { file_id, ..Default::default() }).await;
 }
 
 async fn granted_access(client: &mut WireClient, file_id: FileId) -> AccessMask {
@@ -106,16 +94,16 @@ async fn granted_access(client: &mut WireClient, file_id: FileId) -> AccessMask 
         ..Default::default()
     };
     let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-    let information = FileAccessInformation::decode(&mut Reader::of(&told.output));
+    let Response::QueryInfo(info) = response else { panic!("{:?}", header.status) };
+    let information = FileAccessInformation::decode(&mut Reader::of(&info.output));
     information.expect("FileAccessInformation").access
 }
 
 async fn descriptor(client: &mut WireClient, file_id: FileId) -> SecurityDescriptor {
-    told(client, file_id, OWNER_DACL).await
+    query_descriptor(client, file_id, OWNER_DACL).await
 }
 
-async fn told(
+async fn query_descriptor(
     client: &mut WireClient,
     file_id: FileId,
     parts: SecurityInformation,
@@ -128,8 +116,8 @@ async fn told(
         ..Default::default()
     };
     let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-    SecurityDescriptor::decode(&told.output).expect("a descriptor")
+    let Response::QueryInfo(info) = response else { panic!("{:?}", header.status) };
+    SecurityDescriptor::decode(&info.output).expect("a descriptor")
 }
 
 fn set_security_request(
@@ -152,23 +140,23 @@ async fn a_security_descriptor_limits_the_access_of_other_users() {
     let (mut alice, mut bob) = two_users().await;
     let all_read = descriptor_with(vec![Ace::allow(Sid::authenticated_users(), READ)]);
     let create = shared("f", AccessMask::FILE_ALL, CreateDisposition::CREATE);
-    let made = expect_open(&mut alice, with_descriptor(create, &all_read)).await;
+    let new_file = expect_open(&mut alice, with_descriptor(create, &all_read)).await;
     // The creator of a file is granted the requested access, whatever the file's descriptor says.
-    assert_eq!(granted_access(&mut alice, made).await, AccessMask::FILE_ALL);
-    close(&mut alice, made).await;
+    assert_eq!(granted_access(&mut alice, new_file).await, AccessMask::FILE_ALL);
+    close(&mut alice, new_file).await;
 
     let ask = |access| shared("f", access, CreateDisposition::OPEN);
-    assert_eq!(status(&mut bob, ask(AccessMask::READ_DATA)).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut bob, ask(AccessMask::READ_DATA)).await, NtStatus::SUCCESS);
     let denied = NtStatus::ACCESS_DENIED;
-    assert_eq!(status(&mut bob, ask(AccessMask::WRITE_DATA)).await, denied);
-    assert_eq!(status(&mut bob, ask(AccessMask::GENERIC_ALL)).await, denied);
-    assert_eq!(status(&mut bob, ask(AccessMask::WRITE_DAC)).await, denied);
-    assert_eq!(status(&mut alice, ask(AccessMask::WRITE_DAC)).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut bob, ask(AccessMask::WRITE_DATA)).await, denied);
+    assert_eq!(open_and_close(&mut bob, ask(AccessMask::GENERIC_ALL)).await, denied);
+    assert_eq!(open_and_close(&mut bob, ask(AccessMask::WRITE_DAC)).await, denied);
+    assert_eq!(open_and_close(&mut alice, ask(AccessMask::WRITE_DAC)).await, NtStatus::SUCCESS);
     // The right to read a file does not include emptying it (2.1.5.1.2).
     let overwrite = shared("f", AccessMask::READ_DATA, CreateDisposition::OVERWRITE);
-    assert_eq!(status(&mut bob, overwrite).await, denied);
+    assert_eq!(open_and_close(&mut bob, overwrite).await, denied);
     let audit = AccessMask::MAXIMUM_ALLOWED | AccessMask::ACCESS_SYSTEM_SECURITY;
-    assert_eq!(status(&mut bob, ask(audit)).await, NtStatus::PRIVILEGE_NOT_HELD);
+    assert_eq!(open_and_close(&mut bob, ask(audit)).await, NtStatus::PRIVILEGE_NOT_HELD);
 
     // A user who may delete the children of a directory may delete the file.
     let maximal = expect_open(&mut bob, ask(AccessMask::MAXIMUM_ALLOWED)).await;
@@ -184,8 +172,9 @@ async fn administrators_take_over_back_up_and_restore_whatever_a_descriptor_says
     let groups = vec![Sid::administrators()];
     let mut admin = add_and_connect_user(&node, &cluster, "admin", groups).await;
     let create = shared("f", AccessMask::FILE_ALL, CreateDisposition::CREATE);
-    let made = expect_open(&mut alice, with_descriptor(create, &descriptor_with(Vec::new()))).await;
-    close(&mut alice, made).await;
+    let new_file =
+        expect_open(&mut alice, with_descriptor(create, &descriptor_with(Vec::new()))).await;
+    close(&mut alice, new_file).await;
 
     let ask = |access| shared("f", access, CreateDisposition::OPEN);
     let with_intent = |access| CreateRequest {
@@ -200,8 +189,8 @@ async fn administrators_take_over_back_up_and_restore_whatever_a_descriptor_says
         (with_intent(READ), NtStatus::ACCESS_DENIED, NtStatus::SUCCESS),
         (with_intent(AccessMask::WRITE_DAC), NtStatus::ACCESS_DENIED, NtStatus::SUCCESS),
     ] {
-        assert_eq!(status(&mut bob, request.clone()).await, for_bob, "{request:?}");
-        assert_eq!(status(&mut admin, request.clone()).await, for_admin, "{request:?}");
+        assert_eq!(open_and_close(&mut bob, request.clone()).await, for_bob, "{request:?}");
+        assert_eq!(open_and_close(&mut admin, request.clone()).await, for_admin, "{request:?}");
     }
 
     let restoring = expect_open(&mut admin, with_intent(AccessMask::WRITE_OWNER | audit)).await;
@@ -216,7 +205,7 @@ async fn administrators_take_over_back_up_and_restore_whatever_a_descriptor_says
     assert_eq!(header.status, NtStatus::SUCCESS);
     close(&mut admin, restoring).await;
     let looking = expect_open(&mut admin, with_intent(AccessMask::READ_CONTROL | audit)).await;
-    assert_eq!(told(&mut admin, looking, parts).await, new);
+    assert_eq!(query_descriptor(&mut admin, looking, parts).await, new);
 }
 
 /// [MS-SMB2] 3.3.5.9.5.
@@ -225,17 +214,17 @@ async fn the_maximal_access_is_returned_unless_the_file_is_unchanged() {
     let (mut alice, mut bob) = two_users().await;
     let all_read = descriptor_with(vec![Ace::allow(Sid::everyone(), READ)]);
     let create = shared("f", AccessMask::FILE_ALL, CreateDisposition::CREATE);
-    let made = expect_open(&mut alice, with_descriptor(create, &all_read)).await;
-    close(&mut alice, made).await;
-    let mut asked = QueryMaximalAccess::default();
+    let new_file = expect_open(&mut alice, with_descriptor(create, &all_read)).await;
+    close(&mut alice, new_file).await;
+    let mut requested = QueryMaximalAccess::default();
     for expected in [(NtStatus::SUCCESS, READ), (NtStatus::NONE_MAPPED, AccessMask::NONE)] {
-        let contexts = CreateContexts { max_access: Some(asked), ..CreateContexts::default() };
+        let contexts = CreateContexts { max_access: Some(requested), ..CreateContexts::default() };
         let request = shared("f", AccessMask::READ_ATTRIBUTES, CreateDisposition::OPEN);
         let (_, response) = bob.call(CreateRequest { contexts, ..request }).await;
         let Response::Create(created) = response else { panic!("{response:?}") };
-        let told = created.contexts.max_access.expect("a response");
-        assert_eq!((told.query_status, told.maximal_access), expected);
-        asked = QueryMaximalAccess { timestamp: Some(created.change_time) };
+        let info = created.contexts.max_access.expect("a response");
+        assert_eq!((info.query_status, info.maximal_access), expected);
+        requested = QueryMaximalAccess { timestamp: Some(created.change_time) };
     }
 }
 
@@ -252,10 +241,10 @@ async fn directories_control_creation_and_inherited_rights() {
         all(),
         AccessMask::FILE_GENERIC_READ | AccessMask::APPEND_DATA,
     )]);
-    let made = expect_open(&mut alice, with_descriptor(directory.clone(), &given)).await;
+    let new_file = expect_open(&mut alice, with_descriptor(directory.clone(), &given)).await;
 
     let create = |name| shared(name, READ, CreateDisposition::CREATE);
-    assert_eq!(status(&mut bob, create("d\\f")).await, NtStatus::ACCESS_DENIED);
+    assert_eq!(open_and_close(&mut bob, create("d\\f")).await, NtStatus::ACCESS_DENIED);
     let below = CreateRequest { name: "d\\e".to_owned(), ..directory };
     let own = expect_open(&mut bob, below).await;
     // The directory has nothing to inherit. So the default applies: access for the owner and the
@@ -270,14 +259,14 @@ async fn directories_control_creation_and_inherited_rights() {
             ..descriptor_with(vec![full(owner), full(Sid::local_system())])
         }
     );
-    assert_eq!(status(&mut alice, create("d\\e\\f")).await, NtStatus::ACCESS_DENIED);
+    assert_eq!(open_and_close(&mut alice, create("d\\e\\f")).await, NtStatus::ACCESS_DENIED);
 
     let everything = descriptor_with(vec![Ace {
         flags: AceFlags::OBJECT_INHERIT,
         ..Ace::allow(all(), AccessMask::FILE_ALL)
     }]);
     let (header, _) =
-        alice.call(set_security_request(made, SecurityInformation::DACL, &everything)).await;
+        alice.call(set_security_request(new_file, SecurityInformation::DACL, &everything)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
     let file = expect_open(&mut bob, create("d\\f")).await;
     let inherited = descriptor_with(vec![Ace::allow(all(), AccessMask::FILE_ALL)]).dacl;
@@ -289,7 +278,7 @@ async fn directories_control_creation_and_inherited_rights() {
 async fn only_permitted_users_change_a_security_descriptor() {
     let (mut alice, mut bob) = two_users().await;
     let create = shared("f", AccessMask::FILE_ALL, CreateDisposition::CREATE);
-    let made = expect_open(&mut alice, create).await;
+    let new_file = expect_open(&mut alice, create).await;
     let nobody = descriptor_with(Vec::new());
     let read_control = shared("f", AccessMask::READ_CONTROL, CreateDisposition::OPEN);
     let looking = expect_open(&mut bob, read_control.clone()).await;
@@ -299,17 +288,17 @@ async fn only_permitted_users_change_a_security_descriptor() {
     let given_away =
         SecurityDescriptor { owner: Some(Sid::administrators()), ..SecurityDescriptor::default() };
     let (header, _) =
-        alice.call(set_security_request(made, SecurityInformation::OWNER, &given_away)).await;
+        alice.call(set_security_request(new_file, SecurityInformation::OWNER, &given_away)).await;
     assert_eq!(header.status, NtStatus::INVALID_OWNER);
     let (header, _) =
-        alice.call(set_security_request(made, SecurityInformation::DACL, &nobody)).await;
+        alice.call(set_security_request(new_file, SecurityInformation::DACL, &nobody)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
-    assert_eq!(status(&mut bob, read_control.clone()).await, NtStatus::ACCESS_DENIED);
+    assert_eq!(open_and_close(&mut bob, read_control.clone()).await, NtStatus::ACCESS_DENIED);
     // The owner can always repair the descriptor.
-    assert_eq!(status(&mut alice, read_control).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut alice, read_control).await, NtStatus::SUCCESS);
     let broken = SetInfoRequest {
         buffer: "no descriptor".into(),
-        ..set_security_request(made, SecurityInformation::DACL, &nobody)
+        ..set_security_request(new_file, SecurityInformation::DACL, &nobody)
     };
     assert_eq!(alice.call(broken).await.0.status, NtStatus::INVALID_SECURITY_DESCR);
 }

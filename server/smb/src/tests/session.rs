@@ -27,7 +27,7 @@ use holdfast_proto::types::{
 };
 use holdfast_vfs::memory::MemoryVolume;
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{node, open_request};
 use crate::wire_client::WireClient;
 
 fn put_user(cluster: &SingleNodeCluster, name: &str, password: &str, disabled: bool) {
@@ -214,17 +214,17 @@ async fn all_nodes_negotiate_alike() {
         1,
     );
     let second = Arc::new(second);
-    let told = async |node: &Arc<Node>, dialect| {
+    let negotiated = async |node: &Arc<Node>, dialect| {
         let mut client = WireClient::connect(node);
         client.dialects = vec![dialect];
-        let mut told: NegotiateResponse = client.negotiate().await;
-        told.system_time = FileTime(0);
-        told.server_start_time = FileTime(0);
-        if let Some(preauth) = &mut told.contexts.preauth {
+        let mut negotiated: NegotiateResponse = client.negotiate().await;
+        negotiated.system_time = FileTime(0);
+        negotiated.server_start_time = FileTime(0);
+        if let Some(preauth) = &mut negotiated.contexts.preauth {
             preauth.salt.clear();
         }
         client.disconnect().await;
-        told
+        negotiated
     };
     for dialect in [
         Dialect::SMB_2_0_2,
@@ -233,6 +233,10 @@ async fn all_nodes_negotiate_alike() {
         Dialect::SMB_3_0_2,
         Dialect::SMB_3_1_1,
     ] {
-        assert_eq!(told(&first, dialect).await, told(&second, dialect).await, "{dialect}");
+        assert_eq!(
+            negotiated(&first, dialect).await,
+            negotiated(&second, dialect).await,
+            "{dialect}"
+        );
     }
 }

@@ -23,12 +23,12 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::security_descriptor::{Ace, Acl, AclField, SecurityDescriptor};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, SessionId, ShareAccess, Sid, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, SessionId, Sid, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 
-use crate::tests::{node, open_request};
+use crate::tests::helpers::{SHARE_ALL, node, open_request};
 use crate::wire_client::WireClient;
 
 fn add_user(cluster: &SingleNodeCluster, name: &str) {
@@ -59,8 +59,8 @@ fn set_entry(cluster: &SingleNodeCluster, name: &str, access: AccessMask, denied
     assert_eq!(cluster.apply(change), Outcome::Done);
 }
 
-async fn status(client: &mut WireClient, request: CreateRequest) -> NtStatus {
-    let share_access = ShareAccess(7);
+async fn open_and_close(client: &mut WireClient, request: CreateRequest) -> NtStatus {
+    let share_access = SHARE_ALL;
     let (header, response) = client.call(CreateRequest { share_access, ..request }).await;
     if let Response::Create(created) = response {
         client.call(CloseRequest { file_id: created.file_id, ..Default::default() }).await;
@@ -80,15 +80,18 @@ async fn rights_to_a_share_limit_connects_and_opens_also_after_a_change() {
     let all = AccessMask::FILE_ALL;
     let create = |name| request(name, all, CreateDisposition::CREATE);
     let read = |name| request(name, AccessMask::READ_DATA, CreateDisposition::OPEN);
-    assert_eq!(status(&mut alice, create("f")).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut alice, create("f")).await, NtStatus::SUCCESS);
 
     set_entry(&cluster, "bob", SHARE_READ, false);
     // Alice is connected, and has no right any more.
     let denied = NtStatus::ACCESS_DENIED;
-    assert_eq!(status(&mut alice, read("f")).await, denied);
+    assert_eq!(open_and_close(&mut alice, read("f")).await, denied);
     assert_eq!(
-        status(&mut alice, request("f", AccessMask::MAXIMUM_ALLOWED, CreateDisposition::OPEN))
-            .await,
+        open_and_close(
+            &mut alice,
+            request("f", AccessMask::MAXIMUM_ALLOWED, CreateDisposition::OPEN)
+        )
+        .await,
         denied
     );
     assert_eq!(log_on(&node, USER).await.tree_connect("data").await, denied);
@@ -96,18 +99,19 @@ async fn rights_to_a_share_limit_connects_and_opens_also_after_a_change() {
     let mut bob = log_on(&node, "bob").await;
     let path = r"\\holdfast\data".to_owned();
     let (_, response) = bob.call(TreeConnectRequest { path, ..Default::default() }).await;
-    let Response::TreeConnect(told) = response else { panic!("{response:?}") };
-    assert_eq!(told.maximal_access, SHARE_READ);
+    let Response::TreeConnect(response) = response else { panic!("{response:?}") };
+    assert_eq!(response.maximal_access, SHARE_READ);
     assert_eq!(bob.tree_connect("data").await, NtStatus::SUCCESS);
-    assert_eq!(status(&mut bob, read("f")).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut bob, read("f")).await, NtStatus::SUCCESS);
     assert_eq!(
-        status(&mut bob, request("f", AccessMask::WRITE_DATA, CreateDisposition::OPEN)).await,
+        open_and_close(&mut bob, request("f", AccessMask::WRITE_DATA, CreateDisposition::OPEN))
+            .await,
         denied
     );
     // A new file needs more than the right to read, whatever access the open requests.
     for name in ["g", "f:stream"] {
         let created = request(name, AccessMask::READ_DATA, CreateDisposition::CREATE);
-        assert_eq!(status(&mut bob, created).await, denied, "{name}");
+        assert_eq!(open_and_close(&mut bob, created).await, denied, "{name}");
     }
 
     let members = |added: &str| Command::ChangeMembers {
@@ -118,18 +122,22 @@ async fn rights_to_a_share_limit_connects_and_opens_also_after_a_change() {
     assert_eq!(cluster.apply(Command::PutGroup { name: "staff".to_owned() }), Outcome::Done);
     assert_eq!(cluster.apply(members(USER)), Outcome::Done);
     set_entry(&cluster, "staff", all, false);
-    assert_eq!(status(&mut alice, read("f")).await, denied, "groups count from the next logon");
+    assert_eq!(
+        open_and_close(&mut alice, read("f")).await,
+        denied,
+        "groups count from the next logon"
+    );
     let mut alice = log_on(&node, USER).await;
     assert_eq!(alice.tree_connect("data").await, NtStatus::SUCCESS);
-    assert_eq!(status(&mut alice, create("h")).await, NtStatus::SUCCESS);
+    assert_eq!(open_and_close(&mut alice, create("h")).await, NtStatus::SUCCESS);
     set_entry(&cluster, USER, all, true);
-    assert_eq!(status(&mut alice, read("f")).await, denied);
+    assert_eq!(open_and_close(&mut alice, read("f")).await, denied);
 }
 
 async fn listed(client: &mut WireClient, pattern: &str) -> Vec<String> {
     let options = CreateOptions::DIRECTORY_FILE;
     let request = CreateRequest { create_options: options, ..open_request("") };
-    let (_, Response::Create(created)) = client.call(request).await else { panic!("no folder") };
+    let (_, Response::Create(created)) = client.call(request).await else { panic!("no directory") };
     let mut names = Vec::new();
     loop {
         let request = QueryDirectoryRequest {
@@ -139,8 +147,8 @@ async fn listed(client: &mut WireClient, pattern: &str) -> Vec<String> {
             output_buffer_length: 512,
             ..Default::default()
         };
-        let (_, Response::QueryDirectory(told)) = client.call(request).await else { break };
-        let entries = decode_listing(DirectoryClass::IdBoth, &told.output).expect("a listing");
+        let (_, Response::QueryDirectory(response)) = client.call(request).await else { break };
+        let entries = decode_listing(DirectoryClass::IdBoth, &response.output).expect("a listing");
         names.extend(entries.into_iter().map(|entry| entry.name));
     }
     client.call(CloseRequest { file_id: created.file_id, ..Default::default() }).await;
@@ -176,7 +184,7 @@ async fn check_hidden_entries(node: &Arc<Node>, cluster: &SingleNodeCluster) {
             CreateContexts { security_descriptor: Some(buffer), ..CreateContexts::default() };
         let name = format!("file{number:02}");
         let create = request(&name, AccessMask::FILE_ALL, CreateDisposition::CREATE);
-        let created = status(&mut alice, CreateRequest { contexts, ..create }).await;
+        let created = open_and_close(&mut alice, CreateRequest { contexts, ..create }).await;
         assert_eq!(created, NtStatus::SUCCESS);
     }
     let mut bob = log_on(node, "bob").await;
@@ -184,8 +192,8 @@ async fn check_hidden_entries(node: &Arc<Node>, cluster: &SingleNodeCluster) {
     assert_eq!(listed(&mut bob, "*").await.len(), 20);
     let path = r"\\holdfast\hiding".to_owned();
     let (header, response) = bob.call(TreeConnectRequest { path, ..Default::default() }).await;
-    let Response::TreeConnect(told) = response else { panic!("{response:?}") };
-    assert!(told.share_flags.contains(ShareFlags::ACCESS_BASED_DIRECTORY_ENUM));
+    let Response::TreeConnect(response) = response else { panic!("{response:?}") };
+    assert!(response.share_flags.contains(ShareFlags::ACCESS_BASED_DIRECTORY_ENUM));
     bob.tree = header.tree_id().expect("a tree connect");
     let odd: Vec<String> =
         (0..20).filter(|n| n % 2 == 1).map(|number| format!("file{number:02}")).collect();

@@ -26,18 +26,15 @@ use holdfast_proto::msg::{
     TreeDisconnectRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileTime, OplockLevel,
-    ShareAccess, VolumeId,
-};
+use holdfast_proto::types::{CompletionFilter, CreateOptions, FileTime, OplockLevel, VolumeId};
 use holdfast_vfs::memory::{
     ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, SubmittedOperation,
 };
 use tokio::time::sleep;
 
-use crate::tests::file_info::rename_request;
-use crate::tests::stream::write;
-use crate::tests::{lock_request, open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, lock_request, open_file, open_request, rename_request, shared_request, write,
+};
 use crate::wire_client::WireClient;
 
 /// Storage without latency until a test has prepared its files.
@@ -99,7 +96,7 @@ impl SlowStorageFixture {
     /// storage.
     async fn open_temporary_file(&mut self) {
         let create_options = CreateOptions::DELETE_ON_CLOSE;
-        self.open(CreateRequest { create_options, ..create_request("temporary") }).await;
+        self.open(CreateRequest { create_options, ..shared_request("temporary") }).await;
     }
 
     /// A request that depends on the storage, if the opcode has one.
@@ -118,7 +115,7 @@ impl SlowStorageFixture {
                 self.open_temporary_file().await;
                 LogoffRequest.into()
             }
-            Opcode::CREATE => create_request("new").into(),
+            Opcode::CREATE => shared_request("new").into(),
             Opcode::CLOSE => close_and_query(file_id),
             Opcode::FLUSH => FlushRequest { file_id, reserved1: 0 }.into(),
             Opcode::READ => ReadRequest { file_id, length: 4, ..Default::default() }.into(),
@@ -146,12 +143,12 @@ impl SlowStorageFixture {
                 ..Default::default()
             }),
             Opcode::QUERY_INFO => query_request(file_id),
-            Opcode::SET_INFO => rename_request(file_id, "g", false).into(),
+            Opcode::SET_INFO => rename_request(file_id, "g").into(),
             Opcode::OPLOCK_BREAK => {
                 let requested_oplock_level = OplockLevel::BATCH;
-                let cached = CreateRequest { requested_oplock_level, ..create_request("cached") };
+                let cached = CreateRequest { requested_oplock_level, ..shared_request("cached") };
                 let file_id = self.open(cached).await;
-                send_request(&mut self.other, create_request("cached").into()).await;
+                send_request(&mut self.other, shared_request("cached").into()).await;
                 let (notification, _) = self.client.receive().await.expect("a break");
                 assert_eq!(notification.command, Opcode::OPLOCK_BREAK);
                 let acknowledgment = OplockBreak { oplock_level: OplockLevel::NONE, file_id };
@@ -171,7 +168,7 @@ impl SlowStorageFixture {
                 assert_eq!(header.status, NtStatus::SUCCESS);
                 Some(close_and_query(held))
             }
-            Opcode::CHANGE_NOTIFY => Some(create_request("new").into()),
+            Opcode::CHANGE_NOTIFY => Some(shared_request("new").into()),
             _ => None,
         }
     }
@@ -181,17 +178,8 @@ impl SlowStorageFixture {
     }
 }
 
-fn create_request(name: &str) -> CreateRequest {
-    CreateRequest {
-        desired_access: AccessMask::FILE_ALL,
-        share_access: ShareAccess(7),
-        create_disposition: CreateDisposition::OPEN_IF,
-        ..open_request(name)
-    }
-}
-
 fn root_request() -> CreateRequest {
-    CreateRequest { share_access: ShareAccess(7), ..open_request("") }
+    CreateRequest { share_access: SHARE_ALL, ..open_request("") }
 }
 
 fn query_request(file_id: FileId) -> Request {
@@ -281,7 +269,7 @@ async fn a_compound_passes_its_open_on_across_interim_responses() {
     let mut fixture = SlowStorageFixture::new(false).await;
     fixture.slow_down();
     let requests =
-        [create_request("f").into(), query_request(FileId::ANY), close_and_query(FileId::ANY)];
+        [shared_request("f").into(), query_request(FileId::ANY), close_and_query(FileId::ANY)];
     let mut members: Vec<(Header, Request)> = Vec::new();
     for request in requests {
         let mut header = fixture.client.header(request.opcode());

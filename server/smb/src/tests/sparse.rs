@@ -16,27 +16,27 @@ use holdfast_proto::info::file::FileStandardInformation;
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
-use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess, VolumeId};
+use holdfast_proto::types::{AccessMask, CreateOptions, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::tests::file_info::{query_info, set_info_request};
-use crate::tests::stream::{ioctl, read, write};
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{
+    SHARE_ALL, ioctl, lock_request, node, open_file, open_request, query_info, read,
+    set_info_request, write,
+};
 use crate::wire_client::WireClient;
 
 async fn open_for(client: &mut WireClient, name: &str, desired_access: AccessMask) -> FileId {
-    let request =
-        CreateRequest { desired_access, share_access: ShareAccess(7), ..open_request(name) };
+    let request = CreateRequest { desired_access, share_access: SHARE_ALL, ..open_request(name) };
     let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     created.file_id
 }
 
 async fn zero(client: &mut WireClient, file: FileId, offset: u64, end: u64) -> NtStatus {
-    let asked = SetZeroData { offset, beyond_final_zero: end };
-    ioctl(client, file, CtlCode::SET_ZERO_DATA, asked.to_bytes()).await.0
+    let requested = SetZeroData { offset, beyond_final_zero: end };
+    ioctl(client, file, CtlCode::SET_ZERO_DATA, requested.to_bytes()).await.0
 }
 
 async fn allocated(
@@ -45,9 +45,9 @@ async fn allocated(
     offset: u64,
     length: u64,
 ) -> (NtStatus, Vec<FileRange>) {
-    let asked = QueryAllocatedRanges { range: FileRange { offset, length } };
+    let requested = QueryAllocatedRanges { range: FileRange { offset, length } };
     let (status, output) =
-        ioctl(client, file, CtlCode::QUERY_ALLOCATED_RANGES, asked.to_bytes()).await;
+        ioctl(client, file, CtlCode::QUERY_ALLOCATED_RANGES, requested.to_bytes()).await;
     (status, AllocatedRanges::decode(&output).unwrap().ranges)
 }
 
@@ -111,18 +111,19 @@ async fn whole_pages_are_trimmed() {
     write(&mut client, file, 0, &[7; 3 * 4096]).await;
     let mut trim = async |key, ranges: &[(u64, u64)]| {
         let range = |&(offset, length)| FileRange { offset, length };
-        let asked = FileLevelTrim { key, ranges: ranges.iter().map(range).collect() };
-        let input = asked.to_bytes();
+        let requested = FileLevelTrim { key, ranges: ranges.iter().map(range).collect() };
+        let input = requested.to_bytes();
         let (status, output) = ioctl(&mut client, file, CtlCode::FILE_LEVEL_TRIM, input).await;
-        (status, FileLevelTrimOutput::decode(&output).map_or(0, |told| told.ranges_processed))
+        (status, FileLevelTrimOutput::decode(&output).map_or(0, |output| output.ranges_processed))
     };
     assert_eq!(trim(1, &[(0, 8192)]).await, (NtStatus::INVALID_PARAMETER, 0), "a key");
     assert_eq!(trim(0, &[(1, 8191), (0, 4095)]).await, (NtStatus::SUCCESS, 1));
     assert_eq!(trim(0, &[(1, 4096)]).await, (NtStatus::NO_RANGES_PROCESSED, 0));
     assert_eq!(trim(0, &[]).await, (NtStatus::INVALID_PARAMETER, 0));
     assert_eq!(trim(0, &[(u64::MAX, 4096)]).await, (NtStatus::INTEGER_OVERFLOW, 0));
-    let left = read(&mut client, file).await;
-    let count = |range: std::ops::Range<usize>| left[range].iter().filter(|b| **b == 7).count();
+    let remaining = read(&mut client, file).await;
+    let count =
+        |range: std::ops::Range<usize>| remaining[range].iter().filter(|b| **b == 7).count();
     assert_eq!([count(0..4096), count(4096..8192), count(8192..12288)], [4096, 0, 4096]);
 }
 

@@ -13,15 +13,14 @@ use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::FileModeInformation;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
-    CloseRequest, CreateRequest, FlushRequest, LogoffRequest, TreeDisconnectRequest, WriteRequest,
+    CloseRequest, FlushRequest, LogoffRequest, TreeDisconnectRequest, WriteRequest,
 };
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileId, FileKey, ShareAccess, VolumeId,
-};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileId, FileKey, VolumeId};
 use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
-use crate::tests::file_info::{encoded, open_with, query_info, set_info_request};
-use crate::tests::{open_file, open_request};
+use crate::tests::helpers::{
+    encoded, open_file, open_with, query_info, set_info_request, shared_request,
+};
 use crate::wire_client::WireClient;
 
 /// How a client ends the use of a file that it has written.
@@ -34,7 +33,7 @@ enum WriteEnding {
     ConnectionLost,
 }
 
-fn node() -> (Arc<Node>, StorageControl) {
+fn node_with_control() -> (Arc<Node>, StorageControl) {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
     let volume: Arc<dyn Vfs> = Arc::new(volume);
@@ -69,14 +68,9 @@ async fn written_data_is_durable_after_the_end_of_its_open() {
         WriteEnding::LogOff,
         WriteEnding::ConnectionLost,
     ] {
-        let (node, control) = node();
+        let (node, control) = node_with_control();
         let mut client = WireClient::on_share(&node, "fast").await;
-        let request = CreateRequest {
-            desired_access: AccessMask::FILE_ALL,
-            share_access: ShareAccess(7),
-            create_disposition: CreateDisposition::OPEN_IF,
-            ..open_request("f")
-        };
+        let request = shared_request("f");
         let (_, response) = client.call(request).await;
         let holdfast_proto::msg::Response::Create(created) = response else { panic!() };
         let file_id = created.file_id;
@@ -110,7 +104,7 @@ async fn written_data_is_durable_after_the_end_of_its_open() {
 /// [MS-SMB2] 3.3.5.9: FILE_WRITE_THROUGH is forced.
 #[tokio::test]
 async fn writes_to_a_continuously_available_share_are_durable_at_once() {
-    let (node, control) = node();
+    let (node, control) = node_with_control();
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
     let write = WriteRequest { file_id, data: "hello".into(), ..WriteRequest::default() };
@@ -131,7 +125,7 @@ async fn set_mode(client: &mut WireClient, file_id: FileId, mode: CreateOptions)
 
 #[tokio::test]
 async fn the_mode_of_an_open_begins_with_the_options_of_its_create() {
-    let (node, _) = node();
+    let (node, _) = node_with_control();
     let mut client = WireClient::on_share(&node, "fast").await;
     let through = CreateOptions::WRITE_THROUGH;
     let unbuffered = CreateOptions::NO_INTERMEDIATE_BUFFERING;
@@ -152,7 +146,7 @@ async fn the_mode_of_an_open_begins_with_the_options_of_its_create() {
 
 #[tokio::test]
 async fn only_write_through_and_sequential_access_can_be_set_as_a_mode() {
-    let (node, _) = node();
+    let (node, _) = node_with_control();
     let mut client = WireClient::on_share(&node, "fast").await;
     let file = open_file(&mut client, "f").await;
     for bit in 0..32 {
@@ -167,7 +161,7 @@ async fn only_write_through_and_sequential_access_can_be_set_as_a_mode() {
 
 #[tokio::test]
 async fn writes_are_durable_at_once_after_the_mode_is_set_to_write_through() {
-    let (node, control) = node();
+    let (node, control) = node_with_control();
     let mut client = WireClient::on_share(&node, "fast").await;
     let file_id = open_file(&mut client, "f").await;
     let status = set_mode(&mut client, file_id, CreateOptions::WRITE_THROUGH).await;

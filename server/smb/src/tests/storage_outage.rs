@@ -25,8 +25,8 @@ use holdfast_vfs::{ProbeDepth, VfsError};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use crate::tests::helpers::write;
 use crate::tests::hung_storage::persistent_request;
-use crate::tests::stream::write;
 use crate::wire_client::WireClient;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -146,7 +146,7 @@ async fn a_stall_on_all_nodes_costs_no_node_and_no_client() {
     assert_eq!(fixture.recorded_troubles(), [VolumeTroubleKind::Stalled]);
     assert_eq!(fixture.reply(&barrier).await, Some(PeerReply::NotNow));
 
-    // The other node gets its answers a little earlier, and the call ends a little after the probe.
+    // The other node gets its replies a little earlier, and the call ends a little after the probe.
     fixture.other_reports(None);
     fixture.advance_clock(8).await;
     assert!(!fixture.node.rejects_clients());
@@ -201,7 +201,7 @@ async fn a_stalled_node_is_reported_only_by_a_healthy_one_that_waits() {
     assert_eq!(fixture.cluster.reported_stuck(), [], "the other one may be about to recover");
     fixture.advance_clock(1).await;
     assert_eq!(
-        Vec::from_iter(fixture.cluster.reported_stuck().iter().map(|life| life.node)),
+        Vec::from_iter(fixture.cluster.reported_stuck().iter().map(|incarnation| incarnation.node)),
         [OTHER]
     );
 }

@@ -12,42 +12,17 @@ use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
-use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
-use holdfast_proto::msg::{
-    CloseRequest, CreateRequest, FileId, ReadRequest, Response, WriteRequest,
-};
+use holdfast_proto::msg::{CreateRequest, FileId, Response};
 use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid};
 use holdfast_proto::wire::Reader;
 
-use crate::tests::file_info::{encoded, rename_request, set_info_request};
-use crate::tests::{lock_request, node, open_file, open_request};
+use crate::tests::helpers::{
+    close, encoded, ioctl, lock_request, node, open_file, open_request, read, rename_request,
+    set_info_request, write,
+};
 use crate::wire_client::WireClient;
-
-pub(super) async fn write(
-    client: &mut WireClient,
-    file_id: FileId,
-    offset: u64,
-    data: &[u8],
-) -> NtStatus {
-    let data = Bytes::copy_from_slice(data);
-    client.call(WriteRequest { file_id, offset, data, ..Default::default() }).await.0.status
-}
-
-pub(super) async fn read(client: &mut WireClient, file_id: FileId) -> Bytes {
-    let request = ReadRequest { file_id, length: 60_000, ..Default::default() };
-    match client.call(request).await {
-        (_, Response::Read(read)) => read.data,
-        (header, _) if header.status == NtStatus::END_OF_FILE => Bytes::new(),
-        (header, _) => panic!("{:?}", header.status),
-    }
-}
-
-async fn close(client: &mut WireClient, file_id: FileId) {
-    let request = CloseRequest { file_id, ..Default::default() };
-    assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
-}
 
 async fn streams(client: &mut WireClient, file_id: FileId) -> Vec<(String, u64)> {
     let request = QueryInfoRequest {
@@ -58,9 +33,9 @@ async fn streams(client: &mut WireClient, file_id: FileId) -> Vec<(String, u64)>
         ..Default::default()
     };
     let (header, response) = client.call(request).await;
-    let Response::QueryInfo(told) = response else { panic!("{:?}", header.status) };
-    let told = FileStreamInformation::decode(&mut Reader::of(&told.output)).unwrap();
-    told.0.into_iter().map(|stream| (stream.name, stream.size)).collect()
+    let Response::QueryInfo(info) = response else { panic!("{:?}", header.status) };
+    let info = FileStreamInformation::decode(&mut Reader::of(&info.output)).unwrap();
+    info.0.into_iter().map(|stream| (stream.name, stream.size)).collect()
 }
 
 async fn open_status(client: &mut WireClient, name: &str) -> NtStatus {
@@ -84,12 +59,12 @@ async fn creating_a_stream_creates_its_file_and_lists_both() {
     let directory =
         CreateRequest { create_options: CreateOptions::DIRECTORY_FILE, ..open_request("f:s") };
     assert_eq!(client.call(directory).await.0.status, NtStatus::NOT_A_DIRECTORY);
-    let refused = client.call(rename_request(stream, "g", false)).await.0.status;
+    let refused = client.call(rename_request(stream, "g")).await.0.status;
     assert_eq!(refused, NtStatus::SHARING_VIOLATION);
-    assert_eq!(client.call(rename_request(stream, ":t", false)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(client.call(rename_request(stream, ":t")).await.0.status, NtStatus::SUCCESS);
     assert_eq!(read(&mut client, same).await, "beside");
     assert_eq!(open_status(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
-    let refused = client.call(rename_request(file, "g", false)).await.0.status;
+    let refused = client.call(rename_request(file, "g")).await.0.status;
     assert_eq!(refused, NtStatus::ACCESS_DENIED, "a stream is open");
 }
 
@@ -156,26 +131,6 @@ async fn resume_key(client: &mut WireClient, file_id: FileId) -> [u8; 24] {
     SrvRequestResumeKeyResponse::decode(&output).unwrap().resume_key
 }
 
-pub(super) async fn ioctl(
-    client: &mut WireClient,
-    file_id: FileId,
-    ctl_code: CtlCode,
-    input: Bytes,
-) -> (NtStatus, Bytes) {
-    let request = IoctlRequest {
-        ctl_code,
-        file_id,
-        input,
-        max_output_response: 64,
-        flags: IoctlFlags::IS_FSCTL,
-        ..Default::default()
-    };
-    match client.call(request).await {
-        (header, Response::Ioctl(answer)) => (header.status, answer.output),
-        (header, _) => (header.status, Bytes::new()),
-    }
-}
-
 /// Copies ranges, given as source offset, target offset and length. Returns the status and the
 /// counts in the response.
 async fn copy(
@@ -191,8 +146,8 @@ async fn copy(
     };
     let input = SrvCopychunkCopy { source_key, chunks: ranges.iter().map(chunk).collect() };
     let (status, output) = ioctl(client, to, CtlCode::SRV_COPYCHUNK, input.to_bytes()).await;
-    let told = SrvCopychunkResponse::decode(&output).unwrap_or_default();
-    (status, [told.chunks_written, told.chunk_bytes_written, told.total_bytes_written])
+    let info = SrvCopychunkResponse::decode(&output).unwrap_or_default();
+    (status, [info.chunks_written, info.chunk_bytes_written, info.total_bytes_written])
 }
 
 #[tokio::test]

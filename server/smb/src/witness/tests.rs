@@ -196,8 +196,8 @@ async fn a_cancelled_call_takes_no_notification() {
     let state = cluster.state();
     let own = cluster.incarnation().node;
     assert_eq!(node.witness.move_client(&state, LOCALHOST, own, own), 1);
-    let told = client.call(3, &registered[..20]).await.unwrap();
-    assert_eq!(told[4], 2, "CLIENT_MOVE_NOTIFICATION");
+    let notification = client.call(3, &registered[..20]).await.unwrap();
+    assert_eq!(notification[4], 2, "CLIENT_MOVE_NOTIFICATION");
     client.stream.shutdown().await.unwrap();
     assert!(matches!(client.server_task.await, Ok(ConnectionCloseReason::Eof)));
     assert!(node.witness.registrants().is_empty());

@@ -16,16 +16,14 @@ use holdfast_proto::msg::oplock_break::OplockBreakResponse;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{CloseRequest, CreateContexts, CreateRequest, Response, WriteRequest};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Guid, LeaseState, OplockLevel, ShareAccess,
-    VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, Guid, LeaseState, OplockLevel, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::tests::file_info::rename_request;
-use crate::tests::open_request;
+use crate::tests::helpers::{SHARE_ALL, open_request, replace_request};
 use crate::wire_client::WireClient;
 
 const DIRECTORY_LEASE: Guid = Guid([1; 16]);
@@ -50,7 +48,7 @@ fn leased(name: &str, lease_key: Guid, parent: Option<Guid>) -> CreateRequest {
     let lease = LeaseContext { lease_key, lease_state: LeaseState::RH, flags, v2 };
     CreateRequest {
         requested_oplock_level: OplockLevel::LEASE,
-        share_access: ShareAccess(7),
+        share_access: SHARE_ALL,
         create_disposition: CreateDisposition::OPEN_IF,
         contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
         ..open_request(name)
@@ -81,7 +79,7 @@ async fn save(client: &mut WireClient) {
     let file_id = created.file_id;
     let write = WriteRequest { file_id, data: b"text".to_vec().into(), ..Default::default() };
     assert_eq!(client.call(write).await.0.status, NtStatus::SUCCESS);
-    let renamed = client.call(rename_request(file_id, r"above\inbox\saved", true)).await;
+    let renamed = client.call(replace_request(file_id, r"above\inbox\saved")).await;
     assert_eq!(renamed.0.status, NtStatus::SUCCESS);
     let closed = client.call(CloseRequest { file_id, ..Default::default() }).await;
     assert_eq!(closed.0.status, NtStatus::SUCCESS);

@@ -110,12 +110,12 @@ async fn the_reason_why_a_node_cannot_listen_is_reported_until_it_can() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let served = ListenerFixture::start_at(taken.local_addr().unwrap());
     let trouble = || served.node.service.listen_error();
-    let told = async {
+    let reported = async {
         while trouble().is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(TIMEOUT, told).await.expect("it says what is in the way");
+    timeout(TIMEOUT, reported).await.expect("it says what is in the way");
     assert!(trouble().unwrap().starts_with(&format!("{}: ", served.address)));
     drop(taken);
     drop(served.connect().await);
@@ -205,12 +205,12 @@ async fn clients_that_vanish_are_noticed_by_the_kernel() {
     let (accepted, _client) = tokio::join!(listener.accept(), connecting);
     let (stream, _) = accepted.unwrap();
     set_socket_options(&stream).unwrap();
-    let wanted = limits::TCP_USER_TIMEOUT;
-    assert_eq!(wanted, Duration::from_secs(20));
-    assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap() as u128, wanted.as_millis());
+    let expected = limits::TCP_USER_TIMEOUT;
+    assert_eq!(expected, Duration::from_secs(20));
+    assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap() as u128, expected.as_millis());
     assert!(sockopt::socket_keepalive(&stream).unwrap());
     let idle = sockopt::tcp_keepidle(&stream).unwrap();
     let interval = sockopt::tcp_keepintvl(&stream).unwrap();
-    assert!(idle + 4 * interval < wanted, "the fifth probe goes out before the time is over");
+    assert!(idle + 4 * interval < expected, "the fifth probe goes out before the time is over");
     assert!(stream.nodelay().unwrap());
 }
