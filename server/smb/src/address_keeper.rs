@@ -299,7 +299,8 @@ impl AddressKeeper {
         info!(%address, "added a floating address");
         let stop_listener = listen_address.map(|listen_address| {
             let stop = Arc::<OnceSignal>::default();
-            let listener = SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
+            let listener =
+                SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
             tokio::spawn(listener.run_with(bound));
             stop
         });

@@ -148,7 +148,9 @@ pub fn admit(
         let dialect = negotiated.map(|negotiated| negotiated.dialect);
         check_protection(node, sender, opcode, encrypted, dialect).map_err(refuse)?;
     }
-    if let Some(session) = &sender.session && prerequisite >= Prerequisite::Session {
+    if let Some(session) = &sender.session
+        && prerequisite >= Prerequisite::Session
+    {
         check_session_state(node, session, opcode)?;
     }
     let mut tree = None;
@@ -178,7 +180,7 @@ pub fn admit(
 /// The properties of a request that its handler gets. `smb3`: the dialect is 3.0 or later.
 fn request_info(request: &InboundRequest, sender: &RequestSender, smb3: bool) -> RequestInfo {
     let header = &request.header;
-RequestInfo {
+    RequestInfo {
         message_id: header.message_id,
         // 3.3.5.2.10: before 3.0 there are no channels, and the field has no meaning.
         channel_sequence: if smb3 { header.channel_sequence() } else { 0 },

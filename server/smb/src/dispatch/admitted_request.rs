@@ -166,7 +166,7 @@ impl AdmittedRequest {
         let request: FlushRequest = self.decode()?;
         if self.awaits_reconnect(request.file_id) {
             let response = HandlerResponse::success(FlushResponse);
-return Ok(StartedHandler::new(std::future::ready(Ok(response))));
+            return Ok(StartedHandler::new(std::future::ready(Ok(response))));
         }
         self.start_with_open(flush::handle, crate::pipes::flush)
     }

@@ -454,7 +454,8 @@ impl CompoundRunner {
     /// Builds an error response. Only 3.1.1 has its data in an error context (3.3.4.4).
     fn error_response(&self, data: Option<Bytes>) -> Response {
         let negotiated = self.connection.negotiated();
-        let in_context = negotiated.is_some_and(|negotiated| negotiated.dialect == Dialect::SMB_3_1_1);
+        let in_context =
+            negotiated.is_some_and(|negotiated| negotiated.dialect == Dialect::SMB_3_1_1);
         let with_data = |data| ErrorResponse::with_data(data, in_context);
         Response::Error(data.map_or_else(ErrorResponse::default, with_data))
     }

@@ -109,8 +109,7 @@ fn plan(request: &LockRequest) -> Result<LockPlan, NtStatus> {
     }
     if first.flags.contains(LockFlags::UNLOCK) {
         let unlocks = |lock: &&LockElement| lock.flags == LockFlags::UNLOCK;
-        let ranges: Vec<_> =
-            request.locks.iter().take_while(unlocks).map(shared_range).collect();
+        let ranges: Vec<_> = request.locks.iter().take_while(unlocks).map(shared_range).collect();
         let then_fails = ranges.len() < request.locks.len();
         return match ranges.is_empty() {
             true => Err(NtStatus::INVALID_PARAMETER),
@@ -141,7 +140,9 @@ fn shared_range(lock: &LockElement) -> LockRange {
 /// True if the client can repeat a request over another channel.
 fn supports_multichannel(ctx: &RequestContext) -> bool {
     let negotiated = ctx.connection.negotiated();
-    negotiated.is_some_and(|negotiated| negotiated.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL))
+    negotiated.is_some_and(|negotiated| {
+        negotiated.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL)
+    })
 }
 
 /// True if the client may reconnect to the open.

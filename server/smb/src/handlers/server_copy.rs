@@ -18,7 +18,7 @@ use holdfast_proto::types::{AccessMask, OpenId};
 
 use super::held_times;
 use super::ioctl::reply;
-use super::write::{WriteStability, END_OF_FILE_OFFSET, may_overwrite, write_or_append};
+use super::write::{END_OF_FILE_OFFSET, WriteStability, may_overwrite, write_or_append};
 
 /// Returns the key of an open. It is the open's number in the cluster, so it is valid as long as
 /// the open exists, whichever node serves it.

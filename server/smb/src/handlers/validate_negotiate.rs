@@ -18,11 +18,15 @@ enum ValidationError {
 impl From<ValidationError> for RequestFailure {
     fn from(error: ValidationError) -> RequestFailure {
         RequestFailure::Disconnect(match error {
-            ValidationError::NotNeeded => "the client validates a negotiation that needs no validation",
+            ValidationError::NotNeeded => {
+                "the client validates a negotiation that needs no validation"
+            }
             ValidationError::OutputTooSmall => {
                 "the client validates its negotiation, but accepts no response that is long enough"
             }
-            ValidationError::Mismatch => "the negotiation with the client was changed on the network",
+            ValidationError::Mismatch => {
+                "the negotiation with the client was changed on the network"
+            }
         })
     }
 }
@@ -43,8 +47,7 @@ fn confirm(
     negotiation: Option<&NegotiateValidation>,
     request: &IoctlRequest,
 ) -> Result<bytes::Bytes, ValidationError> {
-    let negotiation =
-        negotiation.ok_or(ValidationError::NotNeeded)?;
+    let negotiation = negotiation.ok_or(ValidationError::NotNeeded)?;
     let output = negotiation.chosen.to_bytes();
     if output.len() > request.max_output_response as usize {
         return Err(ValidationError::OutputTooSmall);

@@ -46,7 +46,7 @@ pub async fn handle(
     let write_through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
     let stable = open.stable_writes;
     let stability = if stable { WriteStability::Immediate } else { WriteStability::Deferred };
-let written = write_or_append(&ctx, &open, request.offset, request.data, stability).await;
+    let written = write_or_append(&ctx, &open, request.offset, request.data, stability).await;
     change_notify::schedule_report(&ctx.node, &open);
     let offset = written?;
     if !stable
@@ -108,8 +108,8 @@ pub(super) async fn write_or_append(
     data: Bytes,
     stability: WriteStability,
 ) -> Result<u64, RequestFailure> {
-let stable = stability == WriteStability::Immediate;
-if offset == END_OF_FILE_OFFSET {
+    let stable = stability == WriteStability::Immediate;
+    if offset == END_OF_FILE_OFFSET {
         return append(ctx, open, data, stable).await;
     }
     let end = check_range(offset, data.len() as u64)?;

@@ -136,7 +136,8 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
             InboundFrame::Smb1Negotiate(request) => {
                 connection.core(|core| core.admit_smb1_negotiate())?;
                 let credits = connection.grant_credits(1);
-                let negotiated = negotiate::respond_to_smb1(self.node, connection, &request, credits);
+                let negotiated =
+                    negotiate::respond_to_smb1(self.node, connection, &request, credits);
                 let (header, response) = negotiated.ok_or(ReadStopReason::OldDialects)?;
                 for pieces in encode_frames(vec![OutgoingResponse {
                     header,

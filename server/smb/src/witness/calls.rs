@@ -123,8 +123,8 @@ fn register(
         text.as_ref().filter(fits).cloned().ok_or(NetStatus::INVALID_PARAMETER)
     };
     name(&request.net_name)?;
-let address = name(&request.ip_address)?;
-let client_name = name(&request.client_name)?;
+    let address = name(&request.ip_address)?;
+    let client_name = name(&request.client_name)?;
     let address: IpAddr = address.parse().map_err(|_| NetStatus::INVALID_STATE)?;
     let keep_alive = Some(request.keep_alive_seconds).filter(|seconds| *seconds > 0);
     let registrant = WitnessClient {

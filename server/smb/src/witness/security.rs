@@ -191,7 +191,6 @@ async fn accept(
     mut acceptor: AuthAcceptor,
     token: &[u8],
 ) -> Result<(RpcSecurity, Vec<u8>), LogonError> {
-    
     let identity =
         ServerIdentity::from_state(&node.cluster.state()).ok_or(LogonError::NotBootstrapped)?;
     let no_leader = |_| LogonError::NoLeader;

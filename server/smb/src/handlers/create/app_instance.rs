@@ -1,17 +1,16 @@
 //! The application instance for which a client opens a file ([MS-SMB2] 3.3.5.9.13).
 
-
 use holdfast_cluster::command::{AppInstance, AppInstanceVersion};
 use holdfast_proto::msg::create::CreateContexts;
-use holdfast_proto::types::{Dialect};
-
+use holdfast_proto::types::Dialect;
 
 /// Reads the application's id. Each context counts only from its dialect on (2.2.13.2.13,
 /// 2.2.13.2.15), and a version counts only with an id.
 pub(super) fn from_contexts(contexts: &CreateContexts, dialect: Dialect) -> Option<AppInstance> {
     let id = contexts.app_instance_id.filter(|_| dialect >= Dialect::SMB_3_0)?;
     let version = contexts.app_instance_version.filter(|_| dialect >= Dialect::SMB_3_1_1);
-    let version = version.map(|context| AppInstanceVersion { high: context.high, low: context.low });
+    let version =
+        version.map(|context| AppInstanceVersion { high: context.high, low: context.low });
     Some(AppInstance { id: id.app_instance_id, version })
 }
 
@@ -30,7 +29,7 @@ mod tests {
             ..CreateContexts::default()
         };
         let id = Guid([7; 16]);
-        
+
         assert_eq!(from_contexts(&contexts, Dialect::SMB_2_1), None);
         assert_eq!(
             from_contexts(&contexts, Dialect::SMB_3_0_2),

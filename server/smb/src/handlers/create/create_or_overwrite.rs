@@ -20,7 +20,9 @@ use super::open_existing::{ExistingFile, terms_for};
 use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
-use super::storage_step::{CreateStep, CreateStepResult, intent_marker, new_file_params, run_storage_step, staging_intent};
+use super::storage_step::{
+    CreateStep, CreateStepResult, intent_marker, new_file_params, run_storage_step, staging_intent,
+};
 use super::{register_open, replay, submit};
 
 /// Makes one attempt. `existing` is the file that the lookup has found under the name, if any.
@@ -47,7 +49,8 @@ pub(super) async fn run(
         },
         location: location.clone(),
         target,
-        directory: existing.map_or(plan.wants_directory(), |file| file.stat.kind == FileKind::Directory),
+        directory: existing
+            .map_or(plan.wants_directory(), |file| file.stat.kind == FileKind::Directory),
     };
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
@@ -92,8 +95,7 @@ pub(super) async fn create_without_open(
         target: None,
         directory: false,
     };
-    let intent = match submit::submit_once(ctx, command).await?
-    {
+    let intent = match submit::submit_once(ctx, command).await? {
         // Another request has created it.
         FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(()),
         FinalOutcome::Refused(refusal) => return Err(refusal.into()),
@@ -189,16 +191,13 @@ async fn grant_open(
             }
             let known = file.opened.map(KnownFile::Opened);
             let options = plan.response_options;
-Box::pin(register_open::register_and_respond_with(ctx, *grant, options, known))
-            .await
+            Box::pin(register_open::register_and_respond_with(ctx, *grant, options, known)).await
         }
         // The session has ended meanwhile. The open waits for its client, or is closed.
         FinalOutcome::Decided(Outcome::Done | Outcome::Closed { .. }) => {
             Err(NtStatus::USER_SESSION_DELETED.into())
         }
-        FinalOutcome::Decided(other) => {
-            Err(submit::unexpected_outcome("a create's grant", &other))
-        }
+        FinalOutcome::Decided(other) => Err(submit::unexpected_outcome("a create's grant", &other)),
     }
 }
 
@@ -243,7 +242,7 @@ fn clear_intent_marker(
         // A marker that stays does no harm: no other intent ever has its number.
         let Ok(_permit) = node.gate.enter(open, file, &IoKind::Other).await else { return };
         let cleared = volume.clear_marker(node.issuer(), &file_ref, intent_marker(intent)).await;
-if let Err(error) = cleared {
+        if let Err(error) = cleared {
             tracing::debug!(
                 ?intent, %error,
                 "cannot remove the intent marker of a finished CREATE from its file"
@@ -251,4 +250,3 @@ if let Err(error) = cleared {
         }
     });
 }
-

@@ -84,10 +84,10 @@ pub(super) async fn run(
         let grant = open.grant(ctx.node.next_volatile_id());
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
         let options = plan.response_options;
-return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
-        .await;
+        return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
+            .await;
     }
-    
+
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
             Box::pin(refuse_unless_stale(ctx, refusal, &existing.location, Some(existing.stat.key)))

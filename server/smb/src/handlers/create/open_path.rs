@@ -364,7 +364,7 @@ pub(super) fn check_creation(
     {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    
+
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
     rights.with_privileges(plan.privileges).check_may_add_entry(plan.wants_directory())?;
     Ok(())
@@ -397,7 +397,8 @@ fn check_kind(kind: FileKind, terms: &OpenTerms) -> Result<(), NtStatus> {
 /// [MS-FSA] 2.1.5.1.2.1: what READONLY, HIDDEN and SYSTEM forbid. Overwriting a stream does not
 /// change the attributes.
 pub(super) fn check_attributes(stat: &FileStat, plan: &OpenPlan) -> Result<(), RequestFailure> {
-    const WRITE_ACCESS: AccessMask = AccessMask(AccessMask::WRITE_DATA.0 | AccessMask::APPEND_DATA.0);
+    const WRITE_ACCESS: AccessMask =
+        AccessMask(AccessMask::WRITE_DATA.0 | AccessMask::APPEND_DATA.0);
     let terms = &plan.terms;
     if stat.is_read_only_file() {
         if plan.desired_access.intersects(WRITE_ACCESS) || terms.disposition.overwrites() {

@@ -31,4 +31,3 @@ pub(super) async fn send_to_owner(
         () = ctx.cancelled() => Err(NtStatus::CANCELLED.into()),
     }
 }
-

@@ -93,7 +93,6 @@ impl OpenPlan {
     /// Refuses a name with a trailing backslash for a file, which exists or is to be created. With
     /// FILE_DIRECTORY_FILE, other rules apply ([MS-FSA] 2.1.5.1, phase 7).
     pub fn check_trailing_backslash(&self) -> Result<(), NtStatus> {
-        
         if self.ending == NameEnding::Backslash && !self.wants_directory() {
             return Err(NtStatus::OBJECT_NAME_INVALID);
         }
@@ -204,7 +203,8 @@ pub fn plan(
         (false, Some(_)) => DurableContextVersion::V2,
         (false, None) => DurableContextVersion::None,
     };
-    let terms = OpenTerms { session: caller.session,
+    let terms = OpenTerms {
+        session: caller.session,
         client_guid: caller.client_guid,
         owner: caller.owner.clone(),
         share: tree.share,

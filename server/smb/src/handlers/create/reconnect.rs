@@ -4,7 +4,7 @@
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
-use holdfast_node::request::submit::{FinalOutcome};
+use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
@@ -20,8 +20,7 @@ const OWNER_CHANGES_MAX: usize = 16;
 /// Serves a CREATE that reconnects to an open.
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     for _ in 0..OWNER_CHANGES_MAX {
-        match submit::submit_once(ctx, reconnect_command(ctx, plan)).await?
-        {
+        match submit::submit_once(ctx, reconnect_command(ctx, plan)).await? {
             FinalOutcome::Refused(refusal) => {
                 if let Some(bound_open) = open_awaiting_fence(ctx, plan) {
                     owner_requests::request_release(ctx, bound_open).await?;

@@ -15,7 +15,7 @@ use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
 use holdfast_node::opens::descriptors::{FileAccessError, OpenDescriptor};
 use holdfast_node::opens::gate::{GateError, IoKind};
-use holdfast_node::peers::open_owner::{BoundOpen};
+use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{
     ChannelSequenceState, LocalOpen, LocalOpenState, SearchState, SessionOpen,
@@ -63,7 +63,7 @@ pub(super) async fn register_and_respond_with(
     if let Some(local) = open_in_session(ctx, grant.open) {
         let metadata = respond::read_metadata(ctx, &local, response_options).await?;
         let response = respond::build_response(&local, &grant, response_options, metadata);
-return Ok(CreateAttempt::Finished(Ok(response)));
+        return Ok(CreateAttempt::Finished(Ok(response)));
     }
     if node.gate.is_sealed(grant.open) {
         // The open is being released, or may be. It can only be served in another generation.
@@ -80,7 +80,7 @@ return Ok(CreateAttempt::Finished(Ok(response)));
     let failure = match register(ctx, &mut grant, response_options, known).await {
         Ok((local, metadata)) => {
             let response = respond::build_response(&local, &grant, response_options, metadata);
-return Ok(CreateAttempt::Finished(Ok(response)));
+            return Ok(CreateAttempt::Finished(Ok(response)));
         }
         Err(RegistrationError::FileGone) => {
             sometimes!("granted_file_is_not_there_any_more");
@@ -329,4 +329,3 @@ fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
         response_queued: OnceSignal::new(),
     }
 }
-

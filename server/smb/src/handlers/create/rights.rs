@@ -116,8 +116,8 @@ pub fn grant_access(
     plan: &OpenPlan,
     share_maximal_access: AccessMask,
 ) -> Result<GrantedAccess, NtStatus> {
-    let grantable =
-        rights.with_privileges(plan.privileges).grantable() & (share_maximal_access | plan.privileges);
+    let grantable = rights.with_privileges(plan.privileges).grantable()
+        & (share_maximal_access | plan.privileges);
     let grantable = match stat.kind {
         FileKind::Special => grantable.without(CONTENT_ACCESS),
         _ => grantable,

@@ -1,13 +1,17 @@
 //! The storage step of a CREATE: creates the file or stream, or overwrites the file, while the
 //! intent reserves its name.
 
+use super::open_existing::ExistingFile;
+use super::plan::OpenPlan;
+use super::rights;
+use crate::handlers::extended_attributes;
 use bytes::Bytes;
 use holdfast_cluster::command::{FileLocation, IntentId};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
+use holdfast_node::locations;
 use holdfast_node::request::{RequestContext, RequestFailure};
-use holdfast_node::{locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
@@ -16,10 +20,6 @@ use holdfast_vfs::{
     ResolvedPath, VfsError,
 };
 use tracing::warn;
-use super::open_existing::{ExistingFile};
-use super::plan::OpenPlan;
-use super::rights;
-use crate::handlers::extended_attributes;
 
 /// The storage step of a CREATE.
 pub(super) enum CreateStep<'a> {
@@ -78,7 +78,11 @@ pub(super) fn intent_marker(intent: IntentId) -> IntentMarker {
 /// The intent under which the new file is staged and gets an intent marker, so that another node
 /// can finish a replayed CREATE. None if the CREATE is not replayable, or if the intent was decided
 /// under a delegation: the log does not have it then.
-pub(super) fn staging_intent(ctx: &RequestContext, plan: &OpenPlan, intent: IntentId) -> Option<IntentId> {
+pub(super) fn staging_intent(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    intent: IntentId,
+) -> Option<IntentId> {
     let is_in_log = || !ctx.node.cluster.state().is_delegated_intent(intent);
     (plan.is_replayable() && is_in_log()).then_some(intent)
 }
@@ -155,10 +159,7 @@ async fn create_file(
                 // Nothing can be moved into a subvolume, or below a quota of its own. So the file
                 // is created there without an intent marker. A replay after a crash then cannot
                 // recognise the file as its own.
-                match vfs
-                    .create_exclusive(issuer, &resolved.parent, &resolved.name, params)
-                    .await
-                {
+                match vfs.create_exclusive(issuer, &resolved.parent, &resolved.name, params).await {
                     Ok(key) => CreatedFile::closed(key),
                     Err(error) => return name_changed_or_error(error),
                 }
@@ -198,7 +199,7 @@ async fn create_stream(
         Ok(key) => {
             sync_new_name(ctx, file).await?;
             let location = locations::child(file, name);
-let file = CreatedFile::closed(key);
+            let file = CreatedFile::closed(key);
             Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
         }
         Err(error) => name_changed_or_error(error),
@@ -265,4 +266,3 @@ async fn overwrite(
     let file = CreatedFile::closed(existing.stat.key);
     Ok(CreateStepResult::Done { file, action, location: existing.location.clone() })
 }
-

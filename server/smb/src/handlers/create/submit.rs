@@ -1,7 +1,8 @@
 //! Submits the first command of a CREATE to the cluster, and waits for its final outcome.
 
-use std::time::Duration;
-use holdfast_cluster::command::{Command};
+use super::owner_requests;
+use super::plan::OpenPlan;
+use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::FileState;
 use holdfast_node::peers::open_owner::BoundOpen;
@@ -9,9 +10,8 @@ use holdfast_node::ports::PeerRequest;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait, submit_create_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{FileKey};
-use super::owner_requests;
-use super::plan::OpenPlan;
+use holdfast_proto::types::FileKey;
+use std::time::Duration;
 
 /// Maximum number of submissions for one CREATE. Each may close one open that the application
 /// instance has left at another client; the client closes more by repeating the CREATE.
@@ -34,13 +34,11 @@ pub(super) async fn submit_create(
     let mut may_retry_without_waiting = true;
     for _ in 0..SUBMIT_ATTEMPTS_MAX {
         let decision = submit_create_and_wait(ctx, command.clone(), plan.is_replayable()).await;
-        match decision.inspect_err(|_| record_unknown_outcome(ctx))?
-        {
+        match decision.inspect_err(|_| record_unknown_outcome(ctx))? {
             FinalOutcome::Decided(Outcome::AppInstanceConflict { open, owner, session }) => {
                 let close = PeerRequest::CloseOpen { open, session };
                 let bound_open = BoundOpen { open, owner, session };
-Box::pin(owner_requests::send_to_owner(ctx, bound_open, close))
-                .await?;
+                Box::pin(owner_requests::send_to_owner(ctx, bound_open, close)).await?;
             }
             FinalOutcome::Refused(CommandRefusal::InsufficientResources) => {
                 let waited = Box::pin(wait_for_contender_slot(ctx, &command, started_at)).await;
@@ -121,4 +119,3 @@ pub(super) fn unexpected_outcome(what: &str, outcome: &Outcome) -> RequestFailur
     tracing::error!(what, ?outcome, "the cluster returned an impossible outcome: this is a bug");
     NtStatus::INTERNAL_ERROR.into()
 }
-

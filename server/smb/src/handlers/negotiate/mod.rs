@@ -198,9 +198,14 @@ pub(crate) fn respond_to_smb1(
     let capabilities = server_identity::capabilities(dialect, GlobalCapabilities::NONE);
     if dialect == Dialect::SMB_2_0_2 {
         let algorithms = ConnectionAlgorithms::for_dialect(dialect, GlobalCapabilities::NONE);
-        
-        let plan =
-            NegotiatePlan { dialect, algorithms, capabilities, reports_cipher: false, reports_signing: false };
+
+        let plan = NegotiatePlan {
+            dialect,
+            algorithms,
+            capabilities,
+            reports_cipher: false,
+            reports_signing: false,
+        };
         let negotiated = plan.negotiated(node, ClientGuid::default());
         connection.core(|core| core.set_negotiated(negotiated, None, &[]));
     }

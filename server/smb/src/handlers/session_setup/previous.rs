@@ -66,7 +66,6 @@ pub(super) async fn end_previous_session(
     }
     check_dialect(context)?;
     let started_at = node.clock.boot();
-    
     let mut last_reply_at = started_at;
     let mut silence = None;
     loop {

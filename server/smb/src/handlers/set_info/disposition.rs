@@ -43,7 +43,10 @@ pub(super) async fn set_ex(
     if !information.flags.without(supported).is_empty() {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    let policy = match information.flags.contains(DispositionFlags::IGNORE_READONLY_ATTRIBUTE) { true => ReadOnlyPolicy::Ignore, false => ReadOnlyPolicy::Enforce };
+    let policy = match information.flags.contains(DispositionFlags::IGNORE_READONLY_ATTRIBUTE) {
+        true => ReadOnlyPolicy::Ignore,
+        false => ReadOnlyPolicy::Enforce,
+    };
     set_pending(ctx, open, information.flags.contains(DispositionFlags::DELETE), policy).await
 }
 

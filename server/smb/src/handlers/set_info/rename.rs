@@ -335,7 +335,9 @@ async fn attempt(
         Either::Right(((), submission)) => submission.await,
     };
     match decision? {
-        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(RenameAttempt::RetryLookup),
+        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => {
+            return Ok(RenameAttempt::RetryLookup);
+        }
         // One of the two files, or something below it, is in use.
         FinalOutcome::Refused(CommandRefusal::AccessDenied) if lookup.replace.is_some() => {
             return Err(NtStatus::SHARING_VIOLATION.into());
@@ -345,9 +347,9 @@ async fn attempt(
             if let Err(error) = duties::run(&ctx.node, &duty).await {
                 return retry_or_fail(error, &lookup);
             }
-for dir in duty.changed_directories() {
-                        break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
-                    }
+            for dir in duty.changed_directories() {
+                break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+            }
         }
         // The file has that name already.
         FinalOutcome::Decided(_) => {}
@@ -378,7 +380,9 @@ fn retry_or_fail(error: VfsError, lookup: &TargetLookup) -> Result<RenameAttempt
         }
         // Clients then copy the file.
         VfsError::LeavesVolume => Err(NtStatus::NOT_SAME_DEVICE.into()),
-        VfsError::AccessDenied if lookup.replace.is_some() => Err(NtStatus::SHARING_VIOLATION.into()),
+        VfsError::AccessDenied if lookup.replace.is_some() => {
+            Err(NtStatus::SHARING_VIOLATION.into())
+        }
         error => Err(error.into()),
     }
 }
