@@ -18,8 +18,8 @@ use holdfast_proto::msg::{
     CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, Response,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{FileId, 
-    AccessMask, CreateDisposition, Guid, LeaseState, OplockLevel, SessionId, ShareAccess,
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileId, Guid, LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 
 use crate::tests::helpers::{

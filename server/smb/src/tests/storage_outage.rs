@@ -113,7 +113,7 @@ impl OutageFixture {
         let trouble =
             kind.map(|kind| VolumeTrouble { volume: VOLUME, kind, reason: String::new() });
         let report = Command::ReportVolumes { troubles: Vec::from_iter(trouble) };
-        assert_eq!(self.cluster.apply_for(OTHER, report), Outcome::Done);
+        assert_eq!(self.cluster.apply_as(OTHER, report), Outcome::Done);
     }
 
     fn recorded_troubles(&self) -> Vec<VolumeTroubleKind> {

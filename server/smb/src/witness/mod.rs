@@ -21,6 +21,7 @@ use holdfast_cluster::signal::OnceSignal;
 use holdfast_host::config::WitnessSettings;
 use holdfast_node::Node;
 use holdfast_node::limits;
+use holdfast_node::witness::exchange_reports;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -72,7 +73,7 @@ impl WitnessService {
     pub async fn leave(&self) {
         self.state.node.witness.announce_leaving();
         // Nodes that do not receive the report notice the end of this one.
-        let _ = timeout(LEAVE_TIMEOUT, report_exchange::exchange_reports(&self.state.node)).await;
+        let _ = timeout(LEAVE_TIMEOUT, exchange_reports(&self.state.node)).await;
     }
 }
 

@@ -212,7 +212,7 @@ async fn accept(
             (logged_on, PacketKeys::Ntlm(keys.0, keys.1))
         }
         AuthStep::Authenticated(ticket, token) => {
-            let judged = logon::judge_ticket(node, &identity, &ticket, &token).await;
+            let judged = logon::authenticate_ticket(node, &identity, &ticket, &token).await;
             (judged.map_err(no_leader)??, PacketKeys::Kerberos(ticket.signer, 0))
         }
         AuthStep::Anonymous(_) => return Err(AuthError::Anonymous.into()),

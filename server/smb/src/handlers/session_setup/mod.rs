@@ -67,7 +67,7 @@ pub async fn handle(context: ConnectionContext, request: SessionSetupRequest) ->
             }
         }
         Ok(AuthStep::Authenticated(ticket, token)) => {
-            match logon::judge_ticket(node, &identity, &ticket, &token).await? {
+            match logon::authenticate_ticket(node, &identity, &ticket, &token).await? {
                 Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
                 Err(error) => fail(&context, &purpose, id, &ticket.client, &error).await,
             }
@@ -114,7 +114,7 @@ fn find_or_start_exchange(
             connection.core(|core| core.finish_preauth_chain(requested_id));
             return Err(NtStatus::USER_SESSION_DELETED.into());
         }
-        connection.core(|core| core.hash_setup_request(requested_id, false, &context.message));
+        connection.core(|core| core.hash_setup_request(requested_id, &context.message));
         return Ok((requested_id, parked.acceptor));
     }
     let (id, starts_hash_chain) = match purpose {
@@ -130,7 +130,12 @@ fn find_or_start_exchange(
     if connection.has_reached_session_limit() {
         return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
     }
-    connection.core(|core| core.hash_setup_request(id, starts_hash_chain, &context.message));
+    connection.core(|core| {
+        if starts_hash_chain {
+            core.start_preauth_chain(id);
+        }
+        core.hash_setup_request(id, &context.message);
+    });
     Ok((id, AuthAcceptor::default()))
 }
 
