@@ -29,8 +29,8 @@ pub enum AddressCommand {
         /// IPv4 or IPv6 address, without a prefix length
         #[arg(value_parser = parse_floating_address)]
         address: String,
-        /// Add the address even if another host uses it, it belongs to another network than the interface, or the
-        /// network cannot be asked
+        /// Add the address even if another host uses it, it belongs to another network than the
+        /// interface, or the network cannot be asked
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -55,7 +55,8 @@ pub enum AddressCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Distribute the addresses evenly over the nodes in service. Clients of moved addresses reconnect
+    /// Distribute the addresses evenly over the nodes in service. Clients of moved addresses
+    /// reconnect
     Spread {
         #[command(flatten)]
         node: NodeSelector,

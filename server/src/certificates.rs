@@ -63,9 +63,9 @@ pub const EXAMPLES: &str = "New cluster, with the configuration files of all nod
 /// Commands for certificates.
 #[derive(Subcommand)]
 pub enum CertificatesCommand {
-    /// Create the authority of a cluster
+    /// Create the certificate authority (CA) of a cluster
     Init {
-        /// Directory for the new authority. It must not contain one yet
+        /// Directory for the new CA. It must not contain one yet
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Id of the cluster, if it exists already
@@ -76,7 +76,7 @@ pub enum CertificatesCommand {
     },
     /// Issue a new key and certificate for a node
     Issue {
-        /// Directory of the cluster's authority
+        /// Directory of the cluster's CA
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Number of the node
@@ -91,27 +91,28 @@ pub enum CertificatesCommand {
     },
     /// Create a token with which a new node can fetch its certificate once
     Token(token::TokenArguments),
-    /// Write the trusted authorities into the directory of a node's certificates
+    /// Write the trusted CAs into the directory of a node's certificates
     Trust {
-        /// Directory of the cluster's authority
+        /// Directory of the cluster's CA
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Directory of the node's certificates
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Replace the authority, in two steps
+    /// Replace the CA, in two steps
     Rotate {
-        /// Directory of the cluster's authority
+        /// Directory of the cluster's CA
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
-        /// Second step: trust only the new authority
+        /// Second step: trust only the new CA
         #[arg(long)]
         finish: bool,
         #[command(flatten)]
         good_for: CaValidityArgument,
     },
-    /// Show a node's certificate and authorities, and when they expire. The exit status is 1 if they are not valid
+    /// Show a node's certificate and CAs, and when they expire. The exit status is 1 if they are
+    /// not valid
     Status {
         #[command(flatten)]
         config: ConfigFileArgument,
@@ -124,10 +125,10 @@ pub enum CertificatesCommand {
     },
 }
 
-/// How long a new authority is good.
+/// The validity period of a new CA.
 #[derive(Args)]
 pub struct CaValidityArgument {
-    /// Days until the authority expires
+    /// Days until the CA expires
     #[arg(long, value_name = "DAYS", default_value_t = CA_VALIDITY_DAYS, value_parser = parse_days)]
     days: u32,
 }
@@ -235,7 +236,7 @@ fn format_certificates(
     text
 }
 
-/// A node's certificates and the authorities that it trusts. Times are microseconds since 1970.
+/// A node's certificates and the CAs that it trusts. Times are microseconds since the Unix epoch.
 fn certificates_json(node_certificates: &[CertificateInfo], trusted: &[CertificateInfo]) -> Json {
     let list = |certificates: &[CertificateInfo]| {
         Json::List(certificates.iter().map(certificate_json).collect())
@@ -269,11 +270,11 @@ fn format_validity(certificate: &CertificateInfo, now: std::time::Duration) -> S
     }
 }
 
-/// Checks the certificate arguments of `cluster init` against the settings. Returns the authority
-/// that is to issue the node's certificate, if one is to.
+/// Checks the certificate arguments of `cluster init` against the configuration. Returns the CA if
+/// it must issue the node's certificate.
 ///
 /// # Errors
-/// The arguments do not fit the settings.
+/// The arguments do not match the configuration.
 pub fn issuer_for_init(
     config: &NodeConfig,
     authority: Option<&Path>,

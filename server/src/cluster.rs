@@ -51,16 +51,19 @@ pub enum ClusterCommand {
         /// Id of the cluster, as printed for its first node
         #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
         cluster_id: Option<Guid>,
-        /// Name of the cluster for clients, such as FILES or files.example.org. Use the same name for every node
+        /// Name of the cluster for clients, such as FILES or files.example.org. Use the same name
+        /// for every node
         #[arg(long, default_value = DEFAULT_NAME, value_parser = parse_cluster_name)]
         name: String,
-        /// Directory of the cluster's authority, which issues the node's certificate. It is created if it does not exist
+        /// Directory of the cluster's CA, which issues the node's certificate. It is created if it
+        /// does not exist
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
         /// Join an existing cluster. The node waits until `holdfast node add` makes it a member
         #[arg(long)]
         join: bool,
-        /// Fetch the node's certificate with a token. The token is asked for, or read from standard input
+        /// Fetch the node's certificate with a token. The token is asked for, or read from standard
+        /// input
         #[arg(long, conflicts_with_all = ["authority", "cluster_id"])]
         token: bool,
     },
@@ -71,11 +74,12 @@ pub enum ClusterCommand {
     #[command(long_about = "Change a setting of the whole cluster.\n\n\
             The change applies to new sessions on every node. Open sessions continue as they are.")]
     Set {
-        /// Sessions that must be encrypted: all of them (required), or those that use a share with --encrypt
-        /// (per-share)
+        /// Sessions that must be encrypted: all of them (required), or those that use a share with
+        /// --encrypt (per-share)
         #[arg(long, value_enum)]
         encryption: EncryptionRule,
-        /// Also accept clients that cannot encrypt (SMB 2.x). Their data crosses the network unprotected
+        /// Also accept clients that cannot encrypt (SMB 2.x). Their data crosses the network
+        /// unprotected
         #[arg(long)]
         accept_unencrypted: bool,
         #[command(flatten)]
@@ -90,7 +94,7 @@ pub enum ClusterCommand {
     /// Continue with one node after most nodes are lost for good
     #[command(long_about = recover::LONG_ABOUT)]
     Recover(RecoverArguments),
-    /// Take over a volume that has no mark, or the mark of another cluster
+    /// Take over a volume that has no volume id file, or that of another cluster
     #[command(
         long_about = "Take over a volume that has no mark, or the mark of another cluster.\n\n\
             The file .holdfast/volume marks each volume of a cluster. A node that does not find the mark of its \
@@ -109,7 +113,8 @@ pub enum ClusterCommand {
         /// Number of the volume in the configuration file of the node
         #[arg(value_parser = parse_volume_id)]
         volume: u64,
-        /// Do not ask. This confirms that the right storage is mounted, and that no other cluster uses it
+        /// Do not ask. This confirms that the right storage is mounted, and that no other cluster
+        /// uses it
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -175,7 +180,7 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
     ))
 }
 
-/// How a node's directory is created.
+/// How a node's data directory is initialized.
 struct InitOptions {
     /// The cluster exists already.
     join: bool,
@@ -192,7 +197,7 @@ async fn init(
 ) -> CommandResult {
     let config = NodeConfig::load(&file)?;
     if !options.join {
-        // Checked before a token is used up or an authority is created.
+        // Checked before a token is used up or a CA is created.
         let existing_cluster =
             existing_cluster_argument(cluster_id, authority.as_deref(), options.token);
         ensure_no_second_cluster(&config, existing_cluster)?;
@@ -241,8 +246,8 @@ async fn init(
     Ok(())
 }
 
-/// Creates the directory for certificates with the owner of the node's directory. A node that runs as
-/// this user must be able to read them.
+/// Creates the certificate directory with the owner of the data directory, so that the node can
+/// read it.
 fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
     let Some(directory) = &config.certificates else { return Ok(()) };
     let parent_exists = directory.parent().is_some_and(Path::is_dir);
@@ -253,7 +258,7 @@ fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
     Ok(())
 }
 
-/// The argument that refers to an existing cluster. None if a new cluster is to begin.
+/// The argument that refers to an existing cluster. None if a new cluster is bootstrapped.
 fn existing_cluster_argument(
     cluster_id: Option<Guid>,
     authority: Option<&Path>,
@@ -270,8 +275,8 @@ fn existing_cluster_argument(
     ca_exists.then_some("an authority that is there already")
 }
 
-/// Refuses to begin a second cluster by mistake. A single node has a quorum by itself. It would
-/// serve the same storage as the existing cluster, and neither would know of the other's locks.
+/// Refuses to bootstrap a second cluster by mistake. A single node has a quorum by itself, and
+/// would serve the same storage as the existing cluster without sharing its locks.
 fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> Result<(), String> {
     match argument {
         Some(argument) if config.peers.len() == 1 => Err(format!(
@@ -285,7 +290,7 @@ fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> Resu
     }
 }
 
-/// The command that creates the directories of the other nodes of a new cluster.
+/// The command that creates the data directories of the other nodes of a new cluster.
 fn init_command_for_peers(id: Guid, name: &str, authority: Option<&Path>) -> String {
     let cluster_argument = match authority {
         None => format!("--cluster-id {id}"),
@@ -328,7 +333,7 @@ mod tests {
 
     const CLUSTER: Guid = Guid([7; 16]);
 
-    /// Settings of node 4 that list no other node, in a directory of their own.
+    /// Writes a configuration of node 4 that lists no other node, in a directory of its own.
     fn write_config(scratch: &TempDir, directory: &str, certificates: &str) -> PathBuf {
         let file = scratch.path().join(directory).join("node.toml");
         fs::create_dir(scratch.path().join(directory)).unwrap();

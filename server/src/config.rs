@@ -1,4 +1,4 @@
-//! `holdfast config`: checks a settings file before a node depends on it.
+//! `holdfast config`: checks a configuration file before a node depends on it.
 
 use std::error::Error;
 use std::net::{SocketAddr, UdpSocket};
@@ -11,7 +11,7 @@ use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, NodeFencer};
 
-/// Commands for settings files.
+/// Commands for configuration files.
 #[derive(Subcommand)]
 pub enum ConfigCommand {
     /// Check a configuration file. Prints line, setting and remedy of every problem
@@ -144,8 +144,8 @@ fn format_addresses(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The nodes with which a cluster begins according to these settings. Nodes do not compare their
-/// lists: an administrator has to.
+/// Describes the members with which this configuration bootstraps a cluster. Nodes do not compare
+/// their lists: an administrator has to.
 pub(super) fn describe_initial_members(config: &NodeConfig) -> String {
     let nodes: Vec<String> = config.peers.keys().map(|node| node.0.to_string()).collect();
     match nodes.len() {

@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal, Write};
 
 use holdfast_input::SizeLimit;
 
-/// The answer that counts. Anything else declines.
+/// The only input that confirms.
 const YES: &str = "yes";
 
-/// Prints what a command is about to do, and returns once somebody has confirmed it. `is_confirmed` is true if an
-/// argument did that already, as in scripts.
+/// Prints what a command is about to do, and returns once somebody has confirmed it. `is_confirmed`
+/// is true if an argument did that already, as in scripts.
 ///
 /// # Errors
 /// The answer is not "yes", or there is no terminal to ask at.

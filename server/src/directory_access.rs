@@ -8,8 +8,8 @@ use std::path::Path;
 const UNIX_PERMISSIONS_RULE: &str = "Files and folders that keep no access control list are judged by owner, mode and POSIX ACL. For \
     that, a user of the cluster counts as the user of the same name on the node's host";
 
-/// Returns the rule. If the directory lies on this host and is restricted, this also names who may add
-/// files to it.
+/// Returns the rule. If the directory lies on this host and is restricted, this also names who may
+/// add files to it.
 pub fn explain(directory: Option<&Path>) -> String {
     let found =
         directory.and_then(|directory| Some((directory, std::fs::metadata(directory).ok()?)));
@@ -23,8 +23,8 @@ pub fn explain(directory: Option<&Path>) -> String {
     }
 }
 
-/// Explains who may add files to a directory, if not all users of its share may. None for a directory of
-/// root, which is open to all of them.
+/// Explains who may add files to a directory, if not all users of its share may. None for a
+/// directory of root, which is open to all of them.
 fn describe_restriction(directory: &Metadata) -> Option<String> {
     describe_mode_restriction(directory.uid(), directory.gid(), directory.mode())
 }

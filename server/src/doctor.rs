@@ -1,4 +1,5 @@
-//! `holdfast doctor`: whether this host and the cluster can keep what clients are promised.
+//! `holdfast doctor`: checks that this host and the cluster can meet the guarantees given to
+//! clients.
 
 mod progress;
 
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 
 use progress::ProgressPrinter;
 
-/// How often the node is asked what its examination is doing.
+/// How often the progress of an examination is polled.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Stands for no timeout: an examination takes as long as the storage does.
 const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -138,7 +139,7 @@ async fn examine_through_node(
     }
     progress.set("domain");
     let mut findings: Vec<DoctorFinding> = findings.into_iter().map(finding_from_wire).collect();
-    // A node of an older version knows no domains.
+    // An older node does not support the request.
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()
     {

@@ -1,4 +1,5 @@
-//! `holdfast domain`: makes the cluster a member of an Active Directory domain, or of another Kerberos realm.
+//! `holdfast domain`: makes the cluster a member of an Active Directory domain, or of another
+//! Kerberos realm.
 
 use std::fs::{self, DirBuilder};
 use std::io::Write;
@@ -18,9 +19,10 @@ use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use tokio::time::Instant;
 
-/// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
+/// How long a command waits until the node uses a new keytab. Problems that remain are then
+/// reported.
 const KEYTAB_ACTIVATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two looks at the membership.
+/// Interval between polls of the domain status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub const LONG_ABOUT: &str = "Let users of an Active Directory domain log on with Kerberos.\n\n\
@@ -49,13 +51,16 @@ pub enum DomainCommand {
         /// Organizational unit for the account, such as OU=Servers,DC=example,DC=org
         #[arg(long, value_name = "DN")]
         ou: Option<String>,
-        /// Further name by which clients connect, such as that of a floating address. Can be given several times
+        /// Further name by which clients connect, such as that of a floating address. Can be given
+        /// several times
         #[arg(long, value_name = "DNS-NAME")]
         name: Vec<String>,
-        /// Use an account that exists already. Its password changes, so that a cluster or host that uses it stops working
+        /// Use an account that exists already. Its password changes, so that a cluster or host that
+        /// uses it stops working
         #[arg(long)]
         take_over_account: bool,
-        /// Refuse tickets for older keys at once, instead of a week later. For keys that somebody may have stolen
+        /// Refuse tickets for older keys at once, instead of a week later. For keys that somebody
+        /// may have stolen
         #[arg(long)]
         drop_old_keys: bool,
         #[command(flatten)]
@@ -68,11 +73,12 @@ pub enum DomainCommand {
     Keytab {
         /// The keytab
         file: PathBuf,
-        /// Let users of the realm log on as the users of the cluster that have the same names. For MIT Kerberos, whose
-        /// users have no SIDs. Do not use it for a Windows domain
+        /// Let users of the realm log on as the users of the cluster that have the same names. For
+        /// MIT Kerberos, whose users have no SIDs. Do not use it for a Windows domain
         #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_yes_or_no)]
         map_names: Option<bool>,
-        /// Drop the keys that the file lacks at once, instead of a week later. For keys that somebody may have stolen
+        /// Drop the keys that the file lacks at once, instead of a week later. For keys that
+        /// somebody may have stolen
         #[arg(long)]
         drop_old_keys: bool,
         #[command(flatten)]
@@ -83,8 +89,9 @@ pub enum DomainCommand {
         /// Who may log on with NTLM instead of Kerberos
         #[arg(long, value_enum)]
         ntlm: Option<NtlmChoice>,
-        /// Group whose members are administrators, besides Domain Admins: its name, which needs winbind, or its SID.
-        /// Replaces all such groups. Can be given several times. Write none for no group
+        /// Group whose members are administrators, besides Domain Admins: its name, which needs
+        /// winbind, or its SID. Replaces all such groups. Can be given several times. Write none
+        /// for no group
         #[arg(long, value_name = "GROUP", required_unless_present = "ntlm")]
         administrators: Vec<String>,
         #[command(flatten)]
@@ -179,7 +186,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
     })
 }
 
-/// Hands a keytab over, and reports the membership. The nodes need a moment until they use the keys.
+/// Uploads a keytab, waits briefly until the nodes use its keys, and prints the membership.
 async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) -> CommandResult {
     let drop_old_keys = request.drop_old_keys;
     client.put_keytab(request).await?;

@@ -1,5 +1,4 @@
-//! Formats the fencings of nodes: when and how a node was proven dead or cut off, or why there is
-//! no proof yet.
+//! Formats fence proofs, and failed attempts to fence a node.
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::fencing::Means;
@@ -61,7 +60,7 @@ fn volume_prefix(volume: u64) -> String {
     if volume == 0 { String::new() } else { format!("volume {volume}, ") }
 }
 
-/// Formats microseconds since 1970 as the log does: RFC 3339, in UTC.
+/// Formats microseconds since the Unix epoch as the log does: RFC 3339, in UTC.
 fn format_timestamp(micros: u64) -> String {
     let seconds = i64::try_from(micros / 1_000_000).unwrap_or(i64::MAX);
     let DateTime { year, month, day, hour, minute, second } =
@@ -77,7 +76,8 @@ fn format_offset(requested_at: u64, micros: u64) -> String {
     }
 }
 
-/// A proof as JSON. Times are microseconds since 1970, or null for a step that did not happen.
+/// A proof as JSON. Times are microseconds since the Unix epoch, or null for a step that did not
+/// happen.
 pub fn proof_json(fencing: &pb::Fencing) -> Json {
     let means = match fencing.means() {
         Means::Process => "process",

@@ -27,7 +27,8 @@ pub enum FileCommand {
         - the path, which begins with the share\n\n\
         If a client is away, its files stay in use until it returns, the time is over, or you close them.")]
     List {
-        /// Show only this path and what is below it, such as data/reports, \\server\data\reports or a path on this host
+        /// Show only this path and what is below it, such as data/reports, \\server\data\reports or
+        /// a path on this host
         #[arg(default_value = "", hide_default_value = true)]
         path: String,
         /// Show only the files of this user
@@ -82,7 +83,7 @@ pub fn run(command: FileCommand) -> CommandResult {
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// The paths that the administrator means, as the node knows them.
+/// Converts a path in any accepted form to `share/path`, once for each share that contains it.
 pub async fn resolve_paths(
     client: &mut AdminClient,
     path: &str,

@@ -13,7 +13,8 @@ use holdfast_host::clock::HostClock;
 
 use super::status_warnings::reported_troubles;
 
-/// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.
+/// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a
+/// check.
 const DOMAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// State of a node and its cluster. The numbers are the exit status.
@@ -70,7 +71,7 @@ fn format_check_line(health: HealthState, findings: &[String]) -> String {
     format!("{label}: {}", findings.join("; ").replace('\n', "; "))
 }
 
-/// Judges a node by its status. `now` is the time since 1970.
+/// Judges a node by its status. `now` is the time since the Unix epoch.
 fn assess(status: &pb::StatusReply, now: Duration) -> (HealthState, Vec<String>) {
     let down = down_reason(status);
     let mut findings = collect_warnings(status, now);
@@ -87,7 +88,7 @@ fn assess(status: &pb::StatusReply, now: Duration) -> (HealthState, Vec<String>)
     (health, findings)
 }
 
-/// Whether a node does its work, and one sentence about it. `now` is the time since 1970.
+/// Whether the node is up, and a one-line summary. `now` is the time since the Unix epoch.
 pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
     let node = status.node;
     let activity = if status.arbiter { "Votes" } else { "Serves clients" };
@@ -129,7 +130,7 @@ fn down_reason(status: &pb::StatusReply) -> Option<String> {
     }
 }
 
-/// What an administrator should look after, on all nodes as far as the answering node knows.
+/// The problems of all nodes that this status reports.
 fn collect_warnings(status: &pb::StatusReply, now: Duration) -> Vec<String> {
     let mut troubles = Vec::new();
     if !status.log_trouble.is_empty() {

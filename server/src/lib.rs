@@ -86,7 +86,7 @@ enum TopLevelCommand {
         The log goes to standard error. The environment variable HOLDFAST_LOG sets its level, for example info, \
         debug or holdfast_server=trace.")]
     Serve(serve::ServeArguments),
-    /// Mount volumes anew after this host was fenced
+    /// Remount volumes after this host was fenced
     #[command(long_about = mount_helper::LONG_ABOUT)]
     MountHelper(mount_helper::MountHelperArguments),
     /// Create a cluster, and change its settings
@@ -116,7 +116,7 @@ enum TopLevelCommand {
     /// List and close the sessions of clients
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Tell which rule lets a user use a file, or keeps the user from it
+    /// Explain which rule allows or denies a user's access to a file
     #[command(long_about = why::LONG_ABOUT)]
     Why(why::AccessWhyArguments),
     /// Choose what the nodes write to their audit logs
@@ -136,13 +136,13 @@ enum TopLevelCommand {
     /// Measure how fast a share is, on this cluster or any other SMB 3 server
     #[command(long_about = holdfast_bench::LONG_ABOUT, after_help = holdfast_bench::AFTER_HELP)]
     Bench(holdfast_bench::BenchArguments),
-    /// Test whether every answer of a share is right, on this cluster or any other SMB 3 server
+    /// Test whether every response of a share is correct, on this cluster or any other SMB 3 server
     #[command(long_about = verify::LONG_ABOUT, after_help = verify::AFTER_HELP)]
     Verify(verify::VerifyArguments),
     /// Print a script that lets a shell complete commands
     #[command(after_help = packaging::COMPLETIONS_HELP)]
     Completions(packaging::CompletionsArguments),
-    /// Stop a process, and let it go on after some time
+    /// Stop a process, and continue it after some time
     #[command(hide = true)]
     FreezeProcess(serve::FreezeArguments),
     /// Write the manual pages of all commands to a directory
@@ -150,8 +150,8 @@ enum TopLevelCommand {
     ManPages(packaging::ManPagesArguments),
 }
 
-/// Runs the command line. Returns 0 on success and 1 on failure. The program ends with 2 if it does
-/// not understand its arguments. `serve` may end with 3 for systemd.
+/// Runs the command line. Exits with 0 on success, 1 on failure and 2 on a usage error. `serve` may
+/// exit with 3 under systemd.
 pub fn main() -> ExitCode {
     // Done before there is a secret in memory.
     if let Err(error) = core_dumps::disable() {
@@ -161,7 +161,7 @@ pub fn main() -> ExitCode {
         Ok(arguments) => arguments.command,
         Err(error) => error.exit(),
     };
-    // These clean up before they end.
+    // These commands must clean up, so a closed standard output must not terminate them.
     let cleans_up = matches!(
         command,
         TopLevelCommand::Dev(_)

@@ -41,8 +41,8 @@ impl ListFormat {
     }
 }
 
-/// Replaces control characters, which would act on the terminal or break the line. Comments and file names can have
-/// them.
+/// Replaces control characters, which would act on the terminal or break the line. Comments and
+/// file names can have them.
 pub(super) fn replace_control_characters(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

@@ -1,7 +1,7 @@
 //! The program: see [`holdfast_server`].
 
-/// The replicated tables consist of many small allocations that live long, among messages that live
-/// for moments. The system's allocator is slow with this mixture, and fragments the memory.
+/// The replicated tables are many small, long-lived allocations among short-lived messages. The
+/// system's allocator is slow with this mixture, and fragments the memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

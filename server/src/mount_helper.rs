@@ -1,5 +1,5 @@
-//! `holdfast mount-helper`: mounts a volume anew when the node of this host asks for it. The only part of Holdfast that
-//! needs root.
+//! `holdfast mount-helper`: remounts a volume on request of this host's node. The only part of
+//! Holdfast that needs root.
 
 use std::path::Path;
 use std::time::Duration;

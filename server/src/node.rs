@@ -72,8 +72,9 @@ pub struct FenceArguments {
     /// Fence the node even if the other nodes have no quorum without it
     #[arg(long)]
     force: bool,
-    /// You have made sure that the node can no longer write, for example because you pulled the plug of its host. The
-    /// cluster then waits for no fence command. If the node can still write, files are destroyed
+    /// You have made sure that the node can no longer write, for example because you pulled the
+    /// plug of its host. The cluster then waits for no fence command. If the node can still write,
+    /// files are destroyed
     #[arg(long, alias = "confirmed")]
     confirm_off: bool,
     /// Seconds to wait for the proof that the node can no longer write
@@ -214,7 +215,7 @@ fn pluralize(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The question whether a node may be ended.
+/// The confirmation prompt for fencing a node.
 fn fence_prompt(node: &pb::Node) -> String {
     format!(
         "This ends {}, or cuts it off from the storage, whatever it does now. It has {} and {} open. The clients \
@@ -225,7 +226,7 @@ fn fence_prompt(node: &pb::Node) -> String {
     )
 }
 
-/// The question whether a node can no longer write. The answer counts as a proof.
+/// The confirmation prompt for `--confirm-off`. The confirmation counts as a fence proof.
 fn confirm_off_prompt(node: &pb::Node) -> String {
     format!(
         "Is the host of {} switched off, or cut off from the storage?\n\

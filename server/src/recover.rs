@@ -1,4 +1,5 @@
-//! `holdfast cluster recover`: makes a cluster of one node whose companions are lost for good.
+//! `holdfast cluster recover`: turns a surviving node into a one-node cluster after the others are
+//! permanently lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,7 +96,7 @@ async fn recover(
     Ok(survivor.take_over(&new_ids, &HostRandom).await?)
 }
 
-/// Reads the marks of all volumes, which must be mounted.
+/// Reads the id files of all volumes, which must be mounted.
 fn read_volume_id_files(
     config: &NodeConfig,
     survivor: &SurvivingNode,
@@ -106,7 +107,7 @@ fn read_volume_id_files(
         let Some(recorded) = survivor.state().volume_guid(*volume) else { continue };
         let found =
             VolumeIdFile::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        // An interrupted recovery has written another mark of the same cluster.
+        // Any id of this cluster is accepted: an interrupted recovery may have written a new one.
         let is_ours = |id_file: &VolumeIdFile| {
             Some(id_file.cluster) == cluster_id && id_file.volume == *volume
         };
@@ -123,7 +124,7 @@ fn read_volume_id_files(
     Ok(id_files)
 }
 
-/// Says what may be lost, and which nodes must not run.
+/// The confirmation prompt: what may be lost, and which nodes must be off.
 fn recovery_prompt(
     survivor: &SurvivingNode,
     others: &BTreeMap<NodeId, Option<String>>,

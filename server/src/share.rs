@@ -54,7 +54,8 @@ pub enum ShareCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Let users and groups use a share. Once a share has an entry, only users whom an entry allows may use it
+    /// Let users and groups use a share. Once a share has an entry, only users whom an entry allows
+    /// may use it
     #[command(
         long_about = "Let users and groups use a share.\n\n\
         Every user may use a share without entries. Once it has one, only users whom an entry allows may. The access \
@@ -98,9 +99,9 @@ pub struct AddShareArguments {
     /// Description that clients show
     #[arg(long, default_value = "", hide_default_value = true)]
     comment: String,
-    /// Do not offer persistent handles, and answer writes before they are on disk. They reach the disk when the client
-    /// flushes or closes the file. Files that are open for writing then survive the end of their node's process, but
-    /// not the loss of its host
+    /// Do not offer persistent handles, and answer writes before they are on disk. They reach the
+    /// disk when the client flushes or closes the file. Files that are open for writing then
+    /// survive the end of their node's process, but not the loss of its host
     #[arg(long)]
     not_continuously_available: bool,
     /// Refuse clients that do not encrypt
@@ -109,16 +110,17 @@ pub struct AddShareArguments {
     /// Allow no changes
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     read_only: bool,
-    /// Accept clients that do not sign their requests, such as some scanners. An attacker in the network can change
-    /// what they read and write
+    /// Accept clients that do not sign their requests, such as some scanners. An attacker in the
+    /// network can change what they read and write
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     accept_unsigned: bool,
-    /// Let the server follow symbolic links that stay within the share. With no, clients follow them, if they can
-    /// [default: true, once every node supports it]
+    /// Let the server follow symbolic links that stay within the share. With no, clients follow
+    /// them, if they can [default: true, once every node supports it]
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     follow_links: Option<bool>,
-    /// Record each durable handle on a majority of the nodes before its client gets the answer. Otherwise a node with
-    /// delegation does that within a tenth of a second, so that a client can lose a handle if the node fails in that time
+    /// Record each durable handle on a majority of the nodes before its client gets the response.
+    /// Otherwise a node with delegation does that within a tenth of a second, so that a client can
+    /// lose a handle if the node fails in that time
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = parse_yes_or_no)]
     record_durable_first: bool,
     /// Leave out files and directories that the user may not read when a client lists a directory
@@ -133,8 +135,8 @@ pub struct AddShareArguments {
     /// Seconds for which a persistent handle waits for its client
     #[arg(long, default_value_t = DEFAULT_CA_TIMEOUT_MILLIS / 1000, value_name = "SECONDS", value_parser = parse_ca_timeout)]
     ca_timeout: u64,
-    /// What must be certain before other nodes take over the open files of a lost node. All shares of a volume need the
-    /// same value
+    /// What must be certain before other nodes take over the open files of a lost node. All shares
+    /// of a volume need the same value
     #[arg(long, value_enum, default_value_t = FencingMode::Proof)]
     fencing: FencingMode,
     #[command(flatten)]
@@ -168,13 +170,16 @@ struct ShareChanges {
     /// Accept clients that do not sign their requests. With no, refuse them
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     accept_unsigned: Option<bool>,
-    /// Let the server follow symbolic links that stay within the share. With no, clients follow them, if they can
+    /// Let the server follow symbolic links that stay within the share. With no, clients follow
+    /// them, if they can
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     follow_links: Option<bool>,
-    /// Record each durable handle before its client gets the answer. With no, record it soon after
+    /// Record each durable handle before its client gets the response. With no, record it soon
+    /// after
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     record_durable_first: Option<bool>,
-    /// Leave out files and directories that the user may not read when a client lists a directory. With no, list them
+    /// Leave out files and directories that the user may not read when a client lists a directory.
+    /// With no, list them
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     hide_unreadable: Option<bool>,
     #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
@@ -192,8 +197,8 @@ struct ShareChanges {
     /// Seconds for which a persistent handle waits for its client
     #[arg(long, value_name = "SECONDS", value_parser = parse_ca_timeout)]
     ca_timeout: Option<u64>,
-    /// What must be certain before other nodes take over the open files of a lost node. This can be changed only while
-    /// no other share uses the volume
+    /// What must be certain before other nodes take over the open files of a lost node. This can be
+    /// changed only while no other share uses the volume
     #[arg(long, value_enum)]
     fencing: Option<FencingMode>,
 }
@@ -230,13 +235,14 @@ impl ShareChanges {
 /// What has to be certain before another node takes over the opens of a lost one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum FencingMode {
-    /// The lost node's process has ended, or a fence command has cut the node off from the storage. Until then, its
-    /// open files stay blocked
+    /// The lost node's process has ended, or a fence command has cut the node off from the storage.
+    /// Until then, its open files stay blocked
     Proof,
-    /// The lost node's lease has been over for 1.2 s, so that others continue within 4 s. DANGER: a node that was only
-    /// paused, such as a virtual machine that is migrated, can write when it continues, over newer data of others. So
-    /// can storage that carries out a write late. Of 1,500 simulated runs with such pauses, 62 went wrong; with a
-    /// proof, none did. Use this only for files that may be lost, if nothing can cut nodes off
+    /// The lost node's lease has been over for 1.2 s, so that others continue within 4 s. DANGER: a
+    /// node that was only paused, such as a virtual machine that is migrated, can write when it
+    /// continues, over newer data of others. So can storage that carries out a write late. Of 1,500
+    /// simulated runs with such pauses, 62 went wrong; with a proof, none did. Use this only for
+    /// files that may be lost, if nothing can cut nodes off
     Timed,
 }
 

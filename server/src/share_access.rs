@@ -15,13 +15,15 @@ use super::listing::{ListFormat, TableColumns};
 pub struct AllowArguments {
     /// Name of the share
     share: String,
-    /// Users and groups: names, or SIDs of a domain such as S-1-5-21-1-2-3-1000. Everyone stands for all users
+    /// Users and groups: names, or SIDs of a domain such as S-1-5-21-1-2-3-1000. Everyone stands
+    /// for all users
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Allow to read only
     #[arg(long, conflicts_with_all = ["change", "full"])]
     read: bool,
-    /// Allow to read, change and delete files, but not to change their access control lists and owners
+    /// Allow to read, change and delete files, but not to change their access control lists and
+    /// owners
     #[arg(long, conflicts_with = "full")]
     change: bool,
     /// Allow everything that the access control lists of the files allow. This is the default

@@ -22,7 +22,8 @@ pub struct StatusArguments {
     /// Print a JSON object, for programs
     #[arg(long)]
     json: bool,
-    /// Print one line for monitoring. Exit status: 0 (good), 1 (works, but needs attention), 2 (serves no clients, or has no quorum)
+    /// Print one line for monitoring. Exit status: 0 (good), 1 (works, but needs attention), 2
+    /// (serves no clients, or has no quorum)
     #[arg(long, conflicts_with = "json")]
     pub check: bool,
 }
@@ -128,7 +129,7 @@ pub fn volume_troubles(status: &pb::StatusReply) -> impl Iterator<Item = String>
     })
 }
 
-/// True if the answering node cannot serve one of its volumes.
+/// True if the local node cannot serve one of its volumes.
 fn lacks_storage(status: &pb::StatusReply) -> bool {
     status.nodes.iter().any(|node| node.id == status.node && !node.volume_troubles.is_empty())
 }
@@ -150,7 +151,7 @@ impl NodeFilter {
     }
 }
 
-/// A line for each node, and for each fencing that the answering node knows of.
+/// A line for each node, and for each fencing that the status reports.
 pub fn format_nodes(status: &pb::StatusReply, filter: NodeFilter) -> String {
     let selected = status.nodes.iter().filter(|node| filter.matches(node.id));
     selected.map(format_node).collect::<String>()
@@ -254,8 +255,8 @@ pub fn node_json(node: &pb::Node) -> Json {
     ])
 }
 
-/// The status as JSON. Times are microseconds since 1970, or null for something that did not
-/// happen.
+/// The status as JSON. Times are microseconds since the Unix epoch, or null for something that did
+/// not happen.
 fn status_json(status: &pb::StatusReply) -> Json {
     let missing = |missing: &pb::MissingVolume| {
         Json::Record(vec![("volume", missing.volume.into()), ("why", missing.why.as_str().into())])

@@ -15,7 +15,8 @@ use super::listing::replace_control_characters;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
-/// Programs, certificates and everything that needs attention. `now` is the time since 1970.
+/// Programs, certificates and everything that needs attention. `now` is the time since the Unix
+/// epoch.
 pub fn format_all(status: &pb::StatusReply, now: Duration) -> String {
     let certificates = format_certificate_expiry(status, now);
     format_versions(status)
@@ -101,8 +102,8 @@ fn format_troubles(status: &pb::StatusReply) -> String {
     reported_troubles(status).map(line).collect()
 }
 
-/// What nodes report to be wrong with them, by node id. The status has more detailed fields for the answering node,
-/// except for its fence and the coherence of its volumes.
+/// The problems that nodes report, by node id. The local node's are omitted because the status has
+/// more detailed fields, except for its fence and the coherence of its volumes.
 pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
     let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
     all.filter(|(node, trouble)| {
@@ -113,7 +114,7 @@ pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64,
 }
 
 /// Reports when a node's certificates expire. Empty for a node without certificates. `now` is the
-/// time since 1970.
+/// time since the Unix epoch.
 fn format_certificate_expiry(status: &pb::StatusReply, now: Duration) -> String {
     let node_expiry = Duration::from_micros(status.certificate_until_micros);
     let ca_expiry = Duration::from_micros(status.authority_until_micros);
@@ -149,7 +150,7 @@ fn format_certificate_expiry(status: &pb::StatusReply, now: Duration) -> String 
     )
 }
 
-/// A member that is not reached, as JSON.
+/// An unreachable member as JSON.
 pub fn unreachable_json(unreached: &pb::Unreached) -> Json {
     Json::Record(vec![
         ("node", unreached.node.into()),

@@ -1,4 +1,4 @@
-//! Tokens by which a new node gets its certificate: how they are made, and how they are used.
+//! Creates and redeems join tokens, with which a new node fetches its certificate.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -28,7 +28,7 @@ use super::certificates::parse_peer_name;
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
 pub struct TokenArguments {
-    /// Directory of the cluster's authority
+    /// Directory of the cluster's CA
     #[arg(long, value_name = "DIR")]
     authority: PathBuf,
     /// Number of the new node

@@ -1,10 +1,10 @@
-//! Wrong command lines that people type. Each answer must name the cause and a remedy.
+//! Common usage errors. Each message must name the cause and a remedy.
 
 use std::ffi::OsString;
 
 use super::*;
 
-/// A command line, then what its answer must contain: the cause and the remedy.
+/// A command line, then the cause and the remedy that its message must contain.
 const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     // Commands.
     ("stauts", "unrecognized subcommand 'stauts'", "'status'"),

@@ -39,7 +39,8 @@ pub fn reorder_arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Adds to an error what to write instead. `arguments` are the command line that `root` has refused.
+/// Adds to an error what to write instead. `arguments` are the command line that `root` has
+/// refused.
 pub fn add_hint(mut error: clap::Error, root: &Command, arguments: &[OsString]) -> clap::Error {
     let (path, command) = find_subcommand(root, arguments);
     let text = |error: &clap::Error, kind| match error.get(kind) {
@@ -79,7 +80,7 @@ pub fn add_hint(mut error: clap::Error, root: &Command, arguments: &[OsString]) 
     error
 }
 
-/// The command that the words name, and the names on the way to it.
+/// The subcommand that the arguments select, and the path of names to it.
 fn find_subcommand<'r>(root: &'r Command, arguments: &[OsString]) -> (Vec<&'r str>, &'r Command) {
     let mut path = Vec::new();
     let mut command = root;
@@ -165,7 +166,7 @@ fn hint_for_option(path: &[&str], command: &Command, rejected: &str) -> Option<S
     Some(hint.to_owned())
 }
 
-/// What to write instead of a word at a place where a command takes none.
+/// The hint for an unexpected positional argument.
 fn hint_for_positional(path: &[&str], rejected: &str) -> Option<String> {
     if rejected.starts_with('-') {
         return None;

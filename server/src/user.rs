@@ -113,12 +113,12 @@ pub enum UserCommand {
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub struct UserChanges {
-    /// SID of the user in access control lists from other servers, such as S-1-5-21-1-2-3-1000, or own for the SID of
-    /// this cluster
+    /// SID of the user in access control lists from other servers, such as S-1-5-21-1-2-3-1000, or
+    /// own for the SID of this cluster
     #[arg(long)]
     sid: Option<String>,
-    /// SID of a group of the user, which replaces all groups that are named by SID. Can be given several times. Write
-    /// none for no group
+    /// SID of a group of the user, which replaces all groups that are named by SID. Can be given
+    /// several times. Write none for no group
     #[arg(long, value_name = "SID")]
     group: Vec<String>,
     /// Keep the user out. With no, let the user log on
@@ -151,11 +151,12 @@ const NO_GROUPS: &str = "none";
 /// What `user sid` changes.
 #[derive(Args)]
 pub struct SidChange {
-    /// SID of the user in access control lists from other servers, such as S-1-5-21-1-2-3-1000, or own for the SID of
-    /// this cluster
+    /// SID of the user in access control lists from other servers, such as S-1-5-21-1-2-3-1000, or
+    /// own for the SID of this cluster
     #[arg(long)]
     sid: Option<String>,
-    /// SID of a group of the user, which replaces all groups. Can be given several times. Write none for no group
+    /// SID of a group of the user, which replaces all groups. Can be given several times. Write
+    /// none for no group
     #[arg(long, value_name = "SID")]
     group: Vec<String>,
 }

@@ -14,9 +14,9 @@ pub const LONG_ABOUT: &str = "Add users of a Samba server with their passwords, 
     Either all users of the file are added or none. Accounts of computers and accounts without a password are left out, \
     and the output names them. Delete the file afterwards: whoever reads it can log on as these users. The file has at most 4 MiB and 8,192 users.";
 
-/// The most users in one file.
+/// Maximum number of users in one file.
 const USERS_MAX: usize = 8_192;
-/// The most lines that an error names.
+/// Maximum number of invalid lines that an error lists.
 const ERRORS_MAX: usize = 10;
 
 /// What to import.
@@ -111,7 +111,7 @@ fn parse(content: &str) -> Result<ParsedAccounts, String> {
     }
 }
 
-/// Parses `name:uid:LM hash:NT hash:[flags]:LCT-time:`. The inner error tells why an account is left out.
+/// Parses `name:uid:LM hash:NT hash:[flags]:LCT-time:`.
 fn parse_account(line: usize, text: &str) -> Result<Result<SambaAccount, String>, String> {
     let fields: Vec<&str> = text.split(':').collect();
     let [name, _, _, hash, flags, ..] = fields[..] else {

@@ -1,4 +1,4 @@
-//! `holdfast why`: tells which rule lets a user use a file, or keeps the user from it.
+//! `holdfast why`: explains which rule allows or denies a user's access to a file.
 
 use clap::Args;
 use holdfast_admin::pb;

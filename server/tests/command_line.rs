@@ -95,7 +95,7 @@ fn a_data_directory_is_created_only_by_init_and_only_once() {
     let joined = holdfast(&["cluster", "init", "--config", path_str(&second), "--cluster-id", id]);
     assert!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
 
-    // The directory of node 2 with the settings of node 1.
+    // The data directory of node 2 with the configuration of node 1.
     let mixed = fs::read_to_string(&first).unwrap().replace("\"n1\"", "\"n2\"");
     fs::write(&first, mixed).unwrap();
     assert_failure(&holdfast(&["serve", "--config", path_str(&first)]), "node");

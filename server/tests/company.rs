@@ -1,5 +1,5 @@
-//! Nodes that cannot reach the others, or that do not belong to the cluster: they report what is
-//! wrong, and do no harm.
+//! Nodes that cannot reach the others, or that do not belong to the cluster, report the problem and
+//! do no harm.
 
 #![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
 
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 
-/// A directory with the settings of two nodes, which use ports of their own.
+/// A directory with the configuration files of two nodes, on unused ports.
 struct TestDirectory {
     directory: TempDir,
     ports: [u16; 2],
@@ -28,7 +28,7 @@ impl TestDirectory {
         TestDirectory { directory, ports }
     }
 
-    /// Writes the settings of a node that uses `directory`.
+    /// Writes the configuration of a node whose data directory is `directory`.
     fn write_config(&self, id: u64, directory: &str) -> PathBuf {
         let file = self.directory.path().join(format!("{directory}.toml"));
         let [smb, peers] = self.ports;
@@ -48,7 +48,7 @@ fn holdfast(arguments: &[&str]) -> Output {
     Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
-/// Creates the directory of a node, and returns the cluster's id.
+/// Creates the data directory of a node, and returns the cluster's id.
 fn init(settings: &Path, cluster: Option<&str>) -> String {
     let id: Vec<&str> = cluster.into_iter().flat_map(|id| ["--cluster-id", id]).collect();
     let settings = ["cluster", "init", "--config", settings.to_str().unwrap()];
@@ -123,7 +123,7 @@ fn nodes_report_a_missing_quorum_and_conflicting_data_directories() {
     let two = NodeProcess::start(&other);
     wait_for_text(", serving,", status);
 
-    // Two nodes with one id: first with the same directory, then with directories of their own.
+    // Two nodes with one id: first with the same data directory, then with separate ones.
     let again = holdfast(&["serve", "--config", settings.to_str().unwrap()]);
     let output = String::from_utf8_lossy(&again.stderr).into_owned();
     assert!(!again.status.success() && output.contains("uses this data directory"), "{output}");

@@ -18,7 +18,7 @@ use super::pb;
 use super::refusals::refusal_status;
 use super::share_access::PrincipalResolver;
 
-/// What is explained, each by one right that stands for it.
+/// The rights that are explained, each with the access bit that is checked for it.
 const RIGHTS: [(&str, AccessMask); 4] = [
     ("read", AccessMask::READ_DATA),
     ("write", AccessMask::WRITE_DATA),
@@ -41,7 +41,7 @@ struct FileSecurityInfo {
     /// Owner, mode and POSIX ACL, if they apply.
     unix: Option<UnixRights>,
     is_read_only: bool,
-    /// The first directory on the way that the user may not pass.
+    /// The first ancestor directory that the user may not traverse.
     blocking_directory: Option<String>,
 }
 
@@ -170,7 +170,7 @@ fn may_traverse(descriptor: &Bytes, token: AccessToken<'_>) -> bool {
     descriptor.is_some_and(|it| access::granted_access(&it, token).contains(AccessMask::EXECUTE))
 }
 
-/// The decision of the share; none if it allows the right.
+/// The denial by the share's settings or entries. None if the share allows the right.
 fn share_denial(
     share: &ShareRecord,
     resolver: &PrincipalResolver<'_>,
@@ -200,7 +200,7 @@ fn display_name(resolver: &PrincipalResolver<'_>, sid: &Sid) -> String {
     resolver.resolve_sid(sid).unwrap_or_else(|| sid.to_string())
 }
 
-/// The decision of the directories on the way, the attributes, and the file itself.
+/// Decides by the ancestor directories, the READONLY attribute and the file's own permissions.
 fn decide_by_file(
     file: &FileSecurityInfo,
     resolver: &PrincipalResolver<'_>,

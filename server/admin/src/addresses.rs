@@ -14,8 +14,7 @@ use tonic::Status;
 
 use super::pb;
 
-/// How long a node may take to ask its network whether an address is in use: about a second, and
-/// the time for the request.
+/// Timeout for a node to probe its network for an address: about a second, plus the round trip.
 const CONFLICT_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Parses an address, and refuses those that the cluster cannot hold.
@@ -59,17 +58,17 @@ pub(super) fn add_command(state: &ClusterState, text: &str) -> Result<Command, S
     Ok(Command::AddAddress { address })
 }
 
-/// Asks every node that may get a new address whether the address is free and fits its network.
+/// Has every eligible node check that a new address is unused and belongs to its network.
 ///
 /// # Errors
-/// The reason against the address, or that no node could find out.
+/// A node reports a conflict, or no node could run the probe.
 pub(super) async fn probe_for_conflicts(
     cluster: &dyn Cluster,
     address: IpAddr,
 ) -> Result<(), Status> {
     let state = cluster.state();
     if state.addresses().get(address).is_some() {
-        // The log refuses it with a better message.
+        // The state machine refuses a duplicate with a better message.
         return Ok(());
     }
     let probes = state.live_eligible_holders().map(async |incarnation| {

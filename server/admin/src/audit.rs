@@ -1,4 +1,4 @@
-//! What the audit logs record, and administrators' own acts in them.
+//! Settings of the audit log, and the records of administrative actions.
 
 mod action;
 mod actor;
@@ -49,7 +49,8 @@ pub(super) fn list(state: &ClusterState) -> pb::AuditList {
     pb::AuditList { settings: std::iter::once(all).chain(shares).collect() }
 }
 
-/// The fields `event` and `detail` of a command in the audit log. Programs that read the log rely on them.
+/// The fields `event` and `detail` of a command in the audit log. Programs that read the log rely
+/// on them.
 fn event_and_detail(command: &Command) -> (&'static str, String) {
     match command {
         Command::PutUser { settings, replace: false } => ("add user", settings.name.clone()),

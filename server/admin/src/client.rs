@@ -57,7 +57,7 @@ impl From<Status> for AdminError {
 #[derive(Debug)]
 pub struct AdminClient {
     stub: Stub<Channel>,
-    /// The time since which the last answer may be outdated, if the node had no quorum.
+    /// Since when the last reply may be outdated, if the node had no quorum.
     stale_since: Option<Duration>,
     _socket: AdminSocket,
 }
@@ -68,8 +68,7 @@ impl AdminClient {
         Self::connect_with_timeout(data_directory, REPLY_TIMEOUT).await
     }
 
-    /// Connects as [`AdminClient::connect`] does, for requests whose answers may take longer than
-    /// usual.
+    /// Like [`AdminClient::connect`], with a custom timeout for replies.
     pub async fn connect_with_timeout(
         data_directory: &DataDirectory,
         reply_timeout: Duration,
@@ -144,7 +143,7 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Creates many users, or none.
+    /// Creates many users atomically.
     pub async fn import_users(
         &mut self,
         users: Vec<pb::ImportedUser>,
@@ -246,8 +245,8 @@ impl AdminClient {
         Ok(self.stub.why(request).await?.into_inner())
     }
 
-    /// Sets whether every new session has to be encrypted, or only those that a share demands it
-    /// of. Also sets whether clients without encryption are still accepted.
+    /// Sets whether all new sessions must be encrypted or only those on encrypted shares, and
+    /// whether clients that cannot encrypt are still accepted.
     pub async fn set_encryption(
         &mut self,
         required: bool,
@@ -258,7 +257,7 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Makes the files at the place of a volume belong to the node's cluster.
+    /// Writes a new volume id file, which assigns the volume to the node's cluster.
     pub async fn adopt_volume(&mut self, volume: u64) -> Result<(), AdminError> {
         self.stub.adopt_volume(pb::AdoptVolumeRequest { volume }).await?;
         Ok(())
@@ -285,12 +284,12 @@ impl AdminClient {
         Ok(())
     }
 
-    /// The cluster's membership in a domain, as the asked node sees it.
+    /// The cluster's domain membership, as seen by this node.
     pub async fn domain_status(&mut self) -> Result<pb::DomainStatus, AdminError> {
         Ok(self.stub.show_domain(pb::ShowDomainRequest {}).await?.into_inner())
     }
 
-    /// Adds a floating address. With `force`, the network is not asked whether the address is free.
+    /// Adds a floating address. `force` skips the probe for conflicts.
     pub async fn add_address(&mut self, address: &str, force: bool) -> Result<(), AdminError> {
         self.stub.add_address(pb::AddressRequest { address: address.to_owned(), force }).await?;
         Ok(())
@@ -387,7 +386,7 @@ impl AdminClient {
         Ok(reply.text)
     }
 
-    /// Compares the content of a settings file with the cluster, and makes the changes if the request says so.
+    /// Compares a settings file with the cluster, and applies the changes if `carry_out` is set.
     pub async fn import_settings(
         &mut self,
         request: pb::ImportSettingsRequest,
@@ -404,7 +403,8 @@ impl AdminClient {
         }
     }
 
-    /// Warns on standard error, once, that the node answers without a quorum.
+    /// Records a reply's staleness, and calls the handler for the first of consecutive stale
+    /// replies.
     fn record_staleness(&mut self, as_of_micros: u64) {
         let as_of = (as_of_micros != 0).then(|| Duration::from_micros(as_of_micros));
         if self.stale_since.is_none()
@@ -421,8 +421,7 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Asks the leader to suspect a node. The request is only valid for a while and has to be
-    /// repeated.
+    /// Asks the leader to suspect a node. The request expires, so the caller must repeat it.
     pub async fn fence_node(
         &mut self,
         request: pb::FenceNodeRequest,
@@ -458,25 +457,26 @@ impl AdminClient {
         Ok(self.stub.list_fault_targets(request).await?.into_inner())
     }
 
-    /// Lets a fault happen to a node.
+    /// Injects a fault into a node.
     pub async fn inject_fault(&mut self, request: pb::BeginFaultRequest) -> Result<(), AdminError> {
         self.stub.begin_fault(request).await?;
         Ok(())
     }
 
-    /// Lets the node measure its connections to the others.
+    /// Has the node measure its connections to its peers.
     pub async fn examine_peers(&mut self) -> Result<Vec<pb::Finding>, AdminError> {
         let request = pb::ExaminePeersRequest {};
         Ok(self.stub.examine_peers(request).await?.into_inner().findings)
     }
 
-    /// Lets the nodes test a volume together.
+    /// Runs the coherence test of a volume on all live nodes.
     pub async fn examine_volume(&mut self, volume: u64) -> Result<Vec<pb::Finding>, AdminError> {
         let request = pb::ExamineVolumeRequest { volume };
         Ok(self.stub.examine_volume(request).await?.into_inner().findings)
     }
 
-    /// What the node's examination of a volume is doing. Empty if none runs, or if the node is too old to report it.
+    /// What the node's examination of a volume is doing. Empty if none runs, or if the node is too
+    /// old to report it.
     ///
     /// # Errors
     /// The node does not answer.
@@ -488,14 +488,13 @@ impl AdminClient {
     }
 }
 
-/// The warning about an answer without a quorum. Both times are since 1970.
+/// The warning about a reply from a node without a quorum. Both times are since the Unix epoch.
 fn stale_reply_warning(as_of: Duration, now: Duration) -> String {
     let age = format_age(now.saturating_sub(as_of));
     format!("There is no quorum. This is what the node knew {age} ago; it may have changed since.")
 }
 
-/// Explains why no node could be reached, by the innermost cause: the error of the operating
-/// system.
+/// Classifies a failed connection by its root cause, the error of the operating system.
 fn connection_error(
     data_directory: &DataDirectory,
     error: &(dyn std::error::Error + 'static),

@@ -43,11 +43,11 @@ pub(super) async fn examine_peers(node: &Node, limits: &PathLimits) -> pb::Findi
     findings_to_proto(findings)
 }
 
-/// Refuses timed fencing unless the clocks of all nodes run at the same speed: time then takes the
-/// place of a proof.
+/// Refuses timed fencing unless all nodes' clocks run at the same rate, because elapsed time then
+/// replaces the fence proof.
 ///
 /// # Errors
-/// Names a node whose clock is wrong or could not be read.
+/// A node's clock drifts or could not be read.
 pub(super) async fn ensure_clock_rates_match(node: &Node) -> Result<(), Status> {
     let state = node.cluster.state();
     let local_node = node.cluster.incarnation().node;
@@ -75,7 +75,7 @@ pub(super) async fn ensure_clock_rates_match(node: &Node) -> Result<(), Status> 
     Ok(())
 }
 
-/// The members that have volumes: voters that are no arbiters.
+/// The members that have volumes: all voters except arbiters.
 fn storage_members(node: &Node) -> impl Iterator<Item = NodeId> + use<> {
     let members = node.cluster.members().into_iter();
     members.filter(|member| member.is_voter && !member.is_arbiter).map(|member| member.node)
@@ -90,7 +90,7 @@ fn absent_node_finding(node: NodeId, state: &str) -> DoctorFinding {
     )
 }
 
-/// Lets all live nodes examine a volume, and records the result in the cluster.
+/// Runs the coherence test of a volume on all live nodes, and records the result in the log.
 pub(super) async fn examine_volume(
     node: &Arc<Node>,
     volume: VolumeId,

@@ -17,10 +17,11 @@ use tonic::Status;
 use super::pb;
 use super::share_access::PrincipalResolver;
 
-/// Subject of refusals.
+/// The subject in error messages.
 pub(super) const SUBJECT: &str = "membership in a domain";
 
-/// The settings with the keys of another keytab. Other keys of the same realm stay for a week, unless the request drops them.
+/// The settings with the keys of another keytab. Other keys of the same realm stay for a week,
+/// unless the request drops them.
 pub(super) fn settings_with_keytab(
     state: &ClusterState,
     request: &pb::PutKeytabRequest,
@@ -41,7 +42,7 @@ pub(super) fn settings_with_keytab(
     }
     let retained = match before.realm == realm {
         true => before,
-        // Another domain has other users and groups, and winbind is not its member yet.
+        // Another realm has other users and groups, and winbind has not joined it yet.
         false => DomainSettings {
             ntlm: match before.ntlm {
                 NtlmRule::AllUsers => NtlmRule::ClusterUsers,
@@ -102,7 +103,7 @@ pub(super) fn require_domain(state: &ClusterState) -> Result<&DomainSettings, St
     })
 }
 
-/// The membership, and what this node cannot do.
+/// The domain membership, with this node's problems.
 pub(super) async fn status(node: &Node) -> pb::DomainStatus {
     let state = node.cluster.state();
     let Some(domain) = state.domain() else { return pb::DomainStatus::default() };
@@ -171,7 +172,7 @@ fn key_warning(verdict: KeyVerdict, account: &str) -> Option<String> {
     }
 }
 
-/// The names of the server in the keytab. Domain controllers take `host` for `cifs`.
+/// The host names in the keytab's service principals. Domain controllers map `cifs` to `host`.
 fn service_host_names(entries: &[KeytabEntry<'_>]) -> BTreeSet<String> {
     let name = |entry: &KeytabEntry<'_>| match entry.principal.split_once('/') {
         Some((service, name)) if ["cifs", "host"].contains(&&*service.to_ascii_lowercase()) => {
@@ -197,7 +198,7 @@ fn missing_name_warning(identity: &ServerIdentity, names: &BTreeSet<String>) -> 
     })
 }
 
-/// One element for each version of each handover. The last handover comes first.
+/// One element for each key version of each uploaded keytab, the latest upload first.
 fn summarize_keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
     let mut keys = BTreeMap::new();
     for entry in entries {

@@ -1,5 +1,5 @@
-//! Faults that administrators let happen to nodes, to test other programs. Each node decides by its own configuration
-//! whether that is allowed.
+//! Fault injection for tests of other programs. Each node's own configuration decides whether it is
+//! allowed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The setting that a node needs.
 const REQUIRED_SETTING: &str = "allow_faults = true in [testing] of its configuration file";
 
-/// Asks every live node whether it allows faults. `volumes` are those of the answering node.
+/// Queries every live node for whether it allows faults. `volumes` are the local node's.
 pub(super) async fn list_targets(
     cluster: &dyn Cluster,
     volumes: BTreeMap<VolumeId, PathBuf>,
@@ -55,7 +55,7 @@ pub(super) async fn list_targets(
     pb::FaultTargets { nodes, volumes: volumes.collect() }
 }
 
-/// Lets a fault happen to a node, if the node allows it.
+/// Injects a fault into a node, if the node allows it.
 pub(super) async fn inject(
     cluster: &dyn Cluster,
     request: &pb::BeginFaultRequest,
@@ -96,7 +96,7 @@ async fn send_fault_request(
         Ok(PeerReply::Examined(reply)) => {
             peer_requests::decode_fault_reply(&reply).ok_or(Answer::TooOld)
         }
-        // An older version refuses what it does not know, and a node that is starting refuses everything.
+        // An older version refuses unknown requests, and a starting node refuses all requests.
         Ok(_) if query_serving(cluster, node).await.1.is_some() => Err(Answer::TooOld),
         Ok(_) | Err(_) => Err(Answer::Silent),
     }
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    /// Records faults instead of letting them happen.
+    /// Records faults instead of injecting them.
     #[derive(Default)]
     struct FaultRecorder(Mutex<Vec<NodeFault>>);
 

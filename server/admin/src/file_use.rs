@@ -46,7 +46,8 @@ pub(super) fn explain(
     files
 }
 
-/// The node that does not answer, and to which the directory of a file is delegated. `path` begins with a share.
+/// The suspected node that holds the delegation of a file's directory. `path` begins with the
+/// share.
 fn suspected_holder(state: &ClusterState, path: &str) -> Option<NodeId> {
     let (share, below) = path.trim_matches('/').split_once('/')?;
     let share = &state.share_by_name(share)?.settings;

@@ -15,7 +15,7 @@ use tonic::Status;
 use super::pb;
 use super::refusals::{refusal_status, submit_error_status};
 
-/// Maximum number of files in one reply: they fit into a message, however long their paths are.
+/// Maximum number of files in one reply. They fit into a message even with the longest paths.
 const PAGE_SIZE: usize = 500;
 
 /// The opens that the request selects, or the first [`PAGE_SIZE`] of them.
@@ -50,7 +50,7 @@ pub(super) fn user_names_by_sid(state: &ClusterState) -> BTreeMap<Sid, &str> {
     state.domain_users().map(|(sid, name)| (sid.clone(), name)).chain(cluster_users).collect()
 }
 
-/// An open as administrators see it. `lookup` are the names of users by their SIDs, and the addresses of clients by
+/// Converts an open for the admin protocol. `lookup` has user names by SID and client addresses by
 /// session.
 pub(super) fn open_to_proto(
     state: &ClusterState,

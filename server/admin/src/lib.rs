@@ -1,5 +1,6 @@
-//! The admin service: gRPC over a Unix socket in the node's data directory, which only the node's owner
-//! may open. A process that may open it can administer the whole cluster; there is no other login.
+//! The admin service: gRPC over a Unix socket in the node's data directory, which only the node's
+//! owner may open. A process that may open it can administer the whole cluster; there is no other
+//! login.
 //!
 //! Changes are log entries, so any node accepts them.
 

@@ -32,7 +32,7 @@ pub(super) async fn change(
         Some(MemberChangeStatus::Done(text)) => reply(true, text),
         Some(MemberChangeStatus::InProgress(text)) => reply(false, text),
         Some(MemberChangeStatus::Refused(reason)) => Err(Status::failed_precondition(reason)),
-        // The leader has just ended, or is busy with a step. The command asks again.
+        // The leader has just failed, or is busy with a step. The client repeats the request.
         None => reply(false, "no leader answers".to_owned()),
     }
 }

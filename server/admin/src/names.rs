@@ -28,7 +28,8 @@ pub fn check_share_name(name: &str) -> Result<(), String> {
     check_visible("a share's name", name)
 }
 
-/// Checks the name of a user that exists or was exported. Older versions accepted invisible characters.
+/// Checks the name of a user that exists or was exported. Older versions accepted invisible
+/// characters.
 pub fn check_stored_user_name(name: &str) -> Result<(), String> {
     check_syntax("a user's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
@@ -38,7 +39,8 @@ pub fn check_stored_group_name(name: &str) -> Result<(), String> {
     check_syntax("a group's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
 
-/// Checks the name of a share that exists or was exported. Older versions accepted invisible characters.
+/// Checks the name of a share that exists or was exported. Older versions accepted invisible
+/// characters.
 pub fn check_stored_share_name(name: &str) -> Result<(), String> {
     if RESERVED_SHARE_NAMES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
         return Err(format!("\"{name}\" has a meaning of its own to clients; choose another name"));
@@ -46,7 +48,8 @@ pub fn check_stored_share_name(name: &str) -> Result<(), String> {
     check_syntax("a share's name", name, SHARE_NAME_MAX, "\"/\\[]:;|=,+*?<>")
 }
 
-/// Refuses characters by which two names could look the same, or a name could reorder the text around it.
+/// Refuses characters by which two names could look the same, or a name could reorder the text
+/// around it.
 fn check_visible(subject: &str, name: &str) -> Result<(), String> {
     let mut follows_visible_non_ascii = false;
     for (position, character) in (1..).zip(name.chars()) {
@@ -63,12 +66,14 @@ fn check_visible(subject: &str, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Joiners and variation selectors, which belong to the spelling of Persian, Indic, Mongolian and Japanese names.
+/// Joiners and variation selectors, which belong to the spelling of Persian, Indic, Mongolian and
+/// Japanese names.
 fn shapes_previous_character(character: char) -> bool {
     matches!(u32::from(character), 0x180b..=0x180f | 0x200c | 0x200d | 0xfe00..=0xfe0f | 0xe0100..=0xe01ef)
 }
 
-/// Unicode's Default_Ignorable_Code_Point, the separators of lines and paragraphs, and the annotation controls.
+/// Unicode's Default_Ignorable_Code_Point, the separators of lines and paragraphs, and the
+/// annotation controls.
 fn is_invisible(character: char) -> bool {
     matches!(
         u32::from(character),

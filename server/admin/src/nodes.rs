@@ -1,4 +1,4 @@
-//! Administration of nodes: fences a node, takes it out of service, and puts it back.
+//! Administration of nodes: fence, drain and resume.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::pb;
 use super::refusals::submit_error_status;
 use super::status::{describe_pending_fence, describe_proof, failure_to_proto};
 
-/// Timeout of one request to the node. The draining command repeats it.
+/// Timeout of one request to the node. `holdfast node drain` repeats the request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long nodes may take to report whether they serve clients. The reply to a status request
 /// waits for them.
@@ -75,7 +75,7 @@ pub(super) fn fence(
     })
 }
 
-/// Accepts an administrator's word as proof that a silent node cannot use any storage any more.
+/// Accepts an administrator's confirmation as the fence proof for a suspected node.
 pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Result<(), Status> {
     let state = cluster.state();
     let record = node_record(&state, node)?;
@@ -101,7 +101,8 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
     }
 }
 
-/// Lets the node hand its leadership over and stop serving clients, and reports what is left.
+/// Has the node transfer leadership and stop serving clients. Reports its remaining sessions and
+/// opens.
 pub(super) async fn drain(
     cluster: &dyn Cluster,
     request: &pb::DrainNodeRequest,
@@ -163,8 +164,8 @@ pub(super) fn live_nodes(state: &ClusterState) -> impl Iterator<Item = NodeId> +
     state.nodes().filter(live).map(|(node, _)| node)
 }
 
-/// Whether each live node serves clients, as it reports itself. All are asked at the same time.
-/// None for a node that did not answer, or whose version does not know the question.
+/// Queries all live nodes concurrently for whether they serve clients. None for a node that did not
+/// reply, or whose version does not support the request.
 async fn query_all_serving(cluster: &dyn Cluster) -> Vec<(NodeId, Option<Serving>)> {
     let live: Vec<NodeId> = live_nodes(&cluster.state()).collect();
     join_all(live.into_iter().map(|node| query_serving(cluster, node))).await
@@ -181,7 +182,7 @@ pub(super) async fn query_serving(
     }
 }
 
-/// What the live nodes report about themselves. Nodes that do not answer are left out.
+/// The reports of all live nodes that reply.
 pub(super) async fn serving_reports(cluster: &dyn Cluster) -> BTreeMap<NodeId, Serving> {
     let replies = query_all_serving(cluster).await.into_iter();
     replies.filter_map(|(node, serving)| Some((node, serving?))).collect()
@@ -194,8 +195,7 @@ fn ensure_another_node_serves(
     replies: &[(NodeId, Option<Serving>)],
 ) -> Result<(), Status> {
     let (own, others): (Vec<_>, Vec<_>) = replies.iter().partition(|(other, _)| *other == node);
-    // The draining command repeats its request, and the node takes no clients from the first one
-    // on.
+    // `holdfast node drain` repeats its request, and the node is withdrawn from the first one on.
     let is_drained = own.iter().any(|(_, serving)| serving.as_ref().is_some_and(|it| it.withdrawn));
     if is_drained || others.iter().any(|(_, serving)| serving.as_ref().is_none_or(|it| it.serves)) {
         return Ok(());
@@ -213,8 +213,7 @@ fn ensure_another_node_serves(
     }))
 }
 
-/// Refuses to fence a node if that costs the quorum: then nothing could be decided any more, not
-/// even that the node was fenced.
+/// Refuses to fence a node if that loses the quorum: not even the fence could then be committed.
 fn ensure_quorum_remains(
     state: &ClusterState,
     members: &[MemberInfo],
@@ -222,7 +221,7 @@ fn ensure_quorum_remains(
 ) -> Result<(), Status> {
     let live: Vec<NodeId> = live_nodes(state).collect();
     let voters: Vec<&MemberInfo> = members.iter().filter(|member| member.is_voter).collect();
-    // The state does not contain whether an arbiter is live.
+    // The state does not record whether an arbiter is live.
     let remaining = voters
         .iter()
         .filter(|other| other.node != node && (other.is_arbiter || live.contains(&other.node)))
@@ -320,8 +319,7 @@ mod tests {
         let refused = drain(&cluster, &request(1, false)).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert_eq!(drain(&cluster, &request(9, false)).await.unwrap_err().code(), Code::NotFound);
-        // The nodes of this cluster answer no requests: so the node is not drained, and has to be
-        // asked again.
+        // The nodes of this cluster reply to no requests, so the drain does not complete.
         assert!(!drain(&cluster, &request(1, true)).await.unwrap().drained);
         let silent = resume(&cluster, NodeId(1)).await.unwrap_err();
         assert_eq!(silent.code(), Code::Unavailable);
@@ -340,7 +338,7 @@ mod tests {
         };
         assert!(withdrawn().await.is_empty());
         drop(listening);
-        // Node 2 does not answer, like an older version that does not know the question.
+        // Node 2 does not reply, like an older version that does not support the request.
         assert!(drain(&*cluster, &request(1, false)).await.unwrap().drained);
         assert_eq!(withdrawn().await, [NodeId(1)]);
 

@@ -4,7 +4,7 @@ use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::CommandRefusal;
 use tonic::Status;
 
-/// The message for a refusal. `subject` names its subject, such as "user Jane".
+/// The gRPC status for a refusal. `subject` is a phrase such as "user Jane".
 pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
     match refusal {
         CommandRefusal::Exists => Status::already_exists(format!("{subject} is there already")),
@@ -41,7 +41,7 @@ pub(super) fn share_removal_status(refusal: CommandRefusal, name: &str) -> Statu
     }
 }
 
-/// The message for a command that the cluster has not answered.
+/// The gRPC status for a command whose outcome is unknown.
 pub(super) fn submit_error_status(error: SubmitError) -> Status {
     match error {
         SubmitError::Unknown => Status::unavailable(

@@ -1,5 +1,4 @@
-//! Carries out administrators' requests: checks them, submits commands to the cluster, and reports
-//! the outcome.
+//! The admin service: validates requests, submits commands to the cluster, and reports the outcome.
 
 mod auditing;
 mod import;
@@ -49,7 +48,7 @@ const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
 /// What the service reports about its own node besides the cluster's state.
 #[async_trait]
 pub trait NodeView: Send + Sync {
-    /// The leader, as this node knows it.
+    /// The current leader, as seen by this node.
     async fn leader(&self) -> Option<NodeId>;
     /// Current trouble with the node's log, if there is any.
     fn log_trouble(&self) -> Option<String>;
@@ -61,7 +60,7 @@ pub trait NodeView: Send + Sync {
     fn is_serving(&self) -> bool;
     /// True while an administrator has withdrawn the node from service.
     fn is_withdrawn(&self) -> bool;
-    /// While the node has no quorum: the members that do not answer it, and why.
+    /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
     /// When the node's certificates expire; none if it has none.
     fn certificate_validity(&self) -> Option<CertificateExpiry>;
@@ -76,7 +75,7 @@ pub trait VolumesView: Send + Sync {
     fn troubles(&self) -> Vec<(VolumeId, String)>;
     /// Where this node has each volume.
     fn paths(&self) -> BTreeMap<VolumeId, PathBuf>;
-    /// Makes the files at the place of a volume belong to this cluster.
+    /// Writes a new volume id file, which assigns the volume to this cluster.
     async fn adopt(&self, volume: VolumeId) -> Result<(), String>;
 }
 
@@ -84,15 +83,15 @@ pub trait VolumesView: Send + Sync {
 pub struct JoinedNode {
     pub cluster: Arc<dyn Cluster>,
     pub view: Arc<dyn NodeView>,
-    /// Takes part in examinations, and asks other nodes to.
+    /// The local node, which runs examinations with its peers.
     pub node: Arc<Node>,
     /// Limits for the connections between nodes.
     pub path_limits: PathLimits,
     pub log_latencies: LogLatencies,
 }
 
-/// The admin service of one node. It answers from the start, so that an administrator can find out
-/// why a node does not join.
+/// The admin service of one node. It runs before the node joins, so that an administrator can find
+/// out why a join does not complete.
 pub struct AdminService {
     node: NodeId,
     joined: Arc<OnceLock<JoinedNode>>,
@@ -103,13 +102,13 @@ pub struct AdminService {
     waits_to_be_added: bool,
     storage: Arc<dyn VolumesView>,
     pre_join: PreJoinState,
-    /// Where acts are recorded until the node has joined.
+    /// Where actions are recorded until the node has joined.
     audit_directory: Option<PathBuf>,
     last_repeated_action: Mutex<Option<auditing::RepeatedAction>>,
 }
 
 impl AdminService {
-    /// Creates the service of `node`. The membership is set once the node has joined.
+    /// Creates the service of `node`. The caller sets `joined` once the node has joined.
     pub fn new(
         node: NodeId,
         joined: Arc<OnceLock<JoinedNode>>,
@@ -158,7 +157,7 @@ impl AdminService {
         self.joined.get().is_some_and(|joined| joined.view.is_serving())
     }
 
-    /// What this node has counted.
+    /// The node's request metrics and log latencies.
     pub(super) fn counts(&self) -> (MetricsSnapshot, LogLatencies) {
         let counts = |it: &JoinedNode| (it.node.metrics.read(), it.log_latencies.clone());
         self.joined.get().map(counts).unwrap_or_default()
@@ -176,12 +175,12 @@ impl AdminService {
         self.joined().map(|joined| &*joined.cluster)
     }
 
-    /// Submits a command and explains its outcome. `subject` names its subject, such as "user Jane".
+    /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
     async fn submit(&self, command: Command, subject: &str) -> Result<Response<pb::Done>, Status> {
         self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
     }
 
-    /// Submits a command. `explain_refusal` explains a refusal.
+    /// Like `submit`, with a custom message for a refusal.
     async fn submit_with(
         &self,
         command: Command,
@@ -255,7 +254,7 @@ impl Admin for AdminService {
             let status = status_before_join(self.node, self.waits_to_be_added, &*self.storage);
             return Ok(Response::new(status));
         };
-        // Done at the same time, so that silent nodes are waited for only once.
+        // Concurrent, so that unresponsive nodes cost only one timeout.
         let (leader, unreached, reports) = tokio::join!(
             view.leader(),
             view.unreachable_members(),
@@ -663,7 +662,7 @@ impl Admin for AdminService {
         if confirmed {
             let confirmation = nodes::confirm_fenced(self.cluster()?, NodeId(node)).await;
             if confirmation.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
-                // The cluster may still accept the administrator's word.
+                // The confirmation may still be committed.
                 self.audit_once(action.clone()).await;
             }
             confirmation?;
@@ -750,7 +749,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::BeginFaultRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        // Recorded first, because the fault may end this node.
+        // Recorded first, because the fault may kill this node.
         let action = AdminAction::on_node("begin fault", request.get_ref().node, &[]);
         let fault = request.get_ref().fault().as_str_name().to_lowercase();
         self.auditor().await.record_started(action.change(fault));

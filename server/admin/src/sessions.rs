@@ -24,11 +24,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct ClientReports {
     /// The address of the client of each session.
     pub(super) addresses: BTreeMap<u64, String>,
-    /// The nodes with which clients have registered, by the client's address and the node that it uses.
+    /// The witness node of each client, by the client's address and the node that serves it.
     witnesses: BTreeMap<(String, u64), NodeId>,
 }
 
-/// Asks all nodes for their clients. Nodes that do not answer in time are left out.
+/// Collects the client reports of all live nodes that reply in time.
 pub(super) async fn collect_client_reports(cluster: &dyn Cluster) -> ClientReports {
     let live: Vec<NodeId> = live_nodes(&cluster.state()).collect();
     let requests = live.into_iter().map(async |node| {
@@ -74,7 +74,8 @@ pub(super) fn list(state: &ClusterState, reports: &ClientReports) -> Vec<pb::Ses
     state.sessions().map(session).collect()
 }
 
-/// Asks the client of a session to use another node. Only a client that has registered with a node can be asked.
+/// Asks the client of a session to move to another node. The client must be registered with a
+/// witness.
 pub(super) async fn move_to(cluster: &dyn Cluster, id: u64, to: NodeId) -> Result<(), Status> {
     let state = cluster.state();
     let from = session_record(&state, id)?.incarnation.node;

@@ -55,8 +55,9 @@ impl<'a> PrincipalResolver<'a> {
         query(&RpcContext { state, identity, caller, now: FileTime(0), domain_names })
     }
 
-    /// The SID by which an entry names a user or group, given by name or SID. For a user of the cluster this is the SID
-    /// of the cluster, which the user keeps whatever other SID the settings name.
+    /// The SID by which an entry names a user or group, given by name or SID. For a user of the
+    /// cluster this is the SID of the cluster, which the user keeps whatever other SID the settings
+    /// name.
     pub(super) fn resolve_name(&self, name: &str) -> Result<Sid, Status> {
         if let Ok(sid) = name.parse::<Sid>() {
             return match (sid.authority, &sid.sub_authorities[..]) {
@@ -151,7 +152,7 @@ pub(super) fn change_refusal_status(refusal: CommandRefusal, share: &str) -> Sta
     }
 }
 
-/// The entries of a share, and what follows from them for each user of the cluster.
+/// The entries of a share, and the resulting access of each user of the cluster.
 pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessReply, Status> {
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;

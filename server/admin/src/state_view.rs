@@ -1,5 +1,5 @@
-//! Reads of the replicated state for administrators. Without a quorum, they return what the node knows, and since when
-//! it has learned nothing new.
+//! Reads of the replicated state for administrators. Without a quorum, they return the local
+//! replica and the time since which it may be stale.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,13 @@ use tonic::Status;
 use super::refusals::submit_error_status;
 use super::service::JoinedNode;
 
-/// How long a read waits for the leader before it returns what this node knows.
+/// How long a read waits for the leader before it falls back to the local replica.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a read waits if this node has lost the leader already: another one may be about to be elected.
+/// How long a read waits if this node has lost the leader already: another one may be about to be
+/// elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The replicated state, as a node can show it.
+/// A node's replica of the state, and how current it is.
 pub(super) struct StateView {
     pub state: Arc<ClusterState>,
     /// The index of the last entry that the state contains.
@@ -30,13 +31,13 @@ pub(super) struct StateView {
 }
 
 impl StateView {
-    /// The time in microseconds since 1970, as messages carry it; 0 for a current state.
+    /// `stale_since` in microseconds since the Unix epoch; 0 for a current state.
     pub fn stale_since_micros(&self) -> u64 {
         self.stale_since.map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
     }
 }
 
-/// What a node knows until it has joined.
+/// The state that a node has loaded from its data directory before it has joined.
 #[derive(Default)]
 pub struct PreJoinState {
     pub view: Arc<StartupView>,
@@ -59,7 +60,7 @@ impl PreJoinState {
     }
 }
 
-/// Reads the state of a node that has joined: the current one if a leader answers in time.
+/// Reads the state of a joined node, which is current if a leader replies in time.
 ///
 /// # Errors
 /// The node is shutting down.
@@ -78,7 +79,7 @@ pub(super) async fn read(membership: &JoinedNode) -> Result<StateView, Status> {
     Ok(StateView { state: cluster.state(), applied: cluster.applied_index(), stale_since })
 }
 
-/// A duration for people, such as "34 seconds".
+/// Formats a duration, such as "34 seconds".
 pub fn format_age(age: Duration) -> String {
     match age.as_secs() {
         1 => "1 second".to_owned(),
@@ -89,7 +90,7 @@ pub fn format_age(age: Duration) -> String {
     }
 }
 
-/// A time since 1970 for people, such as "2026-12-23 at 20:51:07 UTC".
+/// Formats a time since the Unix epoch, such as "2026-12-23 at 20:51:07 UTC".
 pub fn format_timestamp(time: Duration) -> String {
     let second = time.as_secs() % 86_400;
     let hour = second / 3_600;

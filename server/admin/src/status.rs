@@ -17,7 +17,7 @@ use super::pb::node::Standing;
 use super::service::{NodeView, VolumesView};
 use super::{addresses, pb};
 
-/// Delegated directories of one node that the status names.
+/// Maximum number of one node's delegated directories that the status lists.
 const DELEGATED_PATHS_MAX: usize = 10;
 
 /// Status of a node that waits for its storage, for a quorum, or to be added.
@@ -37,8 +37,8 @@ pub(super) fn status_before_join(
     }
 }
 
-/// Status from the local replica, which may lag; the reply contains the index that it has applied.
-/// `reports` has what the nodes say about themselves.
+/// Status from the local replica, which may lag; the reply contains its applied index. `reports`
+/// are the live nodes' own reports.
 pub(super) fn build_status(
     cluster: &dyn Cluster,
     mut leader: Option<NodeId>,
@@ -77,7 +77,7 @@ pub(super) fn build_status(
         fencing_failures: fence_log
             .failures()
             .iter()
-            // For the others, another node has brought the proof.
+            // Omit failures for which another node has since committed a proof.
             .filter(|failure| match failure.volume {
                 Some(volume) => !state.is_fenced_on(failure.incarnation, volume),
                 None => !state.has_ended(failure.incarnation),
@@ -105,7 +105,8 @@ pub(super) fn build_status(
     }
 }
 
-/// Shows live nodes that do not answer as unknown. Without a quorum the log cannot record the end of a node.
+/// Shows unresponsive live nodes as unknown. Without a quorum the log cannot record the end of an
+/// incarnation.
 fn mark_unresponsive_unknown(nodes: &mut [pb::Node], is_responsive: impl Fn(NodeId) -> bool) {
     for node in nodes {
         if node.standing() == Standing::Live && !is_responsive(NodeId(node.id)) {
@@ -115,7 +116,7 @@ fn mark_unresponsive_unknown(nodes: &mut [pb::Node], is_responsive: impl Fn(Node
     }
 }
 
-/// Nodes whose program knows an older version than another node's.
+/// Nodes that support an older state machine version than some other node.
 fn outdated_nodes(state: &ClusterState) -> Vec<u64> {
     let known =
         || state.nodes().map(|(node, record)| (node.0, record.identity.supported_version()));
@@ -123,7 +124,7 @@ fn outdated_nodes(state: &ClusterState) -> Vec<u64> {
     known().filter(|(_, version)| Some(*version) < newest).map(|(node, _)| node).collect()
 }
 
-/// Converts a member that does not answer, and the reason.
+/// Converts an unreachable member, and the reason.
 pub(super) fn unreachable_to_proto((member, reason): (MemberInfo, String)) -> pb::Unreached {
     pb::Unreached { node: member.node.0, address: member.address, why: reason }
 }
@@ -155,7 +156,7 @@ fn list_nodes(
     nodes.sort_by_key(|node| node.id);
     for node in &mut nodes {
         node.role = role(NodeId(node.id)).to_owned();
-        // The node may have ended since it answered.
+        // The incarnation may have ended since the node replied.
         let is_live = node.standing() == Standing::Live;
         if let Some(report) = reports.get(&NodeId(node.id)).filter(|_| is_live) {
             node.withdrawn = report.withdrawn;
@@ -206,7 +207,8 @@ fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
     pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.reason.clone() }
 }
 
-/// Shows the answering node's volumes as they are now. The log lags, and records nothing without a quorum.
+/// Replaces the local node's volume troubles by its current ones. The log lags, and records nothing
+/// without a quorum.
 pub(super) fn refresh_local_volume_troubles(status: &mut pb::StatusReply, node: &Node) {
     let troubles = node.storage_health.troubles(node.clock.boot());
     if let Some(local) = status.nodes.iter_mut().find(|local| local.id == status.node) {
@@ -214,7 +216,7 @@ pub(super) fn refresh_local_volume_troubles(status: &mut pb::StatusReply, node: 
     }
 }
 
-/// The proof that the opens of a suspected node wait for.
+/// Describes which fence proof the opens of a suspected node wait for.
 pub(super) fn describe_pending_fence(record: &NodeRecord, fencer: NodeId) -> String {
     let unfenced_volumes: Vec<String> =
         record.unfenced_volumes.iter().map(|volume| volume.0.to_string()).collect();

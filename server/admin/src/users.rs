@@ -11,8 +11,8 @@ use tonic::Status;
 use super::names::check_user_name;
 use super::pb;
 
-/// The settings that a request leads to. Fields that the request omits stay as they were. `cluster_sid` is
-/// the SID that the cluster has given an existing user.
+/// The settings that a request leads to. Fields that the request omits stay as they were.
+/// `cluster_sid` is the SID that the cluster has given an existing user.
 pub(super) fn merge_settings(
     request: pb::PutUserRequest,
     before: Option<&UserSettings>,
@@ -27,7 +27,7 @@ pub(super) fn merge_settings(
         settings.nt_hash = request.nt_hash[..]
             .try_into()
             .map_err(|_| Status::invalid_argument("the password's hash has 16 bytes"))?;
-        // Those of an older password would be wrong.
+        // Replaced even if the request has none: keys of the old password would be wrong.
         settings.kerberos_keys = KerberosKeys(request.kerberos_keys);
         if !settings.kerberos_keys.is_valid() {
             return Err(Status::invalid_argument("the password's Kerberos keys have 64 bytes"));

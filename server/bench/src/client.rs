@@ -27,16 +27,16 @@ use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-/// Time limit for a connection, and for the first response.
+/// Timeout for a connection, and for the first response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for every later response.
+/// Timeout for every later response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUTS: ResponseTimeouts = ResponseTimeouts {
     response: RESPONSE_TIMEOUT,
     after_interim: RESPONSE_TIMEOUT,
     cancel_on_timeout: false,
 };
-/// Time limit for a response that is of no use any more.
+/// Timeout for the response to LOGOFF, which nothing depends on.
 const LOGOFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 const DIALECTS: &[Dialect] = &[Dialect::SMB_3_0, Dialect::SMB_3_0_2, Dialect::SMB_3_1_1];
@@ -57,7 +57,7 @@ pub struct LogonSettings {
     pub cmac: bool,
 }
 
-/// A request without success.
+/// Why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RequestError {
     #[error("{0} did not answer within {RESPONSE_TIMEOUT:?}")]
@@ -82,7 +82,7 @@ impl RequestError {
     }
 }
 
-/// Wrong messages end the connection, which the requests report.
+/// Only logs invalid responses. They close the connection, which the pending requests report.
 struct LoggingObserver;
 
 impl ConnectionMonitor for LoggingObserver {
@@ -106,7 +106,7 @@ impl holdfast_client::RandomSource for LogonRandom {
     }
 }
 
-/// Returns a GUID that nobody else has.
+/// Returns a random GUID.
 pub fn new_guid() -> Guid {
     let mut guid = [0; 16];
     HostRandom.fill(&mut guid);
@@ -133,7 +133,7 @@ impl BenchClient {
     /// Logs on. `previous_session` is the session that the client has lost, or 0.
     ///
     /// # Errors
-    /// A sentence for the user, with a remedy.
+    /// A message for the user, with a remedy.
     pub async fn log_on(
         server: &ServerAddress,
         settings: &LogonSettings,
@@ -188,7 +188,7 @@ impl BenchClient {
         self.check_status(request.opcode(), status, response)
     }
 
-    /// Sends related requests in one message. The first one that fails decides.
+    /// Sends a related compound. Returns the error of the first request that fails.
     pub async fn request_compound(
         &self,
         requests: &[Request],
@@ -236,7 +236,7 @@ impl BenchClient {
         }
     }
 
-    /// Opens a file with a lease for all caching, as clients of Windows and Linux do. Afterwards, call
+    /// Opens a file with an RWH lease, as Windows and Linux clients do. Close it with
     /// [`BenchClient::close_leased`].
     pub async fn open_leased(
         &self,
@@ -280,7 +280,7 @@ impl BenchClient {
     }
 }
 
-/// A lease for all caching.
+/// A request for a read, write and handle lease.
 pub fn rwh_lease_context(key: LeaseKey) -> LeaseContext {
     LeaseContext {
         lease_key: key,
@@ -319,7 +319,7 @@ pub fn delete_request(name: String) -> CreateRequest {
     }
 }
 
-/// Requests that close in one message what the first of them opens.
+/// A compound of a CREATE and the CLOSE of its open.
 pub fn with_close(create: CreateRequest) -> [Request; 2] {
     let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
     [create.into(), close.into()]

@@ -8,7 +8,7 @@ use super::load::repeat_for;
 use super::measurement::{BenchContext, ClientSet, MeasurementError, MeasurementResult};
 use super::opens::create_files;
 
-/// Where the latency of a lease break ends.
+/// The event that stops the clock for a lease break.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BreakLatencyEnd {
     /// The client that caches the file has received the notification.
@@ -17,8 +17,8 @@ pub enum BreakLatencyEnd {
     Opened,
 }
 
-/// Each pair of clients has a file. One opens it and gets a lease for all caching. Then the other opens it, for which
-/// the server must take back a part of the lease. Only this second open counts as latency.
+/// Each pair of clients has a file. One opens it with an RWH lease. Then the other opens it, which
+/// breaks the lease. Only this second open is timed.
 pub async fn measure(
     bench: &BenchContext,
     clients: &ClientSet,

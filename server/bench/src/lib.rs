@@ -47,29 +47,30 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
     holdfast bench //node1,node2,node3/projects --user jane --clients 24 --only open,create\n  \
     holdfast bench //old-server/projects --user 'OFFICE\\jane' --json < password-file";
 
-/// Most clients. Each has a connection.
+/// Maximum number of clients. Each has its own connection.
 const CLIENTS_MAX: u64 = 512;
-/// Most files in the directory that is listed.
+/// Maximum number of files in the directory that is listed.
 const FILES_MAX: u64 = 100_000;
 /// Range of the time for each measurement, in seconds.
 const DURATION_SECONDS: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 /// Range of the size of reads and writes, in bytes.
 const IO_SIZE_BYTES: std::ops::RangeInclusive<u32> = 1 << 10..=8 << 20;
-/// For how long a server may be away when the directory is to be deleted.
+/// How long the cleanup retries while no server is reachable.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for deleting the directory that cannot be interrupted.
+/// How long the cleanup ignores further stop signals.
 const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
-/// Pause before the next server is asked to delete the directory.
+/// Delay before the cleanup tries the next server.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What to measure, and how.
 #[derive(Args)]
 pub struct BenchArguments {
-    /// Server and share, such as //files.example.org/projects. Clients are spread over several servers, given as a
-    /// list (//node1,node2/projects) or one after the other
+    /// Server and share, such as //files.example.org/projects. Clients are spread over several
+    /// servers, given as a list (//node1,node2/projects) or one after the other
     #[arg(required = true, value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
     share: Vec<ShareAddress>,
-    /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
+    /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard
+    /// input
     #[arg(long, value_name = "NAME", value_parser = share_address::parse_user_name)]
     user: String,
     /// Number of clients that work at the same time
@@ -87,13 +88,14 @@ pub struct BenchArguments {
     /// Measure only this. Can be given several times, or as a list
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     only: Vec<Measurement>,
-    /// Give each client a directory of its own, as in home directories
+    /// Give each client a directory of its own, as with home directories
     #[arg(long)]
     folder_per_client: bool,
     /// Encrypt, even if neither server nor share requires it
     #[arg(long)]
     encrypt: bool,
-    /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server offers AES-GMAC (Holdfast does not)
+    /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server offers AES-GMAC (Holdfast
+    /// does not)
     #[arg(long, conflicts_with = "encrypt")]
     cmac: bool,
     /// Print a JSON object in the end, for programs
@@ -136,7 +138,7 @@ pub fn run(arguments: BenchArguments) -> CommandResult {
     let password = password::read(&arguments.user)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(measure(&arguments, target, password));
-    // A name server that does not answer must not hold up the end.
+    // A DNS lookup that hangs must not delay the exit.
     runtime.shutdown_background();
     result
 }
@@ -196,7 +198,8 @@ fn is_failed(result: &MeasurementResult) -> bool {
     !matches!(result, Ok(_) | Err(MeasurementError::NotOffered(_)))
 }
 
-/// Creates the directory and carries out the measurements. Prints each result as a line, unless `is_json`.
+/// Creates the work directory and runs the measurements. Prints each result as a line, unless
+/// `is_json`.
 async fn measure_all(
     bench: &BenchContext,
     first: &BenchClient,
@@ -204,7 +207,7 @@ async fn measure_all(
     is_json: bool,
 ) -> Result<Vec<(Measurement, MeasurementResult)>, String> {
     let print_line = |text: &str| {
-        // Without a reader, it is of no use to go on.
+        // Stop if standard output is closed.
         if !is_json && writeln!(std::io::stdout(), "{text}").is_err() {
             bench.stop.request();
         }
@@ -260,7 +263,7 @@ async fn ensure_same_files(bench: &BenchContext) -> Result<(), String> {
     Ok(())
 }
 
-/// Deletes the directory. If a server is gone, the next one is asked, until there was time for a node to return.
+/// Deletes the work directory. Tries the servers in turn until [`CLEANUP_TIMEOUT`].
 async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
     let work = remove_directory(bench, first);
     let result = tokio::select! {

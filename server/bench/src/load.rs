@@ -12,17 +12,17 @@ use tokio::time::Instant;
 use super::client::RequestError;
 use super::latencies::LatencyHistogram;
 
-/// Operations that were carried out.
+/// The latencies of all operations, and the time that they took together.
 pub struct LoadResult {
     pub latencies: LatencyHistogram,
     pub elapsed: Duration,
 }
 
-/// Repeats `operation` for `duration`, at least once with each worker. An operation gets the number of its worker
-/// and returns its latency, which may leave out preparations.
+/// Repeats `operation` for `duration`, at least once on each worker. An operation gets its worker's
+/// index and returns its latency, which may exclude preparations.
 ///
 /// # Errors
-/// The first operation that fails. The others end in order before.
+/// The first failed operation. The other workers finish their current operation first.
 pub async fn repeat_for<F, Fut>(
     duration: Duration,
     stop: &StopToken,
@@ -63,7 +63,8 @@ where
     Ok(LoadResult { latencies, elapsed: started_at.elapsed() })
 }
 
-/// Runs `operation` once for each number below `count`, with many workers. Ends early if `stop` is requested.
+/// Runs `operation` once for each number below `count`, with many workers. Ends early if `stop` is
+/// requested.
 pub async fn for_each_index<F, Fut>(
     count: usize,
     stop: Option<&StopToken>,

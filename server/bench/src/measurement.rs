@@ -46,7 +46,7 @@ pub enum Measurement {
     LeaseBreak,
     /// As lease-break, but only until the other client is notified
     LeaseNotice,
-    /// Connect again and get back open files
+    /// Reconnect and reclaim open files
     Reconnect,
 }
 
@@ -57,7 +57,7 @@ impl Measurement {
     }
 }
 
-/// Why there are no figures.
+/// Why a measurement has no result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MeasurementError {
     /// The server or the share does not offer this.

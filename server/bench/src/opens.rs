@@ -35,7 +35,7 @@ pub enum HandleKind {
 }
 
 impl HandleKind {
-    /// Makes a request ask for such a handle.
+    /// Adds the create context that requests this kind of handle.
     fn apply_to(self, mut request: CreateRequest) -> CreateRequest {
         let flags = match self {
             HandleKind::Plain => return request,
@@ -120,7 +120,7 @@ pub async fn temporary(
     Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
-/// Tries a request that asks for a durable or persistent handle. Returns the reason if it gets none.
+/// Sends one request for a durable or persistent handle. Returns the reason if none is granted.
 async fn durability_refusal(
     client: &BenchClient,
     request: CreateRequest,
@@ -169,7 +169,7 @@ async fn measure_open_close(
     Ok(repeat_for(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
-/// Reads attributes: opens, asks and closes in one message.
+/// Reads attributes with a compound of CREATE, QUERY_INFO and CLOSE.
 pub async fn stat(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let path = create_files(bench, clients, "stat").await?;
     let shared = clients.clone();

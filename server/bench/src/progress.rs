@@ -1,4 +1,4 @@
-//! A line on the terminal that says what takes so long.
+//! The progress line on the terminal.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl ProgressLine {
         *self.activity.lock() = activity;
     }
 
-    /// Runs `work` and shows the line meanwhile: the name of the work, and what it does at first.
+    /// Runs `work`, and meanwhile shows its name, the current activity and the elapsed time.
     pub async fn show_during<T>(
         &self,
         name: &str,

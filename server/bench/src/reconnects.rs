@@ -1,4 +1,4 @@
-//! Reconnects: how long a client needs to get back its open file after it has lost its connection.
+//! Reconnects: how long a client needs to reclaim its open after it has lost its connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use super::load::repeat_for;
 use super::measurement::{BenchContext, ClientSet, MeasurementError, MeasurementResult};
 use super::opens::{DURABLE_TIMEOUT_MILLIS, create_files, persistence_unavailable};
 
-/// For how long a client tries to get back its file. The server can need a moment to notice that the old connection
-/// has ended.
+/// How long a client retries the reclaim. The server may need a moment to detect that the old
+/// connection is closed.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
@@ -35,7 +35,8 @@ struct DurableOpenHolder {
 }
 
 impl DurableOpenHolder {
-    /// Opens a file persistently if the share offers it, and durably otherwise. None if the server does not keep it.
+    /// Opens a file persistently if the share offers it, and durably otherwise. None if the server
+    /// does not keep it.
     async fn open(
         client: BenchClient,
         path: String,
@@ -66,7 +67,7 @@ impl DurableOpenHolder {
         closed
     }
 
-    /// Loses the connection, logs on again and gets the file back.
+    /// Drops the connection, logs on again and reclaims the open.
     async fn reconnect(&mut self, settings: &LogonSettings) -> Result<(), RequestError> {
         let BenchClient { server, guid, logon, .. } = &self.client;
         let server = server.clone();

@@ -1,4 +1,4 @@
-//! What the command prints: lines for people as soon as a figure is known, or one JSON object in the end.
+//! The output: a table row as soon as each result is known, or one JSON object at the end.
 
 use std::time::Duration;
 

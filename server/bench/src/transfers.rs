@@ -1,4 +1,4 @@
-//! Sequential writes and reads. Each client has a file, and several requests on the way.
+//! Sequential writes and reads. Each client has one file, and several requests in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,9 +18,9 @@ use super::client::{BenchClient, RequestError, create_request, new_guid};
 use super::load::{for_each_index, repeat_for};
 use super::measurement::{BenchContext, ClientSet, MeasurementFigures, MeasurementResult};
 
-/// Requests that a client has on the way at the same time, as clients do when they copy a file.
+/// Requests that each client keeps in flight, as clients do when they copy a file.
 const QUEUE_DEPTH: usize = 4;
-/// Length of each file. Clients then begin again at its start.
+/// Length of each file. Clients wrap around at its end.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// A file of a client.
@@ -91,7 +91,7 @@ impl TransferFiles {
         }
     }
 
-    /// Fills the files, or begins with it: files on a slow server become shorter, so that this ends in time.
+    /// Fills the files for at most `limit`. On a slow server they stay shorter.
     async fn fill(
         self: &Arc<TransferFiles>,
         limit: Duration,
@@ -132,7 +132,7 @@ impl TransferFiles {
     }
 }
 
-/// Writes, and flushes in the end: what only the server's memory has is not written yet.
+/// Writes and finally flushes, so that data in the server's cache does not count as written.
 pub async fn write(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let files = Arc::new(TransferFiles::create(bench, clients, "write").await?);
     let shared = files.clone();

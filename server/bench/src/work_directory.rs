@@ -1,4 +1,4 @@
-//! The directory on the share in which the measurements work. Nothing of it remains.
+//! The work directory of the measurements on the share, which is removed afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use super::opens::DURABLE_TIMEOUT_MILLIS;
 const LISTING_BYTES: u32 = 64 << 10;
 /// Number of files that are deleted at the same time.
 const CONCURRENT_DELETES: usize = 16;
-/// For how long the directory may still be in use. Longer than the server keeps files open for clients that have gone.
+/// For how long the directory may still be in use. Longer than the server keeps files open for
+/// clients that have gone.
 const IN_USE_TIMEOUT: Duration = Duration::from_millis(DURABLE_TIMEOUT_MILLIS as u64 + 10_000);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -30,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct WorkDirectory {
     pub name: String,
-    /// Each client has its files in a subfolder of its own.
+    /// Each client has its files in its own subdirectory.
     pub per_client: bool,
 }
 
@@ -55,7 +56,7 @@ impl WorkDirectory {
         }
     }
 
-    /// Creates the subfolders that the clients need and do not have yet.
+    /// Creates the clients' subdirectories that do not exist yet.
     pub async fn create_client_directories(
         &self,
         clients: &[BenchClient],

@@ -1,4 +1,5 @@
-//! Nodes that are children of this process. Faults reach them by signals, and reach no other process.
+//! Nodes that are children of this process. Faults reach them by signals, and reach no other
+//! process.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::supervisor::NodeProcesses;
 use crate::node_control::{Error, NodeControl};
 
-/// Time limit for a node to end after a signal.
+/// Timeout for a node to exit after a signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -36,7 +37,8 @@ impl ChildNodes {
         ChildNodes { layout, processes, frozen: Mutex::default() }
     }
 
-    /// Stops a process. It goes on after this time, unless the other nodes have fenced it.
+    /// Sends SIGSTOP, and SIGCONT after `duration`. The other nodes may fence the process
+    /// meanwhile.
     fn freeze(&self, process: Arc<ProcessHandle>, duration: Duration) {
         self.frozen.lock().push(Arc::clone(&process));
         let _ = process.send_signal(Signal::STOP);
@@ -59,7 +61,7 @@ impl NodeControl for ChildNodes {
 
     async fn inject(&self, node: NodeId, fault: Fault, duration: Duration) {
         let Some(process) = self.processes.lock().get(&node).cloned() else { return };
-        // A signal that comes too late finds the process ended, which is as good.
+        // An error means that the process has already exited.
         let _ = match fault {
             Fault::Freeze => return self.freeze(process, duration),
             Fault::Crash => process.kill(),
@@ -70,7 +72,7 @@ impl NodeControl for ChildNodes {
 
     fn thaw(&self) {
         for process in std::mem::take(&mut *self.frozen.lock()) {
-            // A process that has ended cannot be frozen.
+            // An error means that the process has already exited.
             let _ = process.send_signal(Signal::CONT);
         }
     }
@@ -106,7 +108,7 @@ impl NodeControl for ChildNodes {
     }
 }
 
-/// The steps of a fencing that node `by` has carried out, each with its time of the wall clock.
+/// The events of a fencing by node `by`, each with its wall-clock time.
 pub fn fencing_events(by: NodeId, fencing: &pb::Fencing) -> [(Duration, TimelineEvent); 2] {
     let node = NodeId(fencing.node);
     let proven_at = match &fencing.command {

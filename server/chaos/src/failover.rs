@@ -1,4 +1,4 @@
-//! Failovers as people follow them: what happened, step by step, and as a part of a page.
+//! Groups timeline events into failovers and their steps, and renders them as HTML.
 
 use std::fmt::Write as _;
 use std::mem::discriminant;
@@ -10,10 +10,10 @@ use quick_xml::escape::escape;
 use super::fault::Fault;
 use super::timeline::{TimelineEntry, TimelineEvent, outage};
 
-/// The looks of every page with failovers.
+/// The style sheet of the live page and the HTML report.
 pub const STYLE: &str = include_str!("style.css");
 
-/// What happens to a node later than this has another reason.
+/// A node's exit later than this after a fault is not attributed to that fault.
 const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// A step of a failover.
@@ -25,12 +25,12 @@ pub struct FailoverStep {
     pub description: String,
 }
 
-/// What belongs to a failover.
+/// The time and nodes to which a failover extends.
 struct FailoverScope {
     started_at: Duration,
     /// None for a fault of all nodes.
     node: Option<NodeId>,
-    /// Nodes that serve again. If one of them ends once more, that is another failover.
+    /// Nodes that serve again. Another exit of one of them starts a new failover.
     recovered_nodes: Vec<NodeId>,
 }
 
@@ -44,7 +44,8 @@ impl FailoverScope {
     }
 }
 
-/// Splits events into failovers: each begins with a fault, or with the end of a node that no fault explains.
+/// Splits events into failovers: each begins with a fault, or with the end of a node that no fault
+/// explains.
 pub fn split_failovers(entries: &[TimelineEntry]) -> Vec<&[TimelineEntry]> {
     let mut starts = Vec::new();
     let mut scope: Option<FailoverScope> = None;
@@ -98,7 +99,7 @@ impl TakeoverTracker {
     }
 }
 
-/// Fault, noticed, reconnected, fenced, taken over, first write: what of it happened, in its order.
+/// The steps of a failover in order: fault, noticed, reconnected, fenced, taken over, first write.
 pub fn steps(events: &[TimelineEntry]) -> Vec<FailoverStep> {
     let is_start = |entry: &TimelineEntry| {
         matches!(
@@ -110,7 +111,7 @@ pub fn steps(events: &[TimelineEntry]) -> Vec<FailoverStep> {
     };
     let Some(begin) = events.iter().position(is_start) else { return Vec::new() };
     let mut steps: Vec<FailoverStep> = Vec::new();
-    // A client may connect many times, but only the first time after a fault tells something.
+    // A client may connect many times; only the first time after a fault is a step.
     let mut seen = Vec::new();
     let mut takeover = TakeoverTracker::default();
     for entry in &events[begin..] {
@@ -177,7 +178,8 @@ fn fault_text(
     format!("{fault}{target}{point}")
 }
 
-/// The steps as a list, connected by a line that shows how much time passed. Empty if there are none.
+/// The steps as a list, connected by a line that shows how much time passed. Empty if there are
+/// none.
 pub fn timeline_html(events: &[TimelineEntry]) -> String {
     let steps = steps(events);
     let mut text = String::new();
@@ -204,7 +206,7 @@ pub fn timeline_html(events: &[TimelineEntry]) -> String {
     if text.is_empty() { text } else { format!("<ol class=\"steps\">\n{text}</ol>\n") }
 }
 
-/// Height of the line for a time: it grows with each factor of ten.
+/// Height of the line between two steps, logarithmic in the time.
 fn gap_height(time: Duration) -> f64 {
     0.2 + 0.45 * (1.0 + time.as_secs_f64() * 1000.0).log10()
 }

@@ -1,4 +1,4 @@
-//! The faults: what each is called, what it does, and what the specification asks of clients.
+//! The faults: their names, their effects, and what the specification requires of clients.
 
 use std::fmt;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub enum Fault {
     BreakTwice,
 }
 
-/// The part of the world in which a fault happens.
+/// Where a fault is injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultLayer {
     /// A node of the cluster.
@@ -85,7 +85,7 @@ impl Fault {
     /// Finds a fault by its name.
     ///
     /// # Errors
-    /// The nearest name, or all names.
+    /// The name is unknown. The message suggests the nearest one, or lists all.
     pub fn from_name(name: &str) -> Result<Fault, String> {
         let normalized = name.to_ascii_lowercase().replace('_', "-");
         let found = Fault::ALL.into_iter().find(|fault| fault.name() == normalized);
@@ -95,7 +95,7 @@ impl Fault {
         })
     }
 
-    /// What happens, in a sentence without a subject that users would have to guess.
+    /// A description of the fault for users.
     pub fn help(self) -> &'static str {
         match self {
             Fault::Crash => "the node is killed (SIGKILL) and starts again",
@@ -131,7 +131,7 @@ impl Fault {
         }
     }
 
-    /// What the client is to do, with the section of \[MS-SMB2\].
+    /// The section of \[MS-SMB2\] that applies, and what it requires of the client.
     pub fn expected_client_behaviour(self) -> (&'static str, &'static str) {
         match self {
             Fault::Crash
@@ -185,10 +185,10 @@ impl Fault {
         }
     }
 
-    /// How long the fault lasts if a plan does not say it. None if it is over at once.
+    /// The duration of the fault unless a plan sets one. None for an instantaneous fault.
     pub fn default_duration(self) -> Option<Duration> {
         match self {
-            // Longer than the others wait before they fence a silent node.
+            // Longer than the other nodes wait before they fence an unresponsive node.
             Fault::Freeze => Some(Duration::from_secs(10)),
             Fault::Silence | Fault::Slow | Fault::FewCredits => Some(Duration::from_secs(3)),
             Fault::BreakLate => Some(Duration::from_secs(2)),
@@ -202,25 +202,26 @@ impl Fault {
         match self {
             Fault::Crash | Fault::Restart | Fault::RestartAll | Fault::Drain => true,
             Fault::Reset | Fault::ResponseLost | Fault::Cut | Fault::HandleGone => true,
-            // A frozen node may go on in time.
+            // A frozen node may resume before it is fenced.
             Fault::Freeze | Fault::Silence | Fault::Slow => false,
             Fault::FewCredits | Fault::SessionExpired | Fault::DiskFull => false,
             Fault::BreakLate | Fault::BreakTwice => false,
         }
     }
 
-    /// True if the fault strikes one node, which a plan can choose.
+    /// True if the fault targets one node, which a plan can choose.
     pub fn has_target(self) -> bool {
         self.layer() == FaultLayer::Node && self != Fault::RestartAll
     }
 
-    /// True if a command may fail in this fault, as long as it says so: no client can store data on a full disk.
+    /// True if a command may exit with an error under this fault: no client can store data on a
+    /// full disk.
     pub fn permits_failure(self) -> bool {
         self == Fault::DiskFull
     }
 
-    /// True if the fault can begin with such a message. Faults during the logon are only drawn if they are asked for:
-    /// there is nothing yet that could survive.
+    /// True if a message of this kind can trigger the fault. Logon messages trigger faults only on
+    /// explicit request, because the client has no state to lose yet.
     pub fn can_trigger_on(self, message: MessageKind) -> bool {
         let is_break_fault = matches!(self, Fault::BreakLate | Fault::BreakTwice);
         let MessageKind::Request(command) = message else {
@@ -239,7 +240,7 @@ impl Fault {
                     | Opcode::QUERY_DIRECTORY
                     | Opcode::CLOSE
             ),
-            // A server goes on with these two in an expired session ([MS-SMB2] 3.3.5.2.9).
+            // A server still processes these two in an expired session ([MS-SMB2] 3.3.5.2.9).
             Fault::SessionExpired if matches!(command, Opcode::CLOSE | Opcode::LOCK) => false,
             _ => !matches!(
                 command,

@@ -1,4 +1,4 @@
-//! The cluster that faults act on.
+//! Injects faults into the nodes of a cluster, and undoes them.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,15 +18,15 @@ use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::node_control::{Error, NodeControl};
 use crate::scheduled_fault::{FaultTarget, ScheduledFault};
 
-/// Time limit for a node to be drained, and for files to be closed.
+/// Timeout for a node to be drained, and for files to be closed.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for all nodes to serve again.
+/// Timeout for all nodes to serve again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit if another program starts the nodes again. A node may still be frozen for a minute.
+/// Recovery timeout if a service manager restarts the nodes. A node may stay frozen for a minute.
 const REMOTE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running cluster.
+/// Injects node faults into a running cluster, and heals it.
 pub struct FaultInjector {
     pub nodes: Arc<dyn NodeControl>,
     pub login: ShareLogin,
@@ -34,19 +34,19 @@ pub struct FaultInjector {
     own_share: Option<String>,
     /// Nodes that faults have taken out of service.
     drained: Mutex<BTreeSet<NodeId>>,
-    /// Held by faults that are about to begin. The cluster cannot heal before.
+    /// Held for reading while a fault is being injected, and for writing while faults are undone.
     injection_lock: RwLock<()>,
 }
 
 impl FaultInjector {
-    /// A cluster that serves nobody but the command: faults may close everything that is open.
+    /// For a cluster that only the command under test uses: faults may close every open.
     pub fn dedicated(nodes: Arc<dyn NodeControl>, login: ShareLogin) -> FaultInjector {
         let drained = Mutex::default();
         let injection_lock = RwLock::new(());
         FaultInjector { nodes, login, own_share: None, drained, injection_lock }
     }
 
-    /// A cluster that serves others, too: faults close only files of the share in `login`.
+    /// For a cluster with other clients: faults close only opens on the share in `login`.
     pub fn shared(nodes: Arc<dyn NodeControl>, login: ShareLogin) -> FaultInjector {
         let own_share = Some(login.share.clone());
         FaultInjector { own_share, ..FaultInjector::dedicated(nodes, login) }
@@ -64,18 +64,18 @@ impl FaultInjector {
         (0..addresses.len()).map(move |index| addresses[(start + index) % addresses.len()])
     }
 
-    /// Connects to the first node that knows a leader.
+    /// Connects to the first node that has a leader.
     pub async fn admin(&self) -> AdminClient {
         readiness::connect_to_node_with_leader(&self.nodes.data_directories()).await
     }
 
-    /// The node that a fault is meant for. `serving` is the one that serves the command.
+    /// Resolves a fault's target to a node. `serving` is the node that serves the command.
     pub async fn resolve_target(&self, target: FaultTarget, serving: NodeId) -> NodeId {
         match target {
             FaultTarget::Serving => serving,
             FaultTarget::Node(node) => node,
             FaultTarget::Leader => {
-                // An arbiter may lead, and cannot be struck.
+                // The leader may be an arbiter, which is no fault target.
                 let leader = self.leader().await;
                 leader
                     .filter(|leader| self.nodes.addresses().contains_key(leader))
@@ -84,7 +84,8 @@ impl FaultInjector {
         }
     }
 
-    /// Lets a fault of a node happen. `serving` is the node that serves the command. Returns once the fault has begun.
+    /// Injects a node fault, and returns once it has taken effect. `serving` is the node that
+    /// serves the command.
     pub async fn inject(&self, scheduled: &ScheduledFault, serving: NodeId) {
         let _injecting = self.injection_lock.read().await;
         if scheduled.fault == Fault::RestartAll {
@@ -100,7 +101,7 @@ impl FaultInjector {
         }
     }
 
-    /// Takes a node out of service. Returns once it serves nobody.
+    /// Drains a node, and returns once it has no clients.
     async fn drain(&self, node: NodeId) {
         self.drained.lock().insert(node);
         let drained = async {
@@ -112,7 +113,7 @@ impl FaultInjector {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        // The command goes on in any case: the node refuses new clients from the first request on.
+        // A timeout is harmless: the node refuses new clients from the first request on.
         let _ = timeout(OPERATION_TIMEOUT, drained).await;
     }
 
@@ -120,21 +121,21 @@ impl FaultInjector {
         self.admin().await.status().await.ok().map(|status| NodeId(status.leader))
     }
 
-    /// What nodes did since `since`, a time of the wall clock, to fence others. Returns each event with its time.
+    /// The fence events from the wall-clock time `since` on, each with its time.
     pub async fn fencings_since(&self, since: Duration) -> Vec<(Duration, TimelineEvent)> {
         let mut events = self.nodes.fencings().await;
         events.retain(|(at, _)| *at >= since);
         events
     }
 
-    /// Closes everything that clients have open, or may still reclaim. In a cluster that serves others, their files stay
-    /// open.
+    /// Closes everything that clients have open, or may still reclaim. In a cluster that serves
+    /// others, their files stay open.
     pub async fn close_files(&self) {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         let below = self.own_share.as_deref().unwrap_or_default();
         while Instant::now() < deadline {
             let mut client = self.admin().await;
-            // Whatever cannot be closed yet is still there the next time.
+            // An open that cannot be closed yet is retried in the next iteration.
             match client.files(below, "").await {
                 Ok(files) if files.is_empty() => return,
                 Ok(files) => {
@@ -147,7 +148,7 @@ impl FaultInjector {
         }
     }
 
-    /// Undoes what faults have left, and waits until every node serves.
+    /// Undoes all faults, and waits until every node serves.
     pub async fn heal(&self) -> Result<(), Error> {
         let healthy = async {
             self.undo_faults().await;
@@ -167,7 +168,7 @@ impl FaultInjector {
         timeout(limit, healthy).await.map_err(|_| message)?
     }
 
-    /// Lets frozen processes go on, and takes drained nodes into service.
+    /// Thaws frozen nodes and resumes drained ones.
     pub async fn undo_faults(&self) {
         let _no_injections = self.injection_lock.write().await;
         self.nodes.thaw();

@@ -1,4 +1,5 @@
-//! `holdfast chaos`: runs another program against a cluster on this machine, and breaks things meanwhile.
+//! `holdfast chaos`: runs another program against a cluster on this machine, and breaks things
+//! meanwhile.
 
 mod child_nodes;
 pub mod dev;
@@ -88,7 +89,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
 
 /// Rounds if neither their number nor a time is given.
 const ROUNDS_DEFAULT: u32 = 20;
-/// Time limit for the command.
+/// Timeout for the command.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const NODES_DEFAULT: u8 = 3;
 
@@ -107,7 +108,7 @@ pub struct ChaosArguments {
     /// Determines faults and moments; random unless given
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Time limit for the command in each round; 60 seconds unless given
+    /// Timeout for the command in each round; 60 seconds unless given
     #[arg(long, value_name = "TIME", value_parser = argument_values::parse_seconds)]
     limit: Option<u64>,
     /// Number of nodes; 3 unless given
@@ -134,7 +135,7 @@ pub struct ChaosArguments {
     command: Vec<OsString>,
 }
 
-/// What a run consists of: the command line, completed by a plan and by usual values.
+/// The settings of a run: the command line, completed by the plan and by defaults.
 struct RunSettings {
     command: Vec<OsString>,
     plan: Option<ChaosPlan>,
@@ -183,10 +184,11 @@ impl RunSettings {
         })
     }
 
-    /// The faults from which the seed selects, and the one that cannot happen to the cluster, if there is one.
+    /// The faults from which the seed selects, and the fault that this cluster does not support, if
+    /// any.
     ///
     /// # Errors
-    /// The command line or the plan asks for what cannot happen.
+    /// The command line or the plan requests an unsupported fault or target.
     fn choices(
         &self,
         cluster: &dyn TestCluster,
@@ -233,7 +235,7 @@ pub fn run(arguments: ChaosArguments) -> CommandResult {
     runtime.block_on(with_cluster(&settings, arguments))
 }
 
-/// The options that a repetition needs, too.
+/// The options that a command line needs to repeat a round.
 fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String {
     let node_option = settings.running_node.as_ref();
     let node_option = node_option
@@ -243,10 +245,10 @@ fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String 
     [node_option, nodes, limit].into_iter().flatten().collect()
 }
 
-/// Starts or finds the cluster, runs everything, and removes in any case what was made.
+/// Starts or finds the cluster, runs all rounds, and always cleans up.
 async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> CommandResult {
     let timeline = Arc::new(RoundTimeline::new());
-    // Asked first: a cluster that allows no faults is to find nothing changed.
+    // Checked first, so that nothing is changed in a cluster that does not allow faults.
     let running = match &settings.running_node {
         Some(node) => Some(RunningCluster::find(node.clone(), &timeline).await?),
         None => None,

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and how faults reach them.
+//! The interface through which faults reach the nodes of a cluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,31 +14,32 @@ use crate::local_cluster::readiness::ShareLogin;
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// The way in which this process reaches the nodes of a cluster.
+/// Controls the nodes of a cluster: child processes, or remote nodes.
 #[async_trait]
 pub trait NodeControl: Send + Sync {
-    /// The nodes that faults can strike, each with the address at which clients connect.
+    /// The nodes that can be fault targets, each with its SMB address.
     fn addresses(&self) -> BTreeMap<NodeId, SocketAddr>;
 
-    /// Data directories of the nodes whose admin services this process can ask.
+    /// Data directories of the nodes whose admin sockets this process can use.
     fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory>;
 
-    /// Lets a node crash, freeze or restart. Returns once that has begun. A frozen node goes on after `duration`, unless the
-    /// other nodes have fenced it.
+    /// Crashes, freezes or restarts a node, and returns once that has taken effect. A frozen node
+    /// resumes after `duration`, unless the other nodes have fenced it.
     async fn inject(&self, node: NodeId, fault: Fault, duration: Duration);
 
-    /// Lets frozen nodes go on at once, if that is possible.
+    /// Resumes frozen nodes at once, if that is possible.
     fn thaw(&self);
 
-    /// Waits until every node serves clients, and knows the share and the user.
+    /// Waits until every node serves clients, and has applied the share and the user.
     ///
     /// # Errors
-    /// A fault could not be carried out, so that further rounds would show nothing.
+    /// A fault could not be injected, so further rounds would be meaningless.
     async fn wait_until_all_serve(&self, login: &ShareLogin) -> Result<(), Error>;
 
     /// Waits until every node has applied the log up to this index.
     async fn wait_until_applied(&self, index: u64);
 
-    /// What the nodes did since they started to fence others: each event with its time of the wall clock.
+    /// The fence events that the nodes have recorded since they started, each with its wall-clock
+    /// time.
     async fn fencings(&self) -> Vec<(Duration, TimelineEvent)>;
 }

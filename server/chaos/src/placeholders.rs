@@ -1,4 +1,5 @@
-//! The cluster's address and credentials in the words of a command: `//{address}/{share}`.
+//! Placeholders for the cluster's address and credentials in a command's arguments:
+//! `//{address}/{share}`.
 
 use std::ffi::{OsStr, OsString};
 
@@ -36,7 +37,8 @@ impl PlaceholderValues {
         values.map(|(name, value)| (format!("HOLDFAST_{}", name.to_ascii_uppercase()), value))
     }
 
-    /// Replaces the placeholders in a word. Everything else in braces stays, because it may be code.
+    /// Replaces the placeholders in a word. Everything else in braces stays, because it may be
+    /// code.
     pub fn substitute(&self, word: &OsStr, round: u32) -> OsString {
         // A word that is not UTF-8 may be the name of a file.
         let Some(text) = word.to_str() else { return word.to_owned() };

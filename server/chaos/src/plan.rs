@@ -1,5 +1,5 @@
-//! Plans: TOML files that say which fault comes when, or how often. Words that the simulator's scenarios have, too,
-//! mean the same: `at`, `crash`, `freeze`, `target`, `lasts`.
+//! Plans: TOML files that schedule faults. The keys `at`, `crash`, `freeze`, `node` and `lasts`
+//! mean the same as in the simulator's scenarios.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -23,12 +23,12 @@ use crate::trigger_point::MessageCounts;
 pub const EXAMPLE: &str = include_str!("example.toml");
 
 const SETTING_KEYS: [&str; 5] = ["rounds", "seed", "nodes", "limit", "faults"];
-/// Settings of an entry in `faults`, beside the fault.
+/// Keys of an entry in `faults`, besides the fault's name.
 const TRIGGER_KEYS: [&str; 3] = ["on", "at", "every"];
 const FAULT_SYNTAX_HINT: &str = "write each fault like { on = \"write:2\", crash = {} }";
 const TIME_SYNTAX_HINT: &str = "write a time such as \"1.5s\" or \"200ms\"";
 
-/// What a file says. Missing settings come from the command line, or are usual ones.
+/// A parsed plan. Missing settings come from the command line or from defaults.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ChaosPlan {
     pub rounds: Option<u32>,
@@ -51,7 +51,7 @@ impl ChaosPlan {
     /// Reads a plan.
     ///
     /// # Errors
-    /// The first mistake, with its line and what to write instead.
+    /// The first error, with its line and a remedy.
     pub fn read(file: &Path) -> Result<ChaosPlan, String> {
         let name = file.display().to_string();
         let text = holdfast_input::read_text_file(file, SizeLimit::PLAN)
@@ -261,7 +261,7 @@ fn plan_key(fault: Fault) -> String {
     fault.name().replace('-', "_")
 }
 
-/// Every word that an entry in `faults` can have.
+/// Every key that an entry in `faults` can have.
 fn entry_keys() -> Vec<&'static str> {
     TRIGGER_KEYS.into_iter().chain(Fault::ALL.map(Fault::name)).collect()
 }

@@ -1,8 +1,8 @@
 //! All processes that a command has started, and how they are ended.
 //!
-//! A process belongs to the command if it is in the command's process group, if it has inherited the
-//! command's tag in its environment, or if its parent belongs to the command. The tag finds daemons,
-//! which leave the group with `setsid` and outlive their parents.
+//! A process belongs to the command if it is in the command's process group, if it has inherited
+//! the command's tag in its environment, or if its parent belongs to the command. The tag finds
+//! daemons, which leave the group with `setsid` and outlive their parents.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -82,8 +82,8 @@ pub struct ProcessTree {
 }
 
 impl ProcessTree {
-    /// Starts a command in a process group of its own. Ctrl-C then reaches this program alone, which
-    /// ends the command and the cluster.
+    /// Starts a command in a process group of its own. Ctrl-C then reaches this program alone,
+    /// which ends the command and the cluster.
     pub fn spawn(command: &mut Command) -> io::Result<ProcessTree> {
         let run = format!("{}-{}", std::process::id(), RUN_COUNT.fetch_add(1, Ordering::Relaxed));
         let root = command.env(TAG_VARIABLE, &run).process_group(0).spawn()?;
@@ -148,7 +148,8 @@ impl ProcessTree {
         !members.is_empty() || self.is_search_incomplete
     }
 
-    /// Ends all processes by SIGTERM, and those that remain by SIGKILL. `root` is the process that was started.
+    /// Ends all processes by SIGTERM, and those that remain by SIGKILL. `root` is the process that
+    /// was started.
     pub async fn terminate(&mut self, root: &ProcessHandle) {
         self.signal_all(Signal::TERM);
         let terminated = async {

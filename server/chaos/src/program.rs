@@ -1,4 +1,4 @@
-//! The command under test. All its processes end with its round.
+//! Runs the command under test. All its processes are terminated at the end of its round.
 
 use std::ffi::OsString;
 use std::io;
@@ -33,7 +33,7 @@ impl ProgramExit {
         matches!(self, ProgramExit::Exited(status) if status.success())
     }
 
-    /// What happened, for people.
+    /// A description for the report.
     pub fn describe(self) -> String {
         match self {
             ProgramExit::Exited(status) => match (status.code(), status.signal()) {
@@ -50,9 +50,9 @@ impl ProgramExit {
 #[derive(Clone, Debug)]
 pub struct ProgramResult {
     pub exit: ProgramExit,
-    /// The end of what the command printed on both channels.
+    /// The tail of standard output and standard error, interleaved.
     pub output: String,
-    /// Processes that the command left running, which were ended.
+    /// Number of processes that the command left running, and that were terminated.
     pub leaked_processes: usize,
 }
 
@@ -175,7 +175,8 @@ mod tests {
             // This child has no environment, but a parent that is found.
             "env -i sh -c \"echo \\$\\$; exec sleep 64 >&-\" & exec >&-; wait",
         ] {
-            // The substitution ends when the daemon has closed its output, after it has left the session.
+            // The substitution ends when the daemon has closed its output, after it has left the
+            // session.
             let script = format!("echo $(setsid sh -c '{daemon}' &)");
             let outcome = shell(&script, Duration::from_secs(20)).await;
             assert!(outcome.exit.is_success(), "{daemon}: {outcome:?}");

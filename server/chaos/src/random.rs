@@ -1,6 +1,6 @@
 //! Random numbers from a seed. Equal seeds give equal faults.
 
-/// SplitMix64.
+/// A deterministic generator. Its output must not change: users repeat rounds by their seed.
 pub struct SeededRandom(u64);
 
 impl SeededRandom {

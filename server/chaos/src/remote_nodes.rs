@@ -1,5 +1,6 @@
-//! Nodes that another program has started. Faults reach them by requests, which each node grants only if its
-//! configuration allows faults. One node of this host passes the requests on to the others.
+//! Nodes that another program has started. Faults are injected by admin requests, which each node
+//! accepts only if its configuration allows faults. A node on this host forwards the requests to
+//! the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,23 +22,23 @@ use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::node_control::{Error, NodeControl};
 
-/// Time limit for a fault to begin, and for a node to end.
+/// Timeout for a fault to take effect, and for a node to exit.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for a node to accept a connection. A frozen one never does.
+/// Timeout for a node to accept a connection. A frozen one never does.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time limit for the first connection to a node.
+/// Timeout for the first connection to a node.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time from the answer of a node to the moment at which it stands still.
+/// Time from a node's reply until it is frozen.
 const FREEZE_DELAY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The nodes of a running cluster that serve clients.
 pub struct RemoteNodes {
-    /// Data directory of the node that passes requests on.
+    /// Data directory of the node that forwards requests.
     data_directory: DataDirectory,
     addresses: BTreeMap<NodeId, SocketAddr>,
     timeline: Arc<RoundTimeline>,
-    /// Why a fault could not be carried out.
+    /// Why a fault could not be injected.
     injection_error: Mutex<Option<String>>,
 }
 
@@ -71,14 +72,14 @@ impl RemoteNodes {
         let lasts_millis = duration.as_millis().try_into().unwrap_or(u64::MAX);
         let request = pb::BeginFaultRequest { node: node.0, fault: kind.into(), lasts_millis };
         match admin.inject_fault(request).await {
-            // A node may end before its answer has left.
+            // The node may exit before it has sent its reply.
             Ok(()) | Err(AdminError::OutcomeUnknown(_)) => {}
             Err(error) => return Err(error.to_string()),
         }
         if fault == Fault::Freeze {
             sleep(FREEZE_DELAY).await;
         } else if let Ok(Ok(mut connection)) = connection {
-            // Nothing arrives but the end.
+            // Returns when the connection is closed.
             let _ = timeout(FAULT_TIMEOUT, connection.read(&mut [0])).await;
             self.timeline.record(TimelineEvent::NodeEnded { node });
         }
@@ -105,9 +106,9 @@ impl RemoteNodes {
         Ok(())
     }
 
-    /// True if every node answers, and clients can connect to it.
+    /// True if every node replies and accepts client connections.
     async fn are_all_serving(&self) -> bool {
-        // The node that passes requests on may have been struck.
+        // The forwarding node may itself be the fault's target.
         let Ok(targets) = self.targets().await else { return false };
         let is_responsive = |node: &NodeId| {
             targets.iter().any(|target| target.node == node.0 && target.answer() != Answer::Silent)
@@ -131,7 +132,7 @@ impl NodeControl for RemoteNodes {
     }
 
     fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory> {
-        // The number matters only where several nodes can be asked.
+        // The node id is unused when there is only one admin socket.
         BTreeMap::from([(NodeId(0), self.data_directory.clone())])
     }
 
@@ -141,7 +142,7 @@ impl NodeControl for RemoteNodes {
         }
     }
 
-    /// Does nothing: frozen nodes go on by themselves when their time is over.
+    /// Does nothing: frozen nodes resume by themselves when the fault's duration is over.
     fn thaw(&self) {}
 
     async fn wait_until_all_serve(&self, _login: &ShareLogin) -> Result<(), Error> {
@@ -180,8 +181,8 @@ impl NodeControl for RemoteNodes {
     }
 }
 
-/// The address at which this host reaches a node as a client does. If the node names no address that other hosts can use,
-/// it is found where the other nodes find it.
+/// A node's SMB address as seen from this host. A wildcard or loopback address is replaced by the
+/// IP address of its peer listener.
 pub fn client_address(node: &pb::Node) -> Option<SocketAddr> {
     let address: SocketAddr = node.smb_address.parse().ok()?;
     let peer: SocketAddr = node.peer_address.parse().ok()?;

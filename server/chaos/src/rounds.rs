@@ -1,4 +1,5 @@
-//! The rounds of a run: each starts the command with an empty share, lets faults happen, and judges the result.
+//! The rounds of a run: each starts the command with an empty share, injects faults, and judges the
+//! result.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,14 +22,14 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Rounds without faults. Two, to find out what is the same each time.
 const BASELINE_RUNS: usize = 2;
-/// Number of the rounds without faults. Others count from 1.
+/// The round number of the baseline runs. Rounds with faults count from 1.
 const BASELINE_ROUND: u32 = 0;
 
 /// How a round is judged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RoundVerdict {
     Survived,
-    /// The command failed, which is right in this fault.
+    /// The command exited with an error, which this fault permits.
     ExpectedFailure,
     /// Why the command did not survive.
     Failed(String),
@@ -45,7 +46,7 @@ impl RoundVerdict {
 pub struct RoundResult {
     pub number: u32,
     pub faults: Vec<ScheduledFault>,
-    /// Faults that did not begin, because the command did not get that far.
+    /// Faults that were not triggered, because the command did not get that far.
     pub untriggered: Vec<ScheduledFault>,
     pub outcome: ProgramResult,
     pub verdict: RoundVerdict,
@@ -58,19 +59,19 @@ pub struct RoundResult {
 /// What is the same in every round without faults.
 pub struct BaselineRun {
     pub messages: MessageCounts,
-    /// None if the files differ from round to round, so that they show nothing.
+    /// None if the files differ between baseline runs, and so cannot be compared.
     files: Option<TreeSnapshot>,
     pub duration: Duration,
 }
 
-/// Everything that rounds need.
+/// Runs the command under test against the cluster, through the proxy.
 pub struct RoundRunner {
     pub test_cluster: Arc<dyn TestCluster>,
     pub timeline: Arc<RoundTimeline>,
     pub proxy: FaultProxy,
     pub placeholders: PlaceholderValues,
     pub command_line: Vec<OsString>,
-    /// Time limit for the command in each round.
+    /// Timeout for the command in each round.
     pub timeout: Duration,
 }
 
@@ -182,7 +183,7 @@ impl RoundRunner {
     }
 }
 
-/// Judges a round. `first_difference` is how the files differ from those of a round without faults.
+/// Judges a round. `difference` is how the files differ from those of the baseline.
 fn judge_round(
     outcome: &ProgramResult,
     faults: &[ScheduledFault],

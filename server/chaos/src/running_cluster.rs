@@ -1,5 +1,5 @@
-//! A cluster that another program has started, and that may serve others. A run has a share, a user and a directory of its
-//! own there, and touches nothing else.
+//! A cluster that another program has started, and that may serve others. A run has a share, a user
+//! and a directory of its own there, and touches nothing else.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ use crate::scheduled_fault::FaultTarget;
 #[cfg(test)]
 mod tests;
 
-/// Time limit for removing what a run has made. Nodes that were struck last must be back by then.
+/// Timeout for the cleanup, including the recovery from the last fault.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How a node is made to allow faults.
@@ -62,7 +62,7 @@ impl RunningCluster {
         let targets = client.fault_targets().await?;
         ensure_faults_allowed(&status, &targets.nodes)?;
         let mut addresses = serving_nodes(&status);
-        // A node may have joined or ended between the two answers.
+        // A node may have joined or exited between the two replies.
         addresses.retain(|data_directory, _| {
             targets.nodes.iter().any(|target| target.node == data_directory.0)
         });
@@ -127,7 +127,7 @@ impl RunningCluster {
             let mut client = self.cluster.admin().await;
             match client.users().await {
                 Ok(users) if users.iter().all(|known| known.name != *user) => break,
-                // Whatever cannot be removed yet is still there the next time.
+                // A failed removal is retried in the next iteration.
                 Ok(_) => drop(client.remove_user(user).await),
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
@@ -135,7 +135,7 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// How to remove by hand what is left.
+    /// The commands that complete a failed cleanup.
     fn manual_cleanup_steps(&self) -> String {
         let name = &self.cluster.login.share;
         let mut steps = format!(
@@ -202,7 +202,8 @@ fn serving_nodes(status: &pb::StatusReply) -> BTreeMap<NodeId, SocketAddr> {
     nodes.filter_map(|node| Some((NodeId(node.id), client_address(node)?))).collect()
 }
 
-/// Refuses a cluster if one of its nodes does not allow faults. Names each such node, and the setting that it lacks.
+/// Refuses a cluster if one of its nodes does not allow faults. Names each such node, and the
+/// setting that it lacks.
 fn ensure_faults_allowed(
     status: &pb::StatusReply,
     targets: &[pb::FaultTarget],
@@ -247,7 +248,7 @@ async fn unused_name(client: &mut AdminClient, volume: &Path) -> Result<String, 
     }
 }
 
-/// What the run uses, for people.
+/// Describes the nodes, share, user and directory that the run uses.
 fn format_title(
     status: &pb::StatusReply,
     addresses: &BTreeMap<NodeId, SocketAddr>,

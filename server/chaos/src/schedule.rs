@@ -1,4 +1,5 @@
-//! Which fault comes in which round, and when: drawn from the seed, and from the messages of a round without faults.
+//! Which fault comes in which round, and when: drawn from the seed, and from the messages of a
+//! round without faults.
 
 use std::str::FromStr;
 
@@ -27,14 +28,14 @@ impl FromStr for FaultChoice {
     }
 }
 
-/// The moments at which a fault can begin, if the rounds have these messages.
+/// The kinds of messages that can trigger a fault, with their counts.
 fn candidate_messages(fault: Fault, messages: &MessageCounts) -> Vec<(MessageKind, u32)> {
     let suitable = messages.iter().filter(|(message, _)| fault.can_trigger_on(**message));
     suitable.map(|(message, count)| (*message, *count)).collect()
 }
 
-/// Draws a moment for a fault. Each kind of message is equally likely, however many there are. None if the fault
-/// cannot begin with any of them.
+/// Draws a trigger point for a fault. Each kind of message is equally likely, whatever its count.
+/// None if no message can trigger the fault.
 pub fn draw_trigger_point(
     fault: Fault,
     messages: &MessageCounts,

@@ -1,4 +1,4 @@
-//! A fault with its moment: what a round has to survive.
+//! A fault with its trigger, target and duration.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use holdfast_proto::types::NodeId;
 use super::fault::Fault;
 use crate::trigger_point::TriggerPoint;
 
-/// The moment at which a fault begins.
+/// What triggers a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultTrigger {
-    /// With this request, before it reaches the server.
+    /// This message, before it is forwarded.
     OnMessage(TriggerPoint),
-    /// With the first suitable request after this time since the start of the round.
+    /// The first suitable message after this time since the start of the round.
     After(Duration),
 }
 
-/// The node that a fault strikes.
+/// The node into which a fault is injected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum FaultTarget {
     /// The node to which the command is connected.
@@ -34,12 +34,12 @@ pub struct ScheduledFault {
     pub fault: Fault,
     pub trigger: FaultTrigger,
     pub target: FaultTarget,
-    /// Zero for faults that are over at once.
+    /// Zero for instantaneous faults.
     pub duration: Duration,
 }
 
 impl ScheduledFault {
-    /// A fault with its usual duration, at the node that serves the command.
+    /// A fault with its default duration, at the node that serves the command.
     pub fn new(fault: Fault, trigger: FaultTrigger) -> ScheduledFault {
         let duration = fault.default_duration().unwrap_or_default();
         ScheduledFault { fault, trigger, target: FaultTarget::Serving, duration }

@@ -1,4 +1,5 @@
-//! The cluster of a run of `holdfast chaos`: started for it in a scratch directory, and removed in the end.
+//! The cluster of a run of `holdfast chaos`: started for it in a scratch directory, and removed in
+//! the end.
 
 use std::fs;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::node_control::Error;
 
 const SHARE: &str = "demo";
 const USER: &str = "demo";
-/// Range of the ports on which nodes listen. A random one is taken, because several runs may begin at the same time.
+/// Range of the ports on which nodes listen. A random one is taken, because several runs may begin
+/// at the same time.
 const FIRST_PORT: u16 = 5_000;
 const PORT_COUNT: u16 = 15_000;
 /// Number of ports that are tried.
@@ -43,7 +45,8 @@ pub struct ScratchCluster {
 }
 
 impl ScratchCluster {
-    /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any case.
+    /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any
+    /// case.
     pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> Result<ScratchCluster, Error> {
         let layout = Arc::new(open_layout(nodes).await?);
         let (stop, stopped) = watch::channel(false);
@@ -117,12 +120,12 @@ impl TestCluster for ScratchCluster {
         Ok(())
     }
 
-    /// Ends all nodes. The scratch directory is removed when the cluster is dropped.
+    /// Stops all nodes. The scratch directory is removed when the cluster is dropped.
     async fn clean_up(&self, _stop_signals: &mut StopSignals) -> Result<(), Error> {
         let supervisor = self.supervisor.lock().take();
         self.cluster.nodes.thaw();
         if let Some(supervisor) = supervisor {
-            // Sending fails if every node has ended already.
+            // Sending fails if every node has exited already.
             let _ = self.stop.send(true);
             supervisor.wait_for_exit(SHUTDOWN_TIMEOUT).await;
         }

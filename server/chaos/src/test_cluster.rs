@@ -1,4 +1,4 @@
-//! The cluster of a run, from its beginning to its end.
+//! The lifecycle of the cluster that a run uses.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub type ImpossibleFault = (Fault, &'static str);
 /// A cluster on which a command is tested.
 #[async_trait]
 pub trait TestCluster: Send + Sync {
-    /// What the run uses, for people.
+    /// Describes what the run uses, for its first line of output.
     fn title(&self) -> String;
 
     fn injector(&self) -> &Arc<FaultInjector>;
@@ -30,7 +30,7 @@ pub trait TestCluster: Send + Sync {
         None
     }
 
-    /// Refuses a node that faults cannot strike.
+    /// Refuses a node that cannot be a fault target.
     fn ensure_target_exists(&self, _target: FaultTarget) -> Result<(), String> {
         Ok(())
     }
@@ -38,7 +38,7 @@ pub trait TestCluster: Send + Sync {
     /// Creates what the command needs, and waits until every node serves.
     async fn prepare(&self) -> Result<(), Error>;
 
-    /// Removes everything that the run has made. Must be called in any case. If that takes long, another stop signal
-    /// may end it.
+    /// Removes everything that the run has made. Must be called in any case. If that takes long,
+    /// another stop signal may end it.
     async fn clean_up(&self, stop_signals: &mut StopSignals) -> Result<(), Error>;
 }

@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep};
 use crate::fault_injector::FaultInjector;
 use crate::node_control::Error;
 
-/// Time limit for the share to get a new directory.
+/// Timeout for the share to get a new directory.
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for the directories to be removed.
+/// Timeout for the directories to be removed.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CA_TIMEOUT_MILLIS: u64 = 180_000;
@@ -44,7 +44,7 @@ impl ShareLocation {
         Ok(directory)
     }
 
-    /// Path of a directory in the place, within the volume.
+    /// The path of a subdirectory, relative to the volume's root.
     fn path_in_volume(&self, name: &str) -> String {
         if self.directory.is_empty() {
             name.to_owned()
@@ -79,7 +79,8 @@ impl TestShare {
         TestShare { cluster, location, settings, directory_count: AtomicU32::new(0) }
     }
 
-    /// Gives the share a new directory, so that each round finds what the first one found. Returns the directory.
+    /// Gives the share a new directory, so that each round finds what the first one found. Returns
+    /// the directory.
     pub async fn reset(&self) -> Result<PathBuf, Error> {
         let number = self.directory_count.fetch_add(1, Ordering::Relaxed);
         if number == 0 && !self.location.directory.is_empty() {
@@ -96,7 +97,7 @@ impl TestShare {
                     let applied = self.restrict_to_test_user().await?;
                     self.cluster.nodes.wait_until_applied(applied).await;
                     if number > 0 {
-                        // Whatever cannot be removed now goes with the whole place.
+                        // Leftovers are removed with the parent directory at the end of the run.
                         let _ = fs::remove_dir_all(self.location.root.join(path(number - 1)));
                     }
                     return Ok(directory);
@@ -117,7 +118,8 @@ impl TestShare {
         Ok(client.put_share(pb::Put::Add, share).await?)
     }
 
-    /// Lets only the user of the command use the share. Returns the index in the log up to which nodes must know it.
+    /// Restricts the share to the test user. Returns the log index that the nodes must have
+    /// applied.
     async fn restrict_to_test_user(&self) -> Result<u64, Error> {
         let change = pb::ChangeShareAccessRequest {
             share: self.settings.name.clone(),
@@ -132,7 +134,7 @@ impl TestShare {
                 Err(AdminError::Refused(reason)) => {
                     return Err(format!("other users cannot be kept out: {reason}").into());
                 }
-                // The node has lost its quorum or has ended. Setting the entry twice does no harm.
+                // The node has lost its quorum or has exited. Setting the entry is idempotent.
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
@@ -145,7 +147,7 @@ impl TestShare {
             let mut client = self.cluster.admin().await;
             match client.shares().await {
                 Ok(shares) if shares.iter().all(|share| share.name != self.settings.name) => break,
-                // Whatever cannot be removed yet is still there the next time.
+                // A failed removal is retried in the next iteration.
                 Ok(_) => drop(client.remove_share(&self.settings.name).await),
                 Err(_) => sleep(POLL_INTERVAL).await,
             }

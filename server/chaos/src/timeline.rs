@@ -9,16 +9,16 @@ use tokio::time::Instant;
 use super::fault::Fault;
 use crate::trigger_point::TriggerPoint;
 
-/// Something that happened.
+/// An event of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TimelineEvent {
-    /// A fault began: with this message, or when somebody asked for it.
+    /// A fault was injected: at a trigger point, or from the live page.
     FaultInjected { fault: Fault, point: Option<TriggerPoint>, node: NodeId },
     /// A connection of the command ended.
     Disconnected,
     /// The command connected, and its requests go to this node.
     Connected { node: NodeId },
-    /// A request was answered with success, the first one since the fault.
+    /// The first successful response since the fault.
     Served,
     /// Data was written, for the first time since the fault.
     Written,
@@ -26,9 +26,9 @@ pub enum TimelineEvent {
     NodeEnded { node: NodeId },
     /// A node serves again after its process ended.
     NodeRecovered { node: NodeId },
-    /// Another node began to fence this one, which it could not reach any more.
+    /// Node `by` could not reach `node` any more, and started to fence it.
     FenceStarted { node: NodeId, by: NodeId },
-    /// Another node had the proof that this one can do nothing any more.
+    /// Node `by` obtained the fence proof for `node`.
     Fenced { node: NodeId, by: NodeId },
 }
 
@@ -45,15 +45,15 @@ pub struct RoundTimeline(Mutex<TimelineState>);
 struct TimelineState {
     started_at: Instant,
     entries: Vec<TimelineEntry>,
-    /// Answers count as service on connections that were made later than this.
+    /// Only responses on connections made after this time count as service.
     outage_started_at: Option<Instant>,
-    /// A fault began, and no request was answered since.
+    /// No request has succeeded since the last fault.
     waits_for_service: bool,
-    /// A fault began, and no data was written since.
+    /// No WRITE has succeeded since the last fault.
     waits_for_write: bool,
 }
 
-/// Events that are kept. A command can connect again without end.
+/// Maximum number of entries. A command can reconnect indefinitely.
 const ENTRIES_MAX: usize = 1000;
 
 impl TimelineState {
@@ -87,7 +87,7 @@ impl RoundTimeline {
         self.record_past(event, Duration::ZERO);
     }
 
-    /// Notes an event that happened some time ago.
+    /// Records an event that happened `ago` before now.
     pub fn record_past(&self, event: TimelineEvent, ago: Duration) {
         let mut state = self.0.lock();
         let at = state.started_at.elapsed().saturating_sub(ago);
@@ -99,7 +99,7 @@ impl RoundTimeline {
             state.outage_started_at = fault.ends_connections().then(Instant::now);
         }
         if state.entries.len() >= ENTRIES_MAX {
-            // Everything else tells something about a fault.
+            // Connection events are dropped first: all others describe a fault.
             let is_connection = |entry: &TimelineEntry| {
                 matches!(entry.event, TimelineEvent::Connected { .. } | TimelineEvent::Disconnected)
             };
@@ -109,12 +109,12 @@ impl RoundTimeline {
         state.entries.push(TimelineEntry { at, event });
     }
 
-    /// Notes that a request was answered with success, and whether data was written, on a connection that was made at
-    /// this time. Only the first ones after a fault matter.
+    /// Records a successful response on a connection made at `connected_at`. Only the first
+    /// response and the first WRITE after a fault become events.
     pub fn record_response(&self, connected_at: Instant, is_write: bool) {
         let mut state = self.0.lock();
         if state.outage_started_at.is_some_and(|started_at| connected_at < started_at) {
-            // The answer was under way when the fault began.
+            // The response was in flight when the fault was injected.
             return;
         }
         let is_first = std::mem::take(&mut state.waits_for_service);
@@ -136,7 +136,7 @@ impl RoundTimeline {
     }
 }
 
-/// For how long the command had no service after the first fault. None if nothing was answered any more.
+/// Time from the first fault to the first successful response. None if there was none.
 pub fn outage(entries: &[TimelineEntry]) -> Option<Duration> {
     let injected =
         entries.iter().find(|entry| matches!(entry.event, TimelineEvent::FaultInjected { .. }))?;

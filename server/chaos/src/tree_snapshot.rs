@@ -1,4 +1,5 @@
-//! The files of a share after a round, to find out whether a command that reports success has really stored everything.
+//! The files of a share after a round, to find out whether a command that reports success has
+//! really stored everything.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -37,7 +38,7 @@ impl TreeSnapshot {
         Ok(TreeSnapshot(files))
     }
 
-    /// The first difference to what is expected, in words.
+    /// Describes the first difference from `expected`.
     pub fn first_difference(&self, expected: &TreeSnapshot) -> Option<String> {
         for (path, expected_digest) in &expected.0 {
             let name = path.display();

@@ -1,4 +1,4 @@
-//! The moment at which a fault begins: with a certain message of the round.
+//! Trigger points: the message of a round at which a fault is injected.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,21 +8,22 @@ use holdfast_proto::Opcode;
 
 use super::spelling;
 
-/// Name of [`MessageKind::BreakNotification`] on the command line.
+/// Name of [`MessageKind::Break`] on the command line.
 const BREAK: &str = "break";
 
-/// What rounds count.
+/// The kinds of messages that are counted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum MessageKind {
     /// A request of the client.
     Request(Opcode),
-    /// A notification of the server that asks for a lease or an oplock back.
+    /// A lease or oplock break notification.
     Break,
 }
 
 /// A message of a round: its kind, and its number among the messages of this kind, from 1.
 ///
-/// Messages are counted, not milliseconds, so that a fault meets the command in the same state each time.
+/// Messages are counted, not milliseconds, so that a fault meets the command in the same state each
+/// time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TriggerPoint {
     pub message: MessageKind,

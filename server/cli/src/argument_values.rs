@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-/// For how long clients of a share can be waited for, in seconds.
+/// Valid range of the time for which a persistent handle waits for its client, in seconds.
 const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// Parses a time in seconds: `60`, `90s`, `5m`, `1h` or `1m30s`.

@@ -10,7 +10,7 @@ pub mod stop_signal;
 /// Result of a command. `main` prints the error, if there is one.
 pub type CommandResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// Runs a short command that talks to a node.
+/// Runs a short command on a single-threaded runtime.
 pub fn block_on<T>(
     command: impl Future<Output = Result<T, Box<dyn std::error::Error + Send + Sync>>>,
 ) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {

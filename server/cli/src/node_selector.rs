@@ -1,4 +1,4 @@
-//! Selects the node that a command asks.
+//! Selects the node to which a command connects.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ use holdfast_proto::types::VolumeId;
 
 use super::CommandResult;
 
-/// Environment variable with the configuration file of the node to ask, if no argument names it.
+/// Environment variable with the path of the configuration file, if no argument names it.
 const CONFIG_VARIABLE: &str = "HOLDFAST_CONFIG";
 /// The configuration file to use if neither an argument nor the environment names one.
 const DEFAULT_CONFIG_FILE: &str = "/etc/holdfast/holdfast.toml";
@@ -20,16 +20,17 @@ const DEFAULT_CONFIG_FILE: &str = "/etc/holdfast/holdfast.toml";
 /// The configuration file of a node on this host.
 #[derive(Args)]
 pub struct ConfigFileArgument {
-    /// Configuration file of a node on this host [default: $HOLDFAST_CONFIG, or /etc/holdfast/holdfast.toml]
+    /// Configuration file of a node on this host [default: $HOLDFAST_CONFIG, or
+    /// /etc/holdfast/holdfast.toml]
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
 impl ConfigFileArgument {
-    /// Returns the path from the argument, the environment or the usual place.
+    /// Returns the path from the argument, the environment or the default location.
     ///
     /// # Errors
-    /// None of them leads to a file.
+    /// Neither is set, and the default file does not exist.
     pub fn path(&self) -> Result<PathBuf, String> {
         match &self.config {
             Some(file) => Ok(file.clone()),
@@ -66,8 +67,8 @@ impl NodeSelector {
         Ok(AdminClient::connect(&data_directory).await?)
     }
 
-    /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a data
-    /// directory.
+    /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a
+    /// data directory.
     pub fn volumes(
         &self,
     ) -> Result<BTreeMap<VolumeId, PathBuf>, Box<dyn std::error::Error + Send + Sync>> {
@@ -78,14 +79,16 @@ impl NodeSelector {
     }
 }
 
-/// A running node that the command line must name. Without it, the command uses no running cluster: a usual place must not
-/// lead there by accident.
+/// A running node that the command line must name explicitly, so that a default cannot select a
+/// production cluster by accident.
 #[derive(Args)]
 pub struct ExplicitNodeSelector {
-    /// Use the running cluster of this node instead of a new one. Data directory of a node on this host
+    /// Use the running cluster of this node instead of a new one. Data directory of a node on this
+    /// host
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     node_dir: Option<PathBuf>,
-    /// Like --node-dir, but with the configuration file of the node [default without FILE: $HOLDFAST_CONFIG, or /etc/holdfast/holdfast.toml]
+    /// Like --node-dir, but with the configuration file of the node [default without FILE:
+    /// $HOLDFAST_CONFIG, or /etc/holdfast/holdfast.toml]
     #[arg(short, long, value_name = "FILE", num_args = 0..=1)]
     config: Option<Option<PathBuf>>,
 }

@@ -17,7 +17,8 @@ pub fn read_new(user: &str) -> Result<String, Box<dyn std::error::Error + Send +
     Ok(password)
 }
 
-/// Asks for the password of a user once. Without a terminal, this reads one line from standard input.
+/// Asks for the password of a user once. Without a terminal, this reads one line from standard
+/// input.
 pub fn read(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
     let password = if io::stdin().is_terminal() {
         rpassword::prompt_password(format!("Password for \"{user}\": "))?

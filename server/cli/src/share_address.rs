@@ -31,7 +31,8 @@ pub struct ShareAddress {
 }
 
 impl ShareAddress {
-    /// Parses `//SERVER[:PORT][,SERVER[:PORT]...]/SHARE`. Backslashes and `smb://` are accepted, too.
+    /// Parses `//SERVER[:PORT][,SERVER[:PORT]...]/SHARE`. Backslashes and `smb://` are accepted,
+    /// too.
     pub fn parse(text: &str) -> Result<ShareAddress, String> {
         let usage = || {
             "write server and share as //SERVER/SHARE, or //SERVER:PORT/SHARE, such as \
@@ -70,7 +71,7 @@ impl ShareAddress {
     }
 }
 
-/// Parses the name of a user. Other programs accept the password behind it.
+/// Parses a user name, and rejects the form `user%password` that other programs accept.
 pub fn parse_user_name(text: &str) -> Result<String, String> {
     match text {
         "" => Err("name a user of the server".to_owned()),

@@ -1,4 +1,5 @@
-//! Ends a command that must clean up: after Ctrl-C, SIGTERM or SIGHUP, or once nobody reads the output.
+//! Stop requests for a command that must clean up: Ctrl-C, SIGTERM, SIGHUP, or a closed standard
+//! output.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Time for running work to end in order.
+/// Time for running work to finish after a stop request.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Counts requests to stop. Clones share the count.
@@ -16,7 +17,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub struct StopToken(Arc<watch::Sender<u32>>);
 
 impl StopToken {
-    /// Counts the signals that end a program. The program then goes on until it has cleaned up.
+    /// Creates a token that counts SIGINT, SIGTERM and SIGHUP, which then no longer terminate the
+    /// process.
     pub fn on_signals() -> io::Result<StopToken> {
         let stop = StopToken::new();
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
@@ -31,7 +33,7 @@ impl StopToken {
         Ok(stop)
     }
 
-    /// Only [`StopToken::request`] counts.
+    /// Creates a token that only [`StopToken::request`] triggers.
     pub fn new() -> StopToken {
         StopToken(Arc::new(watch::Sender::new(0)))
     }
@@ -48,7 +50,7 @@ impl StopToken {
         self.wait_for_count(1).await;
     }
 
-    /// Waits until the running work had enough time to end in order.
+    /// Waits for a stop request, and then for the grace period or a second request.
     pub async fn grace_period_expired(&self) {
         self.wait_for_count(1).await;
         tokio::select! {
@@ -57,7 +59,7 @@ impl StopToken {
         }
     }
 
-    /// Waits for one more request than there were.
+    /// Waits for the next stop request.
     pub async fn next_request(&self) {
         let requests = *self.0.borrow();
         self.wait_for_count(requests + 1).await;

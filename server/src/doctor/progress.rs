@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Prints the current activity regularly until it is dropped. It has a thread of its own, because a mount that hangs
-/// blocks the thread that examines the host.
+/// Prints the current activity regularly until it is dropped. It has a thread of its own, because a
+/// mount that hangs blocks the thread that examines the host.
 pub(super) struct ProgressPrinter {
     activity: Arc<Mutex<String>>,
     /// The thread ends when this is dropped.

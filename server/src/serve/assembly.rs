@@ -49,17 +49,17 @@ use super::{ProcessResources, node_identity, process, watchdog_device};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// How the life of a node ended.
+/// Why a node has shut down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShutdownReason {
-    /// The process was asked to end.
+    /// The process received a stop signal, or the node was removed from the cluster.
     Requested,
-    /// A mount is dead, or is not the cluster's volume. The process has to start anew and wait for
-    /// the right storage.
+    /// A mount is dead, or is not the cluster's volume. The process must re-execute itself and wait
+    /// for the right storage.
     StorageLost,
 }
 
-/// Runs the node until it is asked to end, or cannot go on.
+/// Runs the node until a shutdown is requested or it cannot continue.
 pub async fn run(
     config: &NodeConfig,
     snapshots: raft::SnapshotConfig,
@@ -115,8 +115,8 @@ pub async fn run(
     };
     let raft_node = started.node;
     tracing::info!(incarnation = raft_node.incarnation().number.0, "joined");
-    // The join has proven that the earlier lives of this node are over. No other node needs their
-    // locks any more.
+    // The join has proven that this node's earlier incarnations have ended, so no other node needs
+    // their lock files.
     resources.incarnation_lock.remove_earlier_locks(&resources.data_directory)?;
 
     let joined = JoinedProcess {
@@ -179,7 +179,7 @@ fn admin_service(
     Arc::new(service.with_audit_directory(config.data_directory.join(audit::DIRECTORY)))
 }
 
-/// Ends a node that has served no client, because it was asked to end or its storage has failed.
+/// Leaves the cluster before any client was served, after a shutdown request or a storage failure.
 async fn leave_before_serving(
     raft_node: &raft::ClusterMember,
     ended: Result<Option<VolumeMap>, VolumeError>,
@@ -189,7 +189,7 @@ async fn leave_before_serving(
     ended.map_or_else(shutdown_reason_for, |_| Ok(ShutdownReason::Requested))
 }
 
-/// How long a node leaves a directory to the log after another node has needed it.
+/// How long a node waits after a recall before it requests the directory's delegation again.
 const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 
 fn cluster_config(
@@ -211,7 +211,7 @@ fn cluster_config(
     }
 }
 
-/// What serves clients.
+/// The services that clients connect to.
 struct ClientServices {
     incarnation: ServingIncarnation,
     witness: Option<WitnessService>,
@@ -228,7 +228,7 @@ impl ClientServices {
     }
 }
 
-/// A process that has joined the cluster, and what its server needs.
+/// A process that has joined the cluster, with the dependencies of its SMB server.
 struct JoinedProcess<'a> {
     config: &'a NodeConfig,
     raft_node: Arc<raft::ClusterMember>,
@@ -238,12 +238,12 @@ struct JoinedProcess<'a> {
     /// How many file descriptors opens may have at a time.
     descriptor_limit: usize,
     fence_log: Arc<FenceHistory>,
-    /// Where the admin service finds the node.
+    /// Set once the node is built, for the admin service.
     joined_slot: Arc<OnceLock<JoinedNode>>,
 }
 
 impl JoinedProcess<'_> {
-    /// Makes the server over these volumes, and shows it to the admin service.
+    /// Builds the node over these volumes, and publishes it to the admin service.
     fn build_node(&self, volumes: VolumeMap) -> Arc<Node> {
         let clock = self.clock.clone();
         let random = self.random.clone();
@@ -259,7 +259,7 @@ impl JoinedProcess<'_> {
         }
         if self.config.metrics.is_some() {
             node.metrics.enable();
-            // Ends with the process.
+            // The task runs until the process exits.
             tokio::spawn(monitoring::measure_takeovers(node.clone()));
         }
         let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
@@ -276,7 +276,8 @@ impl JoinedProcess<'_> {
         node
     }
 
-    /// Starts the watchdog of this process, and arms the device of the host. A node that cannot arm it leaves.
+    /// Starts the process watchdog, and arms the host's watchdog device. A node that cannot arm it
+    /// leaves the cluster.
     async fn start_watchdogs(&self, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
         let lease = self.raft_node.node_lease().clone();
         start_watchdog(lease, node.gate.operation_count(), self.clock.clone())?;
@@ -288,7 +289,7 @@ impl JoinedProcess<'_> {
         armed
     }
 
-    /// Serves clients until the node is asked to end, is removed, or cannot go on.
+    /// Serves clients until a shutdown is requested, the node is removed, or it cannot continue.
     async fn serve(
         &self,
         node: &Arc<Node>,
@@ -306,12 +307,13 @@ impl JoinedProcess<'_> {
         };
         let stream_collector =
             tokio::spawn(storage.volumes.clone().collect_streams(may_use_storage));
-        // Ends with the process.
+        // The task runs until the process exits.
         tokio::spawn(storage_monitor::run(node.clone()));
         let result = tokio::select! {
             biased;
             () = &mut shutdown_requested => Ok(ShutdownReason::Requested),
-            // Without the log no open can be released. The nodes that take over must not wait for this one.
+            // Without the log no open can be released. The nodes that take over must not wait for
+            // this one.
             halted = raft_node.halted() => return Err(format!("this node cannot go on: {halted}").into()),
             () = node.service.retired() => {
                 tracing::info!("removed from the cluster: nothing is left to do here");
@@ -331,7 +333,7 @@ impl JoinedProcess<'_> {
             witness.leave().await;
         }
         let result = match result {
-            // Calls that hang can delay this end for any time.
+            // Storage calls that hang can delay this shutdown indefinitely.
             Ok(ShutdownReason::StorageLost) => tokio::select! {
                 biased;
                 () = services.incarnation.end_without_storage(raft_node) => result,
@@ -348,16 +350,17 @@ impl JoinedProcess<'_> {
     }
 }
 
-/// Tests the volumes against other hosts. A node that only its own host can reach needs no test.
+/// Starts the coherence tests of the volumes. A node whose peer address is loopback has no other
+/// hosts to test against.
 fn start_coherence_tests(config: &NodeConfig, node: &Arc<Node>) {
     if !config.peer_listen.ip().is_loopback() {
-        // The task ends with the process.
+        // The task runs until the process exits.
         coherence_keeper::start(node);
     }
 }
 
-/// Lets users of the cluster's domain log on, and keeps the node's keytab current until the result is dropped. The first
-/// keytab is read before a client connects.
+/// Enables domain logons, and keeps the node's keytab current until the result is dropped. The
+/// first keytab is loaded before a client connects.
 fn start_domain_keeper(node: &Arc<Node>, directory: &DataDirectory) -> JoinSet<()> {
     let kerberos = Arc::<SystemKerberos>::default();
     node.set_kerberos(kerberos.clone());
@@ -391,7 +394,7 @@ fn joined_node(
     JoinedNode { cluster, view: Arc::new(view), node: node.clone(), path_limits, log_latencies }
 }
 
-/// Finds out what is wrong with the log, the certificates and the fence of this node, for the status on other nodes.
+/// Builds the callback that reports this node's log, certificate and fence problems to other nodes.
 fn trouble_report(
     raft_node: Arc<raft::ClusterMember>,
     credentials: Option<Arc<PeerCredentials>>,
@@ -409,8 +412,8 @@ fn trouble_report(
     })
 }
 
-/// Runs an arbiter, which votes and keeps the log. It uses no storage, and has nothing to give back
-/// at the end.
+/// Runs an arbiter, which votes and keeps the log. It uses no storage, and has no opens to release
+/// at shutdown.
 async fn run_arbiter(
     raft_node: &raft::ClusterMember,
     shutdown_requested: Pin<&mut impl Future<Output = ()>>,
@@ -437,7 +440,7 @@ fn admin_exit_error(result: Result<(), Error>) -> Error {
     }
 }
 
-/// Decides whether a node without its storage starts anew, to wait for it, or fails.
+/// Decides whether a node with a volume error restarts to wait for its storage, or fails.
 fn shutdown_reason_for(cause: VolumeError) -> Result<ShutdownReason, Error> {
     match cause {
         VolumeError::RestartRequired(volume, cause) => {
@@ -544,7 +547,7 @@ fn start_fencer(
         history: Arc::clone(fence_log),
     };
     let fencer = Arc::new(NodeFencer::new(&config.fence, context));
-    // The task ends with the runtime, and so with the process.
+    // The task runs until the process exits.
     tokio::spawn(fencer.clone().check_periodically());
     fencer
 }
@@ -563,7 +566,7 @@ fn peer_security(
         .map_err(|error| format!("cluster.certificates: {error}"))?;
     let parcels = ParcelDirectory::at(resources.data_directory.parcels(), Arc::clone(clock));
     let credentials = Arc::new(credentials.with_parcels(Arc::new(parcels)));
-    // The task ends with the runtime, and so with the process.
+    // The task runs until the process exits.
     tokio::spawn(reload_on_change(directory, credentials.clone(), Arc::clone(clock)));
     Ok(PeerSecurity::Certificates(credentials))
 }

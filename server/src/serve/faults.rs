@@ -1,4 +1,4 @@
-//! Faults that the process of a node lets happen to itself.
+//! Faults that a node injects into its own process.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};
 
-/// Time until a fault begins. The node answers the request before.
+/// Delay before a fault, in which the node replies to the request.
 const FAULT_DELAY: Duration = Duration::from_millis(100);
 
-/// This process, to which faults may happen.
+/// Injects faults into this process.
 pub struct ProcessFaultInjector {
     pub fence_log: Arc<FenceHistory>,
 }
 
 impl NodeFaultInjector for ProcessFaultInjector {
-    /// Begins a fault after [`FAULT_DELAY`].
+    /// Injects a fault after [`FAULT_DELAY`].
     fn inject(&self, fault: NodeFault) -> Result<(), String> {
         let signal = match fault {
             NodeFault::Crash => Signal::KILL,
@@ -59,7 +59,8 @@ impl NodeFaultInjector for ProcessFaultInjector {
     }
 }
 
-/// Has a child stop this process and continue it: a process that stands still cannot continue itself.
+/// Spawns a child that stops and later continues this process: a stopped process cannot continue
+/// itself.
 fn freeze(duration: Duration) -> std::io::Result<()> {
     let pid = std::process::id();
     tracing::warn!(
@@ -84,11 +85,11 @@ pub struct FreezeArguments {
     pid: u32,
     /// Start time in the kernel's ticks since boot
     start: u64,
-    /// Milliseconds until the process goes on
+    /// Milliseconds until the process is continued
     lasts: u64,
 }
 
-/// Stops a process, and lets it go on after some time.
+/// Sends SIGSTOP to a process, and SIGCONT after the given time.
 pub fn freeze_process(arguments: &FreezeArguments) -> CommandResult {
     let Some(process) = ProcessHandle::open(arguments.pid, arguments.start)? else { return Ok(()) };
     block_on(async {

@@ -1,8 +1,8 @@
-//! `holdfast serve`: runs one node, from opening its directory to its orderly end.
+//! `holdfast serve`: runs one node, from opening its data directory to its graceful shutdown.
 //!
-//! The order matters. The node locks its directory before it reads anything there, and takes the lock
-//! of its life before other nodes learn of it. The watchdog starts before the storage is used, and
-//! the listeners start last. At the end the order is reversed.
+//! The order matters. The node locks its data directory before it reads anything there, and takes
+//! its incarnation lock before other nodes learn of the incarnation. The watchdog starts before the
+//! storage is used, and the listeners start last. Shutdown reverses the order.
 
 mod assembly;
 mod faults;
@@ -37,10 +37,12 @@ use assembly::ShutdownReason;
 pub use faults::{FreezeArguments, freeze_process};
 pub use process::log_to_stderr;
 
-/// systemd restarts the node at once, which speeds up a failover. A node that cannot start must not flood the journal.
+/// systemd restarts the node at once, which speeds up a failover. A node that cannot start must not
+/// flood the journal.
 const FAILED_RUN_DURATION_MIN: Duration = Duration::from_secs(1);
 
-/// Exit status for systemd if the cluster has refused the node for good, because it was removed or lacks its votes.
+/// Exit status for systemd if the cluster has permanently rejected the node, because it was removed
+/// or has lost its votes.
 const EXIT_REJECTED: u8 = 3;
 
 /// What to serve.
@@ -48,7 +50,7 @@ const EXIT_REJECTED: u8 = 3;
 pub struct ServeArguments {
     #[command(flatten)]
     config: ConfigFileArgument,
-    /// End when this process does
+    /// Exit when this process exits
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<u32>,
     /// Make a snapshot after so many log entries
@@ -92,8 +94,8 @@ fn run_node(arguments: ServeArguments) -> CommandResult {
     }
 }
 
-/// The exit status after an error. By [`EXIT_REJECTED`], systemd knows that another start cannot help. Other supervisors get the
-/// status 1 that they always got.
+/// The exit status after an error. [`EXIT_REJECTED`] signals to systemd that a restart cannot help.
+/// Other supervisors always get 1.
 pub fn exit_status(
     error: &(dyn Error + Send + Sync + 'static),
     notifies_systemd: bool,
@@ -104,7 +106,7 @@ pub fn exit_status(
     }
 }
 
-/// What this process holds as long as it lives.
+/// The data directory and the locks that this process holds until it exits.
 struct ProcessResources {
     data_directory: DataDirectory,
     _data_directory_lock: DataDirectoryLock,
@@ -116,8 +118,9 @@ async fn serve(
     config: NodeConfig,
     snapshots: SnapshotConfig,
 ) -> Result<ShutdownReason, assembly::Error> {
-    // Other nodes conclude from the free locks that this process has ended. A storage call that
-    // hangs may outlive everything else here. So only the end of the process releases the locks.
+    // Other nodes take the released locks as proof that this process has exited. A storage call
+    // that hangs may outlive everything else here, so the locks are leaked and only the exit
+    // releases them.
     let resources: &'static ProcessResources = Box::leak(Box::new(acquire_resources(&config)?));
     tracing::info!(
         node = config.id.0,
@@ -143,7 +146,7 @@ async fn serve(
     result
 }
 
-/// Locks the node's directory and begins a life in it.
+/// Locks the data directory, and takes the lock of a new incarnation.
 fn acquire_resources(
     config: &NodeConfig,
 ) -> Result<ProcessResources, Box<dyn std::error::Error + Send + Sync>> {
@@ -164,7 +167,7 @@ fn acquire_resources(
     })
 }
 
-/// What other nodes learn about this life when it joins.
+/// The identity with which this incarnation joins.
 fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdentity {
     let address = config.smb_listen.first().map(ToString::to_string).unwrap_or_default();
     let needs_fence_command = |volume: &VolumeId| config.fence.requires_command_proof(*volume);
@@ -184,7 +187,7 @@ fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdent
         process_start: resources.stamp.process_start,
         lock_path: resources.incarnation_lock.path().to_string_lossy().into_owned(),
         machine_version: version::NEWEST,
-        // Filled in later, from the directory itself.
+        // Filled in later, from the data directory.
         data_directory_id: None,
         requires_fence_command: all_by_command,
         fence_command_volumes: volumes_by_command.collect(),

@@ -14,11 +14,11 @@ const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 
-/// Asks the kernel to end this process with its parent, however that ends. Called on the main
-/// thread, which lives as long as the process.
+/// Has the kernel kill this process when its parent exits. Must be called on the main thread, which
+/// lives as long as the process.
 pub fn exit_with_parent(parent: u32) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The parent may have ended before the kernel was asked.
+    // The parent may have exited before the death signal was set.
     let current_parent = getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get());
     if current_parent != i32::try_from(parent).ok() {
         return Err(io::Error::other("the process that started this one is gone"));
@@ -26,9 +26,8 @@ pub fn exit_with_parent(parent: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces this process by a new run of the program, with the same arguments. All that the node
-/// held is released as if the process had ended, but its supervisor notices nothing. Returns only
-/// if that fails.
+/// Re-executes the program with the same arguments. This releases the node's locks and descriptors
+/// like an exit, but its supervisor notices nothing. Returns only on failure.
 pub fn re_exec() -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
@@ -65,7 +64,8 @@ pub fn log_to_stderr() {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
-        // Errors of the logger go to standard error, too. If that is closed, reporting them would panic.
+        // Errors of the logger go to standard error, too. If that is closed, reporting them would
+        // panic.
         .log_internal_errors(false)
         .with_ansi(false)
         .init();

@@ -1,4 +1,5 @@
-//! The node's storage as the join sees it: first the host gets it back after a fence, then the volumes are opened.
+//! Prepares the storage for a join: restores this host's access after a fence, then opens the
+//! volumes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use super::storage::VolumeManager;
 
 pub struct StorageReadmission {
     pub volumes: Arc<VolumeManager>,
-    /// `None`: no volume comes back by itself.
+    /// `None` if no volume's access is restored automatically after a fence.
     fence_cycle: Option<FenceRecovery>,
     max_rejoin_delay: Duration,
     /// The earlier incarnation, if it was fenced. Set before `may_restore` is raised.
@@ -29,7 +30,8 @@ pub struct StorageReadmission {
 }
 
 impl StorageReadmission {
-    /// Begins to wait for the storage, in a task that ends with the process. The node votes meanwhile.
+    /// Begins to wait for the storage, in a task that ends with the process. The node votes
+    /// meanwhile.
     pub fn start(
         config: &NodeConfig,
         volumes: VolumeManager,
@@ -53,7 +55,7 @@ impl StorageReadmission {
         let clients = cycle.restore_mounts(self.fenced_identity.get()).await;
         let open = async {
             self.volumes.wait_until_found().await;
-            // The same client before and after the volumes were opened: they are open through it.
+            // If the storage clients are unchanged, the volumes were opened through their mounts.
             if let Err(reason) = cycle.check_mounts_unchanged().await {
                 return reason;
             }
@@ -68,7 +70,8 @@ impl StorageReadmission {
         exit_to_be_fenced(&reason);
     }
 
-    /// Called before a node that has lost a volume leaves the cluster. Ends the process instead if it has to be fenced.
+    /// Called before a node that has lost a volume leaves the cluster. Exits instead if the node's
+    /// storage clients must be evicted by a fence.
     pub fn exit_if_eviction_is_required(&self) {
         if self.fence_cycle.as_ref().is_some_and(FenceRecovery::evicts_clients) {
             exit_to_be_fenced("a volume is lost");

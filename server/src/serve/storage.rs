@@ -1,8 +1,9 @@
-//! The volumes of this node: found before it joins, marked for the cluster, and watched.
+//! This node's volumes: finds them before the join, verifies their volume id files, and monitors
+//! them.
 //!
-//! A node joins with all of its volumes or not at all. Work that other nodes have left undone on a
-//! volume passes to any live node. There it must not wait for storage that is not mounted. Until
-//! then the node only votes. A life keeps the mounts with which it began: a new mount needs a new life.
+//! A node joins with all of its volumes or not at all, and only votes until then. Unfinished work
+//! of a lost node can pass to any live node, where it must not wait for unmounted storage. An
+//! incarnation keeps the mounts with which it started: a new mount needs a new incarnation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,17 +30,18 @@ use tracing::{error, info, warn};
 
 use super::assembly::Error;
 
-/// How often missing storage is looked for, and marks are compared with those of the cluster.
+/// How often missing volumes are retried, and volume ids are compared with the replicated state.
 const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a waiting task checks the replicated state for an expected change.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The marks of volumes that are served are read in one of so many checks.
+/// The id file of a verified volume is read again in one of this many checks.
 const CHECKS_PER_READ: u32 = 10;
-/// State machine version from which on the cluster records marks.
+/// The first state machine version that records volume ids.
 const VOLUME_IDS_VERSION: u32 = 4;
-/// How long a node with a new volume waits for that version to begin, if all members know it.
+/// How long a node with a new volume waits for the upgrade to that version, if all members support
+/// it.
 const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node waits for others to mark a volume first.
+/// How long a node waits for another node to create a volume's id file.
 const PEER_ID_FILE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time between two searches for streams of deleted files, on whichever node they run.
@@ -52,8 +54,8 @@ pub type VolumeMap = BTreeMap<VolumeId, Arc<dyn Vfs>>;
 /// Why a node cannot continue with its volumes.
 #[derive(Debug)]
 pub enum VolumeError {
-    /// The storage is not the cluster's volume. The node's directory records that, so that a node that
-    /// starts anew waits for the right storage.
+    /// The storage is not the cluster's volume, or was remounted. The data directory records a
+    /// mismatch, so that the restarted node waits for the right storage.
     RestartRequired(VolumeId, &'static str),
     /// An error that waiting does not solve.
     Failed(Error),
@@ -65,7 +67,7 @@ impl From<String> for VolumeError {
     }
 }
 
-/// The volumes that the settings name.
+/// Opens, verifies and monitors the configured volumes.
 pub struct VolumeManager {
     config: NodeConfig,
     cluster_id: Guid,
@@ -88,8 +90,8 @@ impl VolumeManager {
         }
     }
 
-    /// Waits until every volume was found, as far as this node can tell by itself. Opens the
-    /// volumes that it knows.
+    /// Waits until every volume passes the checks that need no cluster. Opens the volumes that this
+    /// node has served before.
     pub async fn wait_until_found(&self) {
         while !self.check_unopened().await {
             sleep(VOLUME_CHECK_INTERVAL).await;
@@ -122,8 +124,8 @@ impl VolumeManager {
         self.troubles.lock().is_empty()
     }
 
-    /// Opens a volume that this node has served before, and tests its mount. None if only the cluster can tell whether it
-    /// is the right one.
+    /// Opens a volume that this node has served before, and probes its mount. None for a new
+    /// volume, which can only be verified against the replicated state.
     async fn open_if_known(&self, id: VolumeId) -> Result<Option<LocalVolume>, String> {
         let Some(path) = self.config.volumes.get(&id) else { return Ok(None) };
         let notes = self.notes(id, path);
@@ -148,8 +150,8 @@ impl VolumeManager {
         IoIssuer::node(self.config.id, Incarnation(0))
     }
 
-    /// Compares the volumes with the cluster's marks, once this node has joined, and opens the new
-    /// ones.
+    /// Verifies the volume id files against the replicated state, and opens the new volumes. Called
+    /// after the join.
     pub async fn verify_and_open(
         self: &Arc<Self>,
         cluster: &dyn Cluster,
@@ -164,13 +166,12 @@ impl VolumeManager {
                     sleep(STATE_POLL_INTERVAL).await;
                 }
             };
-            // If the version does not begin in time, the volume is marked later.
+            // If the upgrade does not happen in time, the id file is created later.
             let _ = timeout(VERSION_UPGRADE_TIMEOUT, upgraded).await;
         }
         for id in self.config.volumes.keys() {
             match self.verify_volume(cluster, *id).await {
-                // The volume is served without a mark, as before there were marks, and marked
-                // later.
+                // The volume is served without an id file, which `watch` creates later.
                 Err(VolumeError::Failed(error)) if cluster.state().volume_guid(*id).is_none() => {
                     warn!(volume = id.0, %error, "the volume cannot be marked now");
                 }
@@ -192,8 +193,8 @@ impl VolumeManager {
         let mut check_count = 0_u32;
         loop {
             check_count = check_count.wrapping_add(1);
-            // Checks are frequent at first: nodes that start wait for this one to mark the volumes
-            // that it serves.
+            // Checks are frequent at first: starting nodes wait for this one to record the ids of
+            // the volumes that it serves.
             let all_verified = verified.len() == self.config.volumes.len();
             sleep(if all_verified { VOLUME_CHECK_INTERVAL } else { STATE_POLL_INTERVAL }).await;
             for id in self.config.volumes.keys() {
@@ -226,8 +227,8 @@ impl VolumeManager {
         }
     }
 
-    /// Regularly removes the streams of files that were deleted on a host, as long as the node
-    /// lives. `may_use_storage` is true while it may use the storage.
+    /// Periodically removes the streams of files that were deleted on a host. Never returns.
+    /// `may_use_storage` is true while the node may access the storage.
     pub async fn collect_streams(
         self: Arc<Self>,
         may_use_storage: impl Fn() -> bool + Send + Sync,
@@ -250,8 +251,8 @@ impl VolumeManager {
         }
     }
 
-    /// Compares the mark of a volume with the one that the cluster has recorded. A volume without a
-    /// mark gets one. As long as the cluster cannot record marks, this does nothing.
+    /// Compares a volume's id file with the id in the replicated state, and creates the file if
+    /// neither exists. Does nothing until the cluster records volume ids.
     async fn verify_volume(
         self: &Arc<Self>,
         cluster: &dyn Cluster,
@@ -308,8 +309,8 @@ impl VolumeManager {
                     return Ok(());
                 }
                 (_, own_file) => {
-                    // A mark that this node has just made is removed: the other nodes have other
-                    // storage.
+                    // An id file that this node has just created is removed: the other nodes have
+                    // other storage.
                     let own_file = own_file.map(|mark| mark.random_id);
                     let remaining_id = own_file.filter(|_| created_id != own_file);
                     if remaining_id != own_file {
@@ -325,8 +326,8 @@ impl VolumeManager {
         }
     }
 
-    /// Waits for another node to mark the volume, if that node is more likely to have the right
-    /// storage. Such nodes serve the volume already, or have it on another disk than the system's.
+    /// Waits for another node to record the volume's id, if that node is more likely to have the
+    /// right storage: it serves the volume already, or does not have it on the system disk.
     async fn wait_for_peer_id_file(&self, cluster: &dyn Cluster, id: VolumeId, path: &Path) {
         let is_alone = cluster.members().iter().filter(|member| !member.is_arbiter).count() == 1;
         let is_served = self.opened.lock().contains_key(&id);
@@ -338,7 +339,7 @@ impl VolumeManager {
                 sleep(STATE_POLL_INTERVAL).await;
             }
         };
-        // Without such a mark, this node decides.
+        // After the timeout, this node creates the id file.
         let _ = timeout(PEER_ID_FILE_TIMEOUT, recorded).await;
     }
 
@@ -352,7 +353,7 @@ impl VolumeManager {
         let guid = guid.random_id;
         loop {
             match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
-                // If another node was faster, the state has the mark that counts.
+                // If another node was faster, its id in the state is authoritative.
                 Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
                 Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
                 other => Err(format!("the cluster does not keep its mark: {other:?}"))?,
@@ -360,8 +361,8 @@ impl VolumeManager {
         }
     }
 
-    /// Refuses a volume that was opened before it had a mark, if it identifies files otherwise than
-    /// the mark says.
+    /// Refuses a volume that was opened before it had an id file, if it identifies files in another
+    /// way than that file specifies.
     fn ensure_same_file_identity(
         &self,
         id: VolumeId,
@@ -477,8 +478,8 @@ fn records_volume_ids(cluster: &dyn Cluster) -> bool {
     cluster.state().version() >= VOLUME_IDS_VERSION
 }
 
-/// True if every member has joined with a program that knows marks. The leader then lets their
-/// version begin.
+/// True if every member has joined with a program that supports volume ids. The leader then
+/// upgrades the state machine.
 fn all_support_volume_ids(cluster: &dyn Cluster) -> bool {
     let state = cluster.state();
     cluster.members().iter().all(|member| {
@@ -501,7 +502,7 @@ fn mount_id(path: &Path) -> Option<u64> {
 }
 
 /// Runs a blocking call on another thread. If the storage hangs, the node can still report its
-/// status, and end.
+/// status and exit.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
@@ -526,7 +527,7 @@ mod tests {
     const CLUSTER_ID: Guid = Guid([1; 16]);
     const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-    /// A node that has just started, with a directory of its own and its volume at `path`.
+    /// A node that has just started, with its own data directory and its volume at `path`.
     fn node(scratch: &TempDir, name: &str, path: &Path, cluster_id: Guid) -> Arc<VolumeManager> {
         let directory = scratch.path().join(name);
         fs::create_dir_all(&directory).unwrap();
@@ -560,7 +561,7 @@ mod tests {
         assert_eq!(first.verify_and_open(&cluster).await.unwrap().len(), 1);
         assert!(cluster.state().volume_guid(ID).is_some());
 
-        // At the first start only the cluster can tell.
+        // At the first start, only the replicated state reveals the wrong storage.
         let other = node(&scratch, "two", &mount, CLUSTER_ID);
         assert_eq!(trouble(&other).await, "");
         assert!(matches!(

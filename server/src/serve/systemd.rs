@@ -1,5 +1,5 @@
-//! Reports to systemd, or another service manager that follows `sd_notify(3)`: whether the node serves clients, that
-//! it is alive, and that it ends.
+//! Notifies systemd, or another service manager, of readiness, liveness and shutdown
+//! (`sd_notify(3)`).
 
 use std::env;
 use std::ffi::OsStr;
@@ -27,9 +27,9 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 const STARTUP_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a starting node is checked for whether it serves.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time that systemd grants after each message of a node that still starts or ends.
+/// The timeout extension that each message of a starting or stopping node requests.
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
-/// How long a node may take to end in order. After that, systemd's own timeout counts.
+/// How long a stopping node keeps extending its timeout. After that, systemd's own timeout applies.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(300);
 
 /// The socket on which the service manager receives messages.
@@ -62,11 +62,11 @@ impl NotifySocket {
     }
 }
 
-/// Reports of a process to its service manager. Silent if there is none.
+/// Sends notifications to the service manager, if there is one.
 #[derive(Clone, Default)]
 pub struct SystemdNotifier {
     socket: Option<Arc<NotifySocket>>,
-    /// When the node was asked to end.
+    /// When the shutdown was requested.
     stop_requested_at: Arc<OnceLock<Instant>>,
 }
 
@@ -84,7 +84,8 @@ impl SystemdNotifier {
         SystemdNotifier { socket, ..SystemdNotifier::default() }
     }
 
-    /// Begins to report. That ends with the process. `cluster` is the runtime of Raft, once it runs.
+    /// Starts the notification tasks, which run until the process exits. `cluster` is Raft's
+    /// runtime, once it runs.
     pub fn start(&self, admin: &Arc<AdminService>, cluster: &Arc<OnceLock<Handle>>) {
         let Some(socket) = &self.socket else { return };
         if let Some(period) = watchdog_timeout() {
@@ -93,7 +94,7 @@ impl SystemdNotifier {
         tokio::spawn(report_state(socket.clone(), admin.clone(), self.stop_requested_at.clone()));
     }
 
-    /// Reports that the node begins to drain, and then ends.
+    /// Reports that the node starts to drain and will then exit.
     pub fn notify_stopping(&self) {
         let Some(socket) = &self.socket else { return };
         let _ = self.stop_requested_at.set(Instant::now());
@@ -101,7 +102,7 @@ impl SystemdNotifier {
     }
 }
 
-/// Time after which the service manager kills this process if it hears nothing. None if it waits for ever.
+/// The service manager's watchdog timeout for this process. None if it is disabled.
 fn watchdog_timeout() -> Option<Duration> {
     let number = |name| env::var(name).ok()?.parse::<u64>().ok();
     let is_for_this_process =
@@ -111,7 +112,7 @@ fn watchdog_timeout() -> Option<Duration> {
         .map(Duration::from_micros)
 }
 
-/// Sends a sign of life in each interval in which the node's runtimes have worked.
+/// Sends a keep-alive in each interval in which both runtimes have run a task.
 async fn keep_alive(socket: Arc<NotifySocket>, interval: Duration, cluster: Arc<OnceLock<Handle>>) {
     loop {
         // Fails only when the runtime ends, and the process with it.
@@ -124,7 +125,7 @@ async fn keep_alive(socket: Arc<NotifySocket>, interval: Duration, cluster: Arc<
     }
 }
 
-/// Reports when the node serves clients for the first time, and what it does in one sentence.
+/// Reports readiness when the node first serves clients, and a status line whenever it changes.
 async fn report_state(
     socket: Arc<NotifySocket>,
     admin: Arc<AdminService>,
@@ -155,7 +156,7 @@ async fn report_state(
     }
 }
 
-/// What is reported of a node. `changed_summary` is the sentence about it, if that has changed.
+/// Builds a notification. `changed_summary` is the status line, if it has changed.
 fn notify_message(was_ready: bool, is_up: bool, changed_summary: Option<&String>) -> String {
     let mut lines = Vec::new();
     match (was_ready, is_up) {

@@ -1,4 +1,4 @@
-//! Arms the host's watchdog device before a node serves, and disarms it at an orderly end.
+//! Arms the host's watchdog device before a node serves, and disarms it at a graceful shutdown.
 
 use std::fs::File;
 use std::io;
@@ -26,8 +26,8 @@ pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFee
     Ok(Some(feeder))
 }
 
-/// Disarms the device if the node, which has stopped serving, has no write left on this host. Otherwise the host is
-/// reset, as the other nodes expect.
+/// Disarms the device if the node, which has stopped serving, has no write left on this host.
+/// Otherwise the host is reset, as the other nodes expect.
 pub(super) async fn disarm(feeder: Option<WatchdogFeeder>, config: &NodeConfig, node: &Node) {
     let (Some(feeder), Some(settings)) = (feeder, &config.fence.watchdog) else { return };
     // The last nodes of a cluster that is being stopped have no quorum to record that they leave.

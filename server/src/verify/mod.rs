@@ -52,7 +52,7 @@ const SHRINK_ATTEMPTS: usize = 150;
 /// Time between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time for deleting the directory that cannot be interrupted. People often press Ctrl-C several times.
+/// How long the cleanup ignores further stop signals. People often press Ctrl-C several times.
 const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -60,11 +60,12 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// What to verify, and how.
 #[derive(Args)]
 pub struct VerifyArguments {
-    /// Server and share, such as //files.example.org/projects. Name all nodes of a cluster as a list
-    /// (//node1,node2/projects)
+    /// Server and share, such as //files.example.org/projects. Name all nodes of a cluster as a
+    /// list (//node1,node2/projects)
     #[arg(value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
     share: ShareAddress,
-    /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
+    /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard
+    /// input
     #[arg(long, value_name = "NAME", value_parser = share_address::parse_user_name)]
     user: String,
     /// A further share of the same directory, which some clients use
@@ -88,7 +89,8 @@ pub struct VerifyArguments {
     /// Number of histories that are played at the same time
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// Nodes and connections may fail meanwhile. Clients then go to the next node and reclaim their opens
+    /// Nodes and connections may fail meanwhile. Clients then go to the next node and reclaim their
+    /// opens
     #[arg(long)]
     failures: bool,
     /// Tolerate a known deviation from the specification, besides those of Holdfast. Can be a list
@@ -211,8 +213,9 @@ async fn verify(
     tally
 }
 
-/// Plays a history until its end, or until the future is dropped. Judging it can take seconds of processor time, in which
-/// the clients of other histories must go on: otherwise the server's timeouts would run out.
+/// Plays a history on a blocking thread, until it ends or the future is dropped. Judging it can
+/// take seconds of CPU time, in which the clients of other histories must continue: otherwise the
+/// server's timeouts would expire.
 async fn play_on_own_thread(
     campaign: Arc<HistoryCampaign>,
     history: History,
@@ -230,7 +233,7 @@ async fn play_on_own_thread(
     outcome.await.expect("the judge does not panic")
 }
 
-/// Plays the script until its end or its first violation, and prints the result.
+/// Plays histories until the source is exhausted or one is violated, and prints the result.
 async fn run_histories(
     arguments: &VerifyArguments,
     campaign: &Arc<HistoryCampaign>,

@@ -1,4 +1,4 @@
-//! Counts the verdicts of histories, and words the result.
+//! Counts the verdicts of histories, and formats the result.
 
 use std::io::Write;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use holdfast_model::player::{
     HistoryOutcome, HistoryVerdict, HistoryViolation, UndecidedReason, WorkspaceError,
 };
 
-/// Prints a line. Without a reader, it is of no use to go on.
+/// Prints a line, and requests a stop if standard output is closed.
 pub fn print(line: &str, stop: &StopToken) {
     if writeln!(std::io::stdout(), "{line}").is_err() {
         stop.request();

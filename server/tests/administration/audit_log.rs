@@ -1,4 +1,4 @@
-//! The acts of administrators in the audit log.
+//! Administrative actions in the audit log.
 
 use crate::support::{TestHost, assert_failure, assert_success};
 

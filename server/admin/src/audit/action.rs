@@ -1,4 +1,4 @@
-//! Describes administrative acts for the audit log: what was done, and to whom. No description contains a secret.
+//! Describes administrative actions for the audit log. No description contains a secret.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -15,26 +15,26 @@ use super::{event_and_detail, names_from_mask};
 use crate::share_access::PrincipalResolver;
 use crate::{files, pb, settings};
 
-/// One administrative act. Empty texts are left out of the log.
+/// One administrative action. Empty fields are omitted from the log.
 #[derive(Clone, Debug, Default)]
 pub struct AdminAction {
     pub(crate) event: &'static str,
-    /// The name or number that the command names.
+    /// The name or number of the command's subject.
     pub(crate) detail: String,
     share: String,
-    /// The users, groups or nodes that the act affects.
+    /// The users, groups or nodes that the action affects.
     target: String,
     /// The new settings or rights.
     change: String,
 }
 
-/// What has come of an act.
+/// The `outcome` field of an audit record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ActionOutcome {
     Done,
-    /// The act takes several steps, and the first one is taken.
+    /// The action takes several steps, and the first one has been taken.
     Started,
-    /// The cluster has not answered, or the administrator has not waited. The act may have been carried out.
+    /// The cluster did not reply, or the request was cancelled. The action may have taken effect.
     Unknown,
 }
 
@@ -51,7 +51,7 @@ impl AdminAction {
         AdminAction { change: change.to_string(), ..self }
     }
 
-    /// The line for the audit log. `time` is since 1970.
+    /// Builds the record for the audit log. `time` is since the Unix epoch.
     pub fn to_audit_record(
         &self,
         actor: &AuditActor,
@@ -84,7 +84,7 @@ impl AdminAction {
         AuditRecord { event, fields }
     }
 
-    /// An act on a node. `flags` are the command's options, and whether each is given.
+    /// An action on a node. `flags` are the command's options, and whether each is set.
     pub(crate) fn on_node(event: &'static str, node: u64, flags: &[(&str, bool)]) -> AdminAction {
         let set_flags = flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
         AdminAction::new(event, node.to_string())
@@ -92,7 +92,7 @@ impl AdminAction {
             .change(comma_separated(set_flags))
     }
 
-    /// An act on a session, whose user is the target.
+    /// An action on a session, whose user is the target.
     pub(crate) fn on_session(event: &'static str, state: &ClusterState, id: u64) -> AdminAction {
         let session = state.session(SessionId(id));
         AdminAction::new(event, id.to_string())

@@ -1,4 +1,5 @@
-//! The actor of an administrative act: the process at the other end of the admin socket, as the kernel reports it.
+//! Identifies who takes an administrative action: the peer of the admin socket, by its kernel
+//! credentials.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -9,7 +10,8 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::transport::server::UdsConnectInfo;
 
-/// How long an act waits for the names of users. The name service may depend on a domain controller that is down.
+/// Timeout for resolving user names. The name service may depend on a domain controller that is
+/// down.
 const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The login user id of a process that no login has started.
 const NO_LOGIN_UID: u32 = u32::MAX;
@@ -19,7 +21,7 @@ tokio::task_local! {
     static PEER_CREDENTIALS: Option<UCred>;
 }
 
-/// A process that administers the cluster. What is unknown is left out of the log.
+/// A process that administers the cluster. Unknown fields are omitted from the log.
 #[derive(Clone, Debug, Default)]
 pub struct AuditActor {
     pub(super) uid: Option<u32>,
@@ -49,8 +51,8 @@ impl AuditActor {
         }
     }
 
-    /// The process id of the client whose request is being handled. The kernel reports 0 for a process that is outside
-    /// the node's PID namespace.
+    /// The process id of the client whose request is being handled. The kernel reports 0 for a
+    /// process that is outside the node's PID namespace.
     pub(crate) fn current_request_pid() -> Option<i32> {
         peer_credentials()?.pid().filter(|pid| *pid != 0)
     }

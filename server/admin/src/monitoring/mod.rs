@@ -1,6 +1,7 @@
-//! Answers monitoring systems and load balancers over HTTP. Off unless the configuration file has a `[metrics]` section.
+//! The HTTP endpoint for monitoring systems and load balancers, enabled by the `[metrics]` section.
 //!
-//! A client that stalls costs one of a few places for some seconds, and delays nothing else.
+//! A stalled client occupies one of a few connection slots for some seconds, and delays nothing
+//! else.
 
 mod page;
 mod takeovers;
@@ -26,27 +27,27 @@ use super::service::AdminService;
 pub use page::LogLatencies;
 pub use takeovers::measure_takeovers;
 
-/// Connections at a time. Others wait in the kernel's queue.
+/// Maximum concurrent connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 8;
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may last: a client that does not read its answer is disconnected.
+/// Maximum lifetime of a connection, which disconnects a client that does not read its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause after the address could not be used.
+/// Delay after `bind` or `accept` has failed.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum bytes of a request's header.
 const REQUEST_BYTES_MAX: usize = 8_192;
 
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
-/// Begins to answer, if the configuration file asks for it. That ends with the process.
+/// Starts the endpoint if it is configured. The task runs until the process exits.
 pub fn spawn(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
     if let Some(settings) = settings {
         tokio::spawn(serve(settings.clone(), service.clone()));
     }
 }
 
-/// Serves requests as long as the process runs. Errors are logged and never end the node.
+/// Serves requests until the process exits. Errors are logged and never stop the node.
 async fn serve(settings: MetricsSettings, service: Arc<AdminService>) {
     let settings = Arc::new(settings);
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));

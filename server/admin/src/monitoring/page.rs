@@ -19,10 +19,10 @@ use crate::service::AdminService;
 
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
-/// How long the log takes, as the node's Raft counts it.
+/// Latency histograms of the Raft log.
 #[derive(Clone, Default)]
 pub struct LogLatencies {
-    /// Commands, until they are applied on this node.
+    /// From the submission of a command until it is applied on this node.
     pub commits: Arc<DurationHistogram>,
     pub syncs: Arc<DurationHistogram>,
 }
@@ -45,7 +45,7 @@ pub async fn render(service: &AdminService) -> Result<String, String> {
     Ok(text)
 }
 
-/// Everything that is shown, as of one moment.
+/// A snapshot of all metrics.
 struct MetricsPage {
     status: pb::StatusReply,
     counts: MetricsSnapshot,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// How often the state of the nodes is read.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Counts each node that is fenced, as long as the process runs.
+/// Records the takeover time of each fenced node, until the process exits.
 pub async fn measure_takeovers(node: Arc<Node>) {
     let mut tracker = LivenessTracker::default();
     loop {
@@ -29,7 +29,8 @@ pub async fn measure_takeovers(node: Arc<Node>) {
 struct LivenessTracker(BTreeMap<NodeIncarnation, Instant>);
 
 impl LivenessTracker {
-    /// Compares the state with the earlier ones. Returns for how long each node was lost that has been fenced since.
+    /// Updates the tracker from the state. For each newly fenced incarnation, returns the time
+    /// since it was last live.
     fn update(&mut self, state: &ClusterState, now: Instant) -> Vec<Duration> {
         let mut takeover_times = Vec::new();
         for (id, record) in state.nodes() {

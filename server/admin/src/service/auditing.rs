@@ -1,4 +1,4 @@
-//! Records the acts of administrators in the audit log.
+//! Records administrative actions in the audit log.
 
 use std::path::PathBuf;
 
@@ -10,27 +10,29 @@ use tonic::{Code, Status};
 use super::AdminService;
 use crate::audit::{ActionOutcome, AdminAction, AuditActor};
 
-/// The process id of a command that repeats its request until an act is complete, and that act.
+/// The client's process id, and the event and detail, of an action whose request is repeated until
+/// it completes.
 pub(super) type RepeatedAction = (Option<i32>, &'static str, String);
 
-/// Records the acts of one request.
+/// Records the actions of one request.
 pub(super) struct RequestAuditor<'s> {
     service: &'s AdminService,
     actor: AuditActor,
 }
 
-/// An act under way. If the request is cancelled, the cluster may still carry the act out, so dropping records it.
+/// An action in progress. Recorded on drop, because the cluster may still commit it after the
+/// request is cancelled.
 struct PendingAction<'a> {
     auditor: &'a RequestAuditor<'a>,
     action: AdminAction,
-    /// An act that switches the audit log off is the last one in it.
+    /// Auditing was on when the action started, so that turning it off is itself recorded.
     was_enabled: bool,
-    /// None if the act was refused.
+    /// None if the action was refused.
     outcome: Option<ActionOutcome>,
 }
 
 impl AdminService {
-    /// Sets the directory in which acts are recorded until the node has joined its cluster.
+    /// Sets the directory in which actions are recorded until the node has joined its cluster.
     pub fn with_audit_directory(self, directory: PathBuf) -> AdminService {
         AdminService { audit_directory: Some(directory), ..self }
     }
@@ -39,7 +41,7 @@ impl AdminService {
         RequestAuditor { service: self, actor: AuditActor::for_current_request().await }
     }
 
-    /// Carries out an act and records it, unless it is refused.
+    /// Runs an action and records it, unless it is refused.
     pub(super) async fn audited<T>(
         &self,
         action: AdminAction,
@@ -48,8 +50,8 @@ impl AdminService {
         self.auditor().await.run(action, work).await
     }
 
-    /// Records an act once, although its command repeats the request until the act is complete. A process that is in
-    /// another PID namespace cannot be recognized, and each of its requests is recorded.
+    /// Records an action once, although the client repeats the request until it completes. A client
+    /// in another PID namespace cannot be recognized, so each of its requests is recorded.
     pub(super) async fn audit_once(&self, action: AdminAction) {
         let pid = AuditActor::current_request_pid();
         let key = Some((pid, action.event, action.detail.clone()));
@@ -59,7 +61,7 @@ impl AdminService {
         }
     }
 
-    /// A node that has not read its state yet cannot know the setting, and records.
+    /// True also while the node has no state yet from which to read the setting.
     fn is_auditing_enabled(&self) -> bool {
         let state = match self.joined.get() {
             Some(joined) => Some(joined.cluster.state()),
@@ -70,7 +72,7 @@ impl AdminService {
 }
 
 impl RequestAuditor<'_> {
-    /// Carries out an act and records it, unless it is refused.
+    /// Runs an action and records it, unless it is refused.
     pub(super) async fn run<T>(
         &self,
         action: AdminAction,
@@ -84,7 +86,7 @@ impl RequestAuditor<'_> {
         result
     }
 
-    /// Records an act that continues after its request.
+    /// Records an action that continues after its request.
     pub(super) fn record_started(&self, action: AdminAction) {
         if self.service.is_auditing_enabled() {
             self.record(&action, ActionOutcome::Started);
@@ -92,7 +94,7 @@ impl RequestAuditor<'_> {
     }
 
     fn record(&self, action: &AdminAction, outcome: ActionOutcome) {
-        // Any other act ends a repetition: a node that is drained, resumed and drained again has three lines.
+        // Any other action ends a repetition: drain, resume and drain again are three records.
         if outcome != ActionOutcome::Started {
             *self.service.last_repeated_action.lock() = None;
         }

@@ -1,4 +1,4 @@
-//! Carries out `holdfast cluster import`.
+//! The handler of `holdfast cluster import`.
 
 use holdfast_cluster::command::Command;
 use tonic::Status;
@@ -11,7 +11,8 @@ use crate::{addresses, pb, volumes};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
 const REPLY_PROBLEM_BYTES: usize = 16 << 20;
-/// Bytes of the problems in a gRPC status. A status travels percent-encoded in HTTP/2 trailers of at most 16 KiB.
+/// Bytes of the problems in a gRPC status. A status travels percent-encoded in HTTP/2 trailers of
+/// at most 16 KiB.
 const STATUS_PROBLEM_BYTES: usize = 4 << 10;
 
 impl AdminService {
@@ -50,8 +51,8 @@ impl AdminService {
         Ok(plan.to_reply())
     }
 
-    /// Checks what an import adds as if an administrator had typed it. Names need only be such that a cluster can have
-    /// stored them.
+    /// Validates each imported item like the request that adds a single one. Names get the weaker
+    /// check for stored names.
     async fn validate_plan(
         &self,
         plan: &ImportPlan,
@@ -95,7 +96,8 @@ impl AdminService {
     }
 }
 
-/// Reports problems in the reply. Older clients would take such a reply for success, and get a status.
+/// Reports problems in the reply. Older clients would mistake that for success, so they get an
+/// error status.
 fn report_problems(
     problems: SettingsProblems,
     client_reads_list: bool,
@@ -108,7 +110,7 @@ fn report_problems(
     Ok(pb::ImportSettingsReply { steps: Vec::new(), problems })
 }
 
-/// Keeps the work on a large file away from the threads that serve requests.
+/// Runs CPU-heavy work on a large file outside the threads that serve requests.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {

@@ -6,7 +6,8 @@ use tonic::Status;
 
 use crate::pb;
 
-/// The settings that a request names. Name, volume, path and timeout are left to the caller to check.
+/// The settings that a request names. Name, volume, path and timeout are left to the caller to
+/// check.
 pub(super) fn share_from_proto(share: pb::Share) -> Result<ShareSettings, Status> {
     let directory_leases =
         DirectoryLeases::from_number(share.directory_leases).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Describes what a command changes in a share, in the words of the settings file.
+//! Describes what a command changes in a share, by the keys of the settings file.
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::ClusterState;
@@ -6,7 +6,8 @@ use holdfast_cluster::state::ClusterState;
 use super::file::ShareSection;
 use super::import::DryRun;
 
-/// The settings of a share that differ after a command, such as `read_only = true`. A new share has all of them.
+/// The settings of a share that differ after a command, such as `read_only = true`. A new share has
+/// all of them.
 pub fn describe_share_change(state: &ClusterState, name: &str, command: &Command) -> String {
     let settings_in = |state: &ClusterState| {
         let part = state.share_by_name(name).map(ShareSection::from_record);

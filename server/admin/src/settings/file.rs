@@ -1,6 +1,7 @@
 //! The file that `holdfast cluster export` writes: TOML that people can read and edit.
 //!
-//! A test compares the fields of the replicated records with those that the file has, so that none is forgotten.
+//! A test compares the fields of the replicated records with those that the file has, so that none
+//! is forgotten.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -27,7 +28,7 @@ const FILE_HEADER: &str = "\
 # You can change or remove whole parts before the import.
 
 ";
-/// The name of the last part of a file. A file without it was cut short.
+/// The name of the last section. A file without it is truncated.
 pub(super) const END_SECTION: &str = "end";
 
 /// Settings of a cluster, as the file has them.
@@ -130,7 +131,7 @@ pub(super) struct ShareSection {
     /// Kinds of events in the audit log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     audit: Vec<String>,
-    /// Who may use the share. Nobody is named: every user.
+    /// Who may use the share. Empty: every user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     access: Vec<AccessSection>,
 }
@@ -190,7 +191,7 @@ impl SettingsFile {
         Ok(format!("{FILE_HEADER}{sections}\n[{END_SECTION}]\n"))
     }
 
-    /// Says which secrets the file reveals.
+    /// Describes which secrets the file contains, for the audit log.
     pub fn summary(&self) -> String {
         let domain = self.domain.as_ref().map(|domain| format!(", the keys for {}", domain.realm));
         format!(
@@ -283,7 +284,8 @@ impl DomainSection {
 }
 
 impl GroupSection {
-    /// All groups with their members. Access control lists keep the SID that a group has in the old cluster.
+    /// All groups with their members. Access control lists keep the SID that a group has in the old
+    /// cluster.
     fn all_from_state(state: &ClusterState, cluster_id: Guid) -> Vec<GroupSection> {
         let mut members = members_by_group(state);
         let section = |group: &GroupRecord| GroupSection {
@@ -553,8 +555,8 @@ mod tests {
         fields.filter(|line| line.contains(" = ")).filter_map(name).collect()
     }
 
-    /// If this fails, a record has a new field. Add the field to the parts above, or to the list of what belongs to one
-    /// cluster alone.
+    /// If this fails, a record has a new field. Add the field to the sections above, or to the list
+    /// of fields that are specific to one cluster.
     #[test]
     fn every_field_of_the_state_is_exported_or_left_out_on_purpose() {
         let exported: &[(&str, &str, &str, &str)] = &[

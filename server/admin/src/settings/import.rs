@@ -1,5 +1,5 @@
-//! Import of a settings file. Everything is tried on a copy of the state first, so that a file is carried out as a whole
-//! or not at all.
+//! Import of a settings file. All commands first run on a copy of the state, so that a file with
+//! any problem changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +22,13 @@ use crate::users::members_by_group;
 /// How many changes are submitted at the same time.
 const CONCURRENT_SUBMITS: usize = 32;
 
-/// One part of a settings file, compared with the cluster.
+/// One section of a settings file, compared with the cluster.
 struct ImportStep {
     subject: String,
     kind: Kind,
-    /// The changes in their order. None if nothing changes.
+    /// The commands in order. Empty if nothing changes.
     commands: Vec<Command>,
-    /// The changes need the users of the file.
+    /// The commands refer to users of the file, and must run after those are imported.
     needs_users: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct ImportPlan {
     steps: Vec<ImportStep>,
 }
 
-/// Indexes of users and groups, with which a plan takes linear time.
+/// Indexes of users and groups, so that building a plan takes linear time.
 struct AccountIndex<'s> {
     /// The users of the cluster.
     by_sid: BTreeMap<Sid, Vec<&'s UserRecord>>,
@@ -60,8 +60,9 @@ impl<'s> AccountIndex<'s> {
 }
 
 impl ImportPlan {
-    /// Compares a file with the state. What exists with other settings stays, unless `replace` is set. The plan may be
-    /// carried out only if there are no problems: these are everything that the cluster would refuse.
+    /// Compares a file with the state. Existing items with other settings are kept, unless
+    /// `replace` is set. The problems are everything that the cluster would refuse; the plan may be
+    /// executed only if there are none.
     pub fn build(
         file: &SettingsFile,
         state: &ClusterState,
@@ -98,7 +99,7 @@ impl ImportPlan {
         (ImportPlan { steps }, problems)
     }
 
-    /// The shares and addresses that are new or change.
+    /// All commands of the plan, in order.
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
         self.steps.iter().flat_map(|step| &step.commands)
     }
@@ -124,7 +125,7 @@ impl ImportStep {
     }
 }
 
-/// Settings of the cluster that were never changed give way to those of the file.
+/// The step for session encryption. A cluster with the default counts as having no setting.
 fn cluster_step(
     file: &SettingsFile,
     state: &ClusterState,
@@ -179,7 +180,7 @@ fn share_step(
     });
     let replace = existing.is_some();
     let is_plain = |existing: &ShareRecord| existing.access.is_empty() && existing.audit == 0;
-    // Older versions of the state machine know shares without further settings only.
+    // Older versions of the state machine lack `ImportShare`, so plain shares use `PutShare`.
     let command = match entries.is_empty() && audit == 0 && existing.is_none_or(is_plain) {
         true => Command::PutShare { settings, replace },
         false => Command::ImportShare { settings, entries, audit, replace },
@@ -304,7 +305,8 @@ impl DryRun {
     }
 }
 
-/// Applies all changes to a copy of the state, and adds the first refusal of each step to the problems.
+/// Applies all changes to a copy of the state, and adds the first refusal of each step to the
+/// problems.
 fn dry_run_steps(state: &ClusterState, steps: &[ImportStep], problems: &mut SettingsProblems) {
     let mut dry_run = DryRun::new(state);
     for step in steps {
@@ -319,10 +321,10 @@ fn dry_run_steps(state: &ClusterState, steps: &[ImportStep], problems: &mut Sett
     }
 }
 
-/// Passes all commands of a plan to `submit`, each with the name of its subject.
+/// Passes all commands of a plan to `submit`, each with its subject.
 ///
 /// # Errors
-/// The cluster does not answer, or somebody else has changed it meanwhile. The import can be repeated.
+/// The cluster does not reply, or was changed concurrently. The import can be repeated.
 pub async fn execute<F>(
     plan: &ImportPlan,
     submit: impl Fn(Command, String) -> F,
@@ -349,7 +351,7 @@ where
     Ok(())
 }
 
-/// Submits one command of a plan. `subject` names its subject in a refusal.
+/// Submits one command of a plan. `subject` appears in the message of a refusal.
 pub async fn submit(
     cluster: &dyn Cluster,
     command: Command,

@@ -1,4 +1,5 @@
-//! Export and import of everything that administrators set in a cluster: users, shares, addresses and its own settings.
+//! Export and import of everything that administrators set in a cluster: users, shares, addresses
+//! and its own settings.
 
 mod changes;
 mod file;

@@ -1,4 +1,5 @@
-//! Parses a settings file. Each user, share, group and address is parsed by itself, so that all wrong ones are reported.
+//! Parses a settings file. Each section is deserialized separately, so that all invalid ones are
+//! reported.
 
 use holdfast_input::LineIndex;
 use serde::de::DeserializeOwned;
@@ -8,15 +9,15 @@ use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 use super::file::{END_SECTION, FORMAT_VERSION, SettingsFile};
 use super::problems::SettingsProblems;
 
-/// The most blanks, line ends and punctuation marks of a file. The parser's memory grows with them rather than with the
-/// file's size. An export of the most users that a cluster holds has about 3 million.
+/// Maximum number of blanks, line ends and punctuation marks. The parser's memory grows with them
+/// rather than with the file's size. An export of the maximum number of users has about 3 million.
 const SEPARATORS_MAX: usize = 8_000_000;
 
 impl SettingsFile {
-    /// Reads the content of a file.
+    /// Parses the content of a file.
     ///
     /// # Errors
-    /// The file is of another version, cut short, or has wrong parts.
+    /// The file has another format version, is truncated, or has invalid sections.
     pub fn parse(text: &str) -> Result<SettingsFile, SettingsProblems> {
         let is_separator = |byte: &u8| {
             byte.is_ascii() && !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_')
@@ -82,7 +83,8 @@ fn strip_end_section(text: &str) -> Result<&str, String> {
     })
 }
 
-/// Refuses a file in the format of another version. A missing format is reported with the other fields.
+/// Refuses a file in the format of another version. A missing format is reported with the other
+/// fields.
 fn check_format(root: &DeTable<'_>) -> Result<(), String> {
     let number = |value: &Spanned<DeValue<'_>>| {
         let literal = value.get_ref().as_integer()?;
@@ -107,7 +109,7 @@ struct SectionParser {
 }
 
 impl SectionParser {
-    /// Takes the `[[name]]` parts out of the file, and returns the valid ones.
+    /// Removes the `[[name]]` sections from the table, and returns the valid ones.
     fn take_sections<T: DeserializeOwned>(&mut self, root: &mut DeTable<'_>, name: &str) -> Vec<T> {
         let Some(value) = root.remove(name) else { return Vec::new() };
         let line = self.lines.line_of(value.span().start);
@@ -124,7 +126,8 @@ impl SectionParser {
         converted.map_err(|error| self.problems.push(self.describe(&error, start))).ok()
     }
 
-    /// Names the line without quoting it, because it may hold a secret. `start` counts if the error has no position.
+    /// Names the line without quoting it, because it may hold a secret. `start` is used if the
+    /// error has no span.
     fn describe(&self, error: &Error, start: usize) -> String {
         let line = self.lines.line_of(error.span().map_or(start, |span| span.start));
         format!("line {line}: {}", error.message())

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The problems of a file, as text for people.
+/// The problems of a file, as messages for the administrator.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SettingsProblems(Vec<String>);
 
@@ -15,7 +15,7 @@ impl SettingsProblems {
         self.0.is_empty()
     }
 
-    /// The problems that fit into so many bytes, and then a line that counts the others.
+    /// The problems that fit into `bytes_max`, followed by a line that counts the others.
     pub fn into_lines(self, bytes_max: usize) -> Vec<String> {
         let total = self.0.len();
         let mut budget = bytes_max;

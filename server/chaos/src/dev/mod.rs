@@ -1,8 +1,7 @@
 //! `holdfast dev`: a whole cluster on one machine, to try things out and to test against.
 //!
-//! Each node is a process of its own that runs this program as `serve`, as in a real cluster. This
-//! module creates the directories, starts the processes, restarts them when they end, and ends them all
-//! with itself.
+//! Each node is a separate `holdfast serve` process, as in a real cluster. This module creates the
+//! directories, starts the processes, restarts them when they exit, and stops them when it exits.
 
 mod page;
 pub(super) mod screen;
@@ -50,25 +49,25 @@ pub fn is_dev_directory(directory: &Path) -> bool {
 /// Arguments of `holdfast dev`.
 #[derive(Args)]
 pub struct DevArguments {
-    /// How many nodes; 3 unless the directory already holds a cluster
+    /// Number of nodes; 3 unless the directory already holds a cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     nodes: Option<u8>,
-    /// Keep everything in this directory; a cluster that is there already goes on
+    /// Keep everything in this directory; an existing cluster there is restarted
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The port on which clients connect, on every node
     #[arg(long, value_name = "PORT", default_value_t = 4451, value_parser = clap::value_parser!(u16).range(1..))]
     smb_port: u16,
-    /// Tell clients on this port of every node when another one is lost (see docs/witness.md)
+    /// Run the witness service on this port of every node (see docs/witness.md)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     witness_port: Option<u16>,
-    /// Also answer on port 135, where clients ask for that port. Needs root
+    /// Also run the endpoint mapper on port 135, where clients look up the witness port. Needs root
     #[arg(long, requires = "witness_port")]
     endpoint_mapper: bool,
     /// The user to log on as
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// The user's password; made up if left out
+    /// The user's password; generated if left out
     #[arg(long, value_name = "PASSWORD")]
     password: Option<String>,
     /// The share, continuously available
@@ -77,14 +76,14 @@ pub struct DevArguments {
     /// Write this file when every node serves
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Do not start nodes again that end
+    /// Do not restart nodes that exit
     #[arg(long)]
     no_respawn: bool,
-    /// Have the nodes talk TLS to each other, with certificates made for this cluster
+    /// Use TLS between the nodes, with certificates made for this cluster
     #[arg(long)]
     tls: bool,
-    /// Fence nodes by this program and its arguments instead of SIGKILL (see "holdfast config check
-    /// --help")
+    /// Fence nodes by this program and its arguments instead of SIGKILL (see `holdfast config check
+    /// --help`)
     #[arg(long, value_name = "WORD", num_args = 1..)]
     fence_command: Vec<String>,
     /// How long the fence command may take
@@ -111,7 +110,8 @@ impl DevArguments {
 }
 
 impl RequestedLogin {
-    /// Takes them from the command line, and checks them before anything is created.
+    /// Takes share, user and password from the command line, and checks them before anything is
+    /// created.
     fn from_arguments(arguments: &DevArguments) -> Result<RequestedLogin, String> {
         check_share_name(&arguments.share)?;
         if let Some(user) = &arguments.user {
@@ -167,13 +167,13 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
         }
     };
     println!("Ending all nodes ...");
-    // Sending fails if every node has ended already.
+    // Sending fails if every node has exited already.
     let _ = stop_tx.send(true);
     supervisor.wait_for_exit(SHUTDOWN_TIMEOUT).await;
     result
 }
 
-/// Runs the cluster from the first start to the end of all nodes.
+/// Sets the cluster up, and reports its events until all nodes have exited.
 async fn supervise(
     layout: &Arc<ClusterLayout>,
     processes: NodeProcesses,
@@ -220,8 +220,8 @@ async fn supervise(
     }
 }
 
-/// Prints an event. If a node has ended, this also starts to report its takeover.
-/// `timeline` is none while the cluster is not ready.
+/// Prints an event, and starts to report the takeover of a node that has exited. `timeline` is None
+/// until the cluster is ready.
 fn report_event(
     layout: &ClusterLayout,
     event: SupervisorEvent,

@@ -1,4 +1,4 @@
-//! The live page of a dev cluster, and the address that all of its nodes share.
+//! The live page of a dev cluster, and the proxy in front of its nodes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,20 +9,22 @@ use crate::live::{FailoverBoard, FaultControls, LivePage};
 use crate::proxy::FaultProxy;
 use crate::timeline::RoundTimeline;
 
-/// The shared address. Nodes have lower ones.
+/// The proxy's address. Nodes have lower ones.
 const PROXY_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
 
-/// A page that shows the cluster and has a button for each fault. It ends when this is dropped.
+/// A page that shows the cluster and has a button for each fault. Stops when this is dropped.
 pub struct DevPage {
-    /// The page's whole address, which contains a secret.
+    /// The page's URL, which contains a secret token.
     pub address: String,
-    /// Connections to this address reach a node that serves. Faults of connections happen there.
+    /// Connections to this address are forwarded to a serving node, and are subject to connection
+    /// faults.
     pub proxy_address: SocketAddr,
     _page: LivePage,
 }
 
 impl DevPage {
-    /// `password` is that of the cluster's user. Empty if nobody knows it; then encrypted messages cannot be changed.
+    /// `password` is that of the cluster's user. If it is empty, the proxy cannot change encrypted
+    /// messages.
     pub async fn start(
         cluster: Arc<FaultInjector>,
         timeline: Arc<RoundTimeline>,
@@ -36,7 +38,7 @@ impl DevPage {
         };
         let proxy = match start((PROXY_IP, port).into()).await {
             Ok(proxy) => proxy,
-            // Another program has this one.
+            // The port is in use.
             Err(_) => start((PROXY_IP, 0).into()).await?,
         };
         let proxy_address = proxy.address;

@@ -112,7 +112,7 @@ pub fn ready_file_content(
         .collect()
 }
 
-/// The line for a node that has ended or could not be started.
+/// The line for a node that has exited or could not be started.
 pub fn format_event(layout: &ClusterLayout, event: &SupervisorEvent) -> String {
     match event {
         SupervisorEvent::Exited { node, pid, status, restart_delay } => {
@@ -135,7 +135,7 @@ pub fn format_event(layout: &ClusterLayout, event: &SupervisorEvent) -> String {
     }
 }
 
-/// The line for the proof that a node has ended, which another node has brought.
+/// The line for a fence proof that node `by` has obtained.
 pub fn format_proof(by: NodeId, fencing: &pb::Fencing) -> String {
     let (state, at) = match &fencing.command {
         Some(run) => ("is cut off", run.ended_micros),
@@ -171,7 +171,7 @@ fn format_exit_status(status: ExitStatus) -> String {
     }
 }
 
-/// The last line of a node's log, which may explain why the node has ended.
+/// The last line of a node's log, which may explain why the node has exited.
 fn last_log_line(layout: &ClusterLayout, node: NodeId) -> String {
     let log = layout.log_path(node);
     let text = fs::read_to_string(&log).unwrap_or_default();

@@ -1,5 +1,4 @@
-//! Reports what follows the end of a node: which node has proven it, and when the node serves
-//! again.
+//! Reports the takeover after a node's process has exited: the fence proof, and the node's return.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +19,8 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of polls before this gives up. If the node keeps ending, other lines report that.
 const POLLS_MAX: usize = 300;
 
-/// Prints a line when another node has the proof that the process `pid` ended, and one when its
-/// node serves again.
+/// Prints a line when another node has the fence proof for process `pid`, and one when the node
+/// serves again.
 pub async fn report(
     directories: BTreeMap<NodeId, DataDirectory>,
     timeline: Arc<RoundTimeline>,
@@ -64,7 +63,7 @@ fn find_fencing(status: &pb::StatusReply, pid: u32) -> Option<&pb::Fencing> {
     status.fencings.iter().rev().find(|fencing| fencing.pid == pid)
 }
 
-/// Process id of the node that answered.
+/// Process id of the node that sent the status.
 pub(super) fn own_pid(status: &pb::StatusReply) -> Option<u32> {
     status.nodes.iter().find(|node| node.id == status.node).map(|node| node.pid)
 }

@@ -1,5 +1,5 @@
-//! Decides which requests the live page answers: only those of somebody who knows its whole address, and changes only
-//! if the page itself asks for them.
+//! Authorizes requests to the live page. Every request needs the secret token in its path; a POST
+//! must also come from the page's own origin.
 
 use holdfast_proto::types::NodeId;
 use hyper::header::{HOST, ORIGIN};
@@ -9,25 +9,26 @@ use subtle::ConstantTimeEq;
 use crate::fault::Fault;
 use crate::scheduled_fault::FaultTarget;
 
-/// What a browser asks for.
+/// An authorized request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PageRequest {
     /// The page.
     Page,
     /// The parts of the page that change.
     Sections,
-    /// A fault. Those of a node strike the target.
+    /// Injects a fault. The target applies to node faults.
     InjectFault(Fault, FaultTarget),
-    /// The end of all faults.
+    /// Undoes all faults.
     Heal,
 }
 
 /// Why a request is refused.
 pub type HttpRejection = (StatusCode, &'static str);
 
-/// Returns what a request asks for. `token` is the first part of every path.
+/// Authorizes and parses a request. `token` must be the first segment of the path.
 ///
-/// The name of the host keeps out pages whose own name leads to this machine. Browsers set it and the origin themselves.
+/// The check of `Host` prevents DNS rebinding, and that of `Origin` cross-site requests. Scripts
+/// cannot set either header.
 pub fn authorize<B>(request: &Request<B>, token: &str) -> Result<PageRequest, HttpRejection> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     let host = header(HOST).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The buttons of the live page: each lets a fault happen to the cluster that this process has started.
+//! The buttons of the live page, which inject faults into the cluster that this process has
+//! started.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::timeline::{RoundTimeline, TimelineEvent};
 /// How long it may take to find the leader. There may be none at the moment.
 const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lets faults happen at once.
+/// Injects faults on request of the page.
 pub struct FaultControls {
     pub cluster: Arc<FaultInjector>,
     pub proxy: Arc<FaultProxy>,
@@ -24,7 +25,7 @@ pub struct FaultControls {
 }
 
 impl FaultControls {
-    /// Begins a fault. Returns what happens, for people.
+    /// Injects a fault, and returns a description for the user.
     pub async fn inject(&self, fault: Fault, target: FaultTarget) -> String {
         let mut scheduled = ScheduledFault::new(fault, FaultTrigger::After(Duration::ZERO));
         if fault.layer() != FaultLayer::Node {
@@ -41,7 +42,8 @@ impl FaultControls {
         let node = found.unwrap_or(serving);
         scheduled.target = FaultTarget::Node(node);
         if fault == Fault::Freeze {
-            // Done at once. Answers that are under way must not count as service after the fault.
+            // Freeze before the event is recorded: responses in flight must not count as service
+            // after the fault.
             self.cluster.inject(&scheduled, node).await;
         }
         self.timeline.record(TimelineEvent::FaultInjected { fault, point: None, node });

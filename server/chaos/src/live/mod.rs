@@ -1,4 +1,5 @@
-//! The live page of `holdfast dev` and `holdfast chaos`: what the cluster does, and in `dev` a button for each fault.
+//! The live page of `holdfast dev` and `holdfast chaos`: what the cluster does, and in `dev` a
+//! button for each fault.
 //!
 //! The page is served by `dev` or `chaos`, on loopback alone. Nodes have no such page.
 
@@ -38,17 +39,17 @@ pub use sections::FailoverBoard;
 use snapshot::SnapshotCache;
 
 const PAGE: &str = include_str!("page.html");
-/// Connections at a time. Others wait in the kernel's queue.
+/// Maximum concurrent connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 16;
-/// How long a connection may last, with its answer.
+/// Maximum lifetime of a connection, including the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const REQUEST_BYTES_MAX: usize = 8_192;
 /// The pause after a connection could not be accepted.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The page. It ends when this is dropped.
+/// The page's HTTP server, which stops when this is dropped.
 pub struct LivePage {
-    /// The whole address, which contains a secret.
+    /// The page's URL, which contains the secret token.
     pub address: String,
     _acceptor: JoinSet<()>,
 }
@@ -63,7 +64,7 @@ struct PageState {
 }
 
 impl LivePage {
-    /// Listens on a free port of 127.0.0.1. Without a hand, the page has no buttons.
+    /// Listens on a free port of 127.0.0.1. Without `controls`, the page has no buttons.
     pub async fn start(
         cluster: Arc<FaultInjector>,
         board: Arc<FailoverBoard>,
@@ -93,7 +94,7 @@ async fn accept(listener: TcpListener, state: Arc<PageState>) {
         };
         let state = Arc::clone(&state);
         connections.spawn(async move {
-            // A browser that does not read its answer asks again.
+            // The page polls, so a request that times out is repeated.
             let _ = timeout(CONNECTION_TIMEOUT, serve_connection(stream, &state)).await;
             drop(permit);
         });
@@ -138,7 +139,7 @@ impl PageState {
         let controls_html = self.controls.as_ref().map(FaultControls::html).unwrap_or_default();
         let page = PAGE.replace("STYLE", STYLE).replace("NONCE", &nonce);
         let mut response = respond(StatusCode::OK, HTML, page.replace("CONTROLS", &controls_html));
-        // Nothing from elsewhere, no script but the page's own, and no place in other pages.
+        // No external resources, no script but the page's own, and no embedding in other pages.
         let policy = format!(
             "default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-{nonce}'; \
              base-uri 'none'; form-action 'none'; frame-ancestors 'none'"

@@ -1,4 +1,5 @@
-//! The parts of the live page that change, as HTML. Names of clients, users and files are escaped here.
+//! The parts of the live page that change, as HTML. Names of clients, users and files are escaped
+//! here.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -50,7 +51,7 @@ impl FailoverBoard {
         FailoverBoard { timeline, rounds: Some(Mutex::default()) }
     }
 
-    /// Notes that a round begins.
+    /// Records the start of a round.
     pub fn begin_round(&self, number: u32, faults: &[ScheduledFault]) {
         if let Some(rounds) = &self.rounds {
             let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
@@ -58,7 +59,7 @@ impl FailoverBoard {
         }
     }
 
-    /// Notes how the current round ended.
+    /// Records the result of the current round.
     pub fn end_round(&self, round: &RoundResult) {
         let Some(rounds) = &self.rounds else { return };
         let mut rounds = rounds.lock();
@@ -238,7 +239,7 @@ fn files_html(files: &[pb::OpenFile]) -> String {
     )
 }
 
-/// What the client may cache, and what it is asked to give up.
+/// The caching that the lease allows, and its pending break.
 fn describe_lease(file: &pb::OpenFile) -> String {
     let words = |letters: &str| {
         let known = [('R', "reads"), ('W', "writes"), ('H', "handles")];

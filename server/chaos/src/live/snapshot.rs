@@ -1,4 +1,5 @@
-//! Looks at the cluster for the live page. Several pages share a look, and nobody looks while no page is open.
+//! Polls the cluster for the live page. Open pages share one snapshot, and nothing is polled while
+//! no page is open.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,27 +12,27 @@ use tokio::time::{Instant, timeout};
 
 use crate::fault_injector::FaultInjector;
 
-/// How long a look counts as new.
+/// How long a snapshot is reused.
 const CACHE_TTL: Duration = Duration::from_millis(200);
-/// How long a node may take to answer. A frozen one never does.
+/// Timeout for a node's reply. A frozen node never replies.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a look is shown if no node answers since. Nodes of a busy machine may take a while.
+/// How long the last snapshot is shown while no node replies. Nodes on a busy machine may be slow.
 const STALE_SNAPSHOT_TTL: Duration = Duration::from_secs(5);
 
 /// The cluster at one moment, as one of its nodes sees it.
 #[derive(Default)]
 pub struct ClusterSnapshot {
-    /// None if no node answers.
+    /// None if no node replied.
     pub status: Option<pb::StatusReply>,
     pub sessions: Vec<pb::Session>,
     pub files: Vec<pb::OpenFile>,
 }
 
-/// Looks at a cluster when it is asked to.
+/// Takes snapshots on demand, and caches the latest.
 pub struct SnapshotCache {
     cluster: Arc<FaultInjector>,
     last: Mutex<Option<(Instant, Arc<ClusterSnapshot>)>>,
-    /// Index of the node that has answered.
+    /// Index of the node that last replied with a leader.
     preferred_node: AtomicUsize,
 }
 
@@ -40,7 +41,7 @@ impl SnapshotCache {
         SnapshotCache { cluster, last: Mutex::new(None), preferred_node: AtomicUsize::new(0) }
     }
 
-    /// A look that is not older than a moment.
+    /// Returns the cached snapshot, or takes a new one after [`CACHE_TTL`].
     pub async fn latest(&self) -> Arc<ClusterSnapshot> {
         let mut last = self.last.lock().await;
         match &*last {
@@ -59,7 +60,7 @@ impl SnapshotCache {
         }
     }
 
-    /// Asks one node after the other, beginning with the one that has answered last. One with a leader knows most.
+    /// Queries the nodes in turn, starting with the preferred one, until one has a leader.
     async fn poll_nodes(&self) -> ClusterSnapshot {
         let directories: Vec<DataDirectory> =
             self.cluster.nodes.data_directories().into_values().collect();

@@ -109,8 +109,8 @@ pub struct ClusterLayout {
 }
 
 impl ClusterLayout {
-    /// Opens the cluster in the directory, or creates one there. Without a directory, this uses a scratch
-    /// directory.
+    /// Opens the cluster in the directory, or creates one there. Without a directory, this uses a
+    /// scratch directory.
     pub async fn open(
         dir: Option<&Path>,
         nodes: Option<u8>,
@@ -164,7 +164,8 @@ impl ClusterLayout {
         Ok(layout)
     }
 
-    /// Writes the nodes' settings. Done at each start, because the port may have changed.
+    /// Writes the nodes' configuration files. Done at each start, because the port may have
+    /// changed.
     async fn write_configs(&self) -> Result<(), Error> {
         let cluster_id = new_cluster_id(&HostRandom);
         create_private_directory(&self.volume()).map_err(with_path(&self.volume()))?;
@@ -232,17 +233,17 @@ impl ClusterLayout {
         self.root.path.join("volume")
     }
 
-    /// A node's directory.
+    /// A node's data directory.
     pub fn data_directory(&self, node: NodeId) -> DataDirectory {
         DataDirectory::at(self.root.path.join(format!("node{}", node.0)))
     }
 
-    /// Every node's directory.
+    /// Every node's data directory.
     pub fn data_directories(&self) -> BTreeMap<NodeId, DataDirectory> {
         self.nodes().map(|node| (node, self.data_directory(node))).collect()
     }
 
-    /// A node's settings file.
+    /// A node's configuration file.
     pub fn config_path(&self, node: NodeId) -> PathBuf {
         self.data_directory(node).path().join("node.toml")
     }

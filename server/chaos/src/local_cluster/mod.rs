@@ -8,7 +8,7 @@ pub mod supervisor;
 
 use std::time::Duration;
 
-/// How long the nodes may take to end in order.
+/// Timeout for the graceful shutdown of all nodes.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Number of failed starts after which a command gives up, if the cluster was never ready. Further

@@ -38,8 +38,8 @@ pub async fn set_up(
     loop {
         let mut client = connect_to_node_with_leader(&layout.data_directories()).await;
         match try_set_up(layout, &mut client, requested).await {
-            // The node has ended or lost its quorum, so another one continues. Steps that were done
-            // already do no harm.
+            // The node has exited or lost its quorum, so retry on another one. All steps are
+            // idempotent.
             Err(SetUpError::Admin(
                 AdminError::OutcomeUnknown(_) | AdminError::NodeUnreachable { .. },
             )) => {
@@ -83,8 +83,7 @@ async fn try_set_up(
         (None, true) => generated.clone(),
         (None, false) => {
             let password = generated.clone().unwrap_or_else(|| generate_password(&HostRandom));
-            // Stored before the user is added: afterwards the password could not be found out any
-            // more.
+            // Stored before the user is added, so that an interruption cannot lose the password.
             let saved = layout.update_state(|state| {
                 state.passwords.insert(user.clone(), password.clone());
             });
@@ -103,7 +102,7 @@ async fn try_set_up(
     Ok(ShareLogin { share: requested.share.clone(), user, password })
 }
 
-/// Connects to the first node that knows a leader.
+/// Connects to the first node that has a leader.
 pub async fn connect_to_node_with_leader(
     directories: &BTreeMap<NodeId, DataDirectory>,
 ) -> AdminClient {
@@ -135,8 +134,8 @@ async fn add_share(client: &mut AdminClient, name: &str) -> Result<(), AdminErro
     client.put_share(pb::Put::Add, share).await
 }
 
-/// Waits until every node accepts clients and knows the share and the user. Returns the nodes'
-/// status.
+/// Waits until every node accepts clients and has applied the share and the user. Returns each
+/// node's status.
 pub async fn wait_until_all_serve(
     layout: &ClusterLayout,
     login: &ShareLogin,

@@ -1,10 +1,10 @@
-//! The signals that end `holdfast dev` and `holdfast chaos`.
+//! The signals that stop `holdfast dev` and `holdfast chaos`.
 
 use std::io;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Listens for the signals that end a program.
+/// Listens for SIGINT, SIGTERM and SIGHUP.
 pub struct StopSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,

@@ -1,4 +1,4 @@
-//! Starts the nodes, restarts those that end, and ends them all.
+//! Starts the nodes, restarts those that exit, and stops them all.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -21,27 +21,27 @@ use tokio::time::timeout;
 
 use super::layout::ClusterLayout;
 
-/// Pause before a node that ended is started again. It grows while the node keeps ending at once.
+/// Initial delay before a restart. It doubles while the node keeps exiting early.
 const BACK_OFF_MIN: Duration = Duration::from_millis(200);
 /// Longest pause before a node is started again.
 const BACK_OFF_MAX: Duration = Duration::from_secs(1);
-/// A node that ran this long did not fail at once.
+/// A run of this length resets the backoff.
 const STABLE_RUN_TIME: Duration = Duration::from_secs(2);
-/// How long a node may take to end in order.
+/// How long a node may take to exit after SIGTERM.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What happened to a node.
 #[derive(Clone, Debug)]
 pub enum SupervisorEvent {
-    /// The node ended without being asked to. `restart_delay` is the pause before its restart; none if
-    /// it stays down.
+    /// The node exited unexpectedly. `restart_delay` is None if it is not restarted.
     Exited { node: NodeId, pid: u32, status: ExitStatus, restart_delay: Option<Duration> },
     /// The node could not be started.
     StartFailed { node: NodeId, reason: String },
 }
 
 impl SupervisorEvent {
-    /// True if the node itself reported that it cannot run.
+    /// True if the node could not be spawned, or exited with an error status rather than by a
+    /// signal.
     pub fn is_start_failure(&self) -> bool {
         match self {
             SupervisorEvent::Exited { status, .. } => status.code().is_some_and(|code| code != 0),
@@ -60,7 +60,7 @@ pub struct ClusterSupervisor {
 }
 
 impl ClusterSupervisor {
-    /// Starts every node. Each ends when `stop` becomes true, or when this process ends.
+    /// Starts every node. Each is stopped when `stop` becomes true, or when this process exits.
     pub fn start(
         layout: &ClusterLayout,
         respawn: bool,
@@ -84,7 +84,7 @@ impl ClusterSupervisor {
         ClusterSupervisor { tasks, processes }
     }
 
-    /// Waits until every node has ended, or until the time is up.
+    /// Waits until every node has exited, at most for `limit`.
     pub async fn wait_for_exit(mut self, limit: Duration) {
         let all = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(limit, all).await.is_err() {
@@ -133,7 +133,8 @@ impl NodeSupervisor {
         }
     }
 
-    /// Runs the node once. None if it was asked to end.
+    /// Runs the node once, and returns its process id and exit status. None if it was stopped on
+    /// request.
     async fn run_once(&mut self) -> io::Result<Option<(u32, ExitStatus)>> {
         let mut child = self.spawn()?;
         let pid = child.id();
@@ -174,12 +175,12 @@ impl NodeSupervisor {
     }
 }
 
-/// Waits until the node is to end. A closed channel also means that.
+/// Waits until a stop is requested or the channel is closed.
 async fn stop_requested(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Ends a process by SIGTERM, or by SIGKILL if it does not end in time.
+/// Sends SIGTERM, and SIGKILL if the process does not exit in time.
 async fn terminate(process: &ProcessHandle) -> io::Result<()> {
     process.send_signal(Signal::TERM)?;
     if let Ok(exited) = timeout(TERMINATE_TIMEOUT, process.exited()).await {

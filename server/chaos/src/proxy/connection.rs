@@ -1,4 +1,4 @@
-//! A connection through the proxy: frames pass in both directions, and faults happen to them.
+//! A connection through the proxy: forwards frames in both directions, and injects faults.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,9 +35,9 @@ const NOTIFICATION_BYTES_MAX: usize = 256;
 
 /// How a connection ends.
 enum ConnectionEnd {
-    /// In order, or as the other side has ended it.
+    /// By FIN.
     Closed,
-    /// By a reset.
+    /// By RST.
     Reset,
 }
 
@@ -116,7 +116,8 @@ impl ProxyConnection {
 
     /// Passes frames on until one side closes the connection, or a fault does.
     pub async fn run(self, client: TcpStream, server: TcpStream) {
-        // Small messages must not wait for more data. A socket that is closed already shows when it is read.
+        // Small messages must not wait for more data. A socket that is closed already shows when it
+        // is read.
         let _ = client.set_nodelay(true).and_then(|()| server.set_nodelay(true));
         let (mut client_reader, client_writer) = client.into_split();
         let client_writer = ClientWriter::new(client_writer);
@@ -129,7 +130,8 @@ impl ProxyConnection {
         };
         self.shared.observer.lock().on_disconnect(self.id);
         if let Err(ConnectionEnd::Reset) = ending {
-            // The reset is sent when the sockets are closed. If that fails, they are closed in order.
+            // The reset is sent when the sockets are closed. If that fails, they are closed in
+            // order.
             let client = client_writer.into_inner().as_ref().set_zero_linger();
             let _ = client.and_then(|()| server_writer.as_ref().set_zero_linger());
         }
@@ -187,7 +189,8 @@ impl ProxyConnection {
         }
     }
 
-    /// Counts the requests of a frame, lets faults begin, and returns what the server gets.
+    /// Counts the requests of a frame, injects the faults that they trigger, and returns the frame
+    /// to forward.
     async fn process_request(&self, frame: Bytes) -> Result<Bytes, ConnectionEnd> {
         let decoded = {
             let mut state = self.state.lock();
@@ -208,7 +211,8 @@ impl ProxyConnection {
         Ok(self.replace_refused_requests(&decoded).unwrap_or(frame))
     }
 
-    /// Counts a frame of the server if it asks for a lease or an oplock back, and lets faults begin.
+    /// Counts the lease and oplock break notifications in a server's frame, and injects the faults
+    /// that they trigger.
     async fn process_notification(&self, frame: &Bytes) -> Result<(), ConnectionEnd> {
         if frame.len() > NOTIFICATION_BYTES_MAX {
             return Ok(());
@@ -224,7 +228,7 @@ impl ProxyConnection {
         Ok(())
     }
 
-    /// Counts a message, and lets faults begin that wait for it.
+    /// Counts a message, and injects the faults that it triggers.
     async fn count_and_trigger(
         &self,
         message: MessageKind,
@@ -252,7 +256,7 @@ impl ProxyConnection {
         Ok(())
     }
 
-    /// Lets a fault begin with the request that has this header.
+    /// Injects a fault that the message with this header has triggered.
     async fn inject(
         &self,
         scheduled: &ScheduledFault,
@@ -265,7 +269,8 @@ impl ProxyConnection {
                 FaultTarget::Serving | FaultTarget::Leader => self.node,
             };
             self.shared.redirect_from(target);
-            // A task of its own: the connection may end with its node, and the fault must go on.
+            // A separate task: the fault may close this connection, and must not be cancelled with
+            // it.
             let cluster = Arc::clone(&self.shared.cluster);
             let scheduled = *scheduled;
             let node = self.node;
@@ -293,7 +298,8 @@ impl ProxyConnection {
             Fault::DiskFull => self.shared.round.lock().disk_full_until = Some(until),
             Fault::HandleGone => {
                 drop(state);
-                // Until everything is closed, nobody can return and reclaim it.
+                // Blocks new connections until all opens are closed, so that no client can reclaim
+                // one.
                 let _blocked = self.shared.admission_lock.write().await;
                 self.shared.cluster.close_files().await;
                 return Err(ConnectionEnd::Reset);
@@ -310,10 +316,11 @@ impl ProxyConnection {
         Ok(())
     }
 
-    /// The frame with an ECHO in place of each request that is to be refused. None if there is no such request.
+    /// The frame with an ECHO in place of each request that is to be refused. None if there is no
+    /// such request.
     ///
-    /// The server answers the ECHO with the credits that it would have granted anyway, so that both sides agree on
-    /// message ids.
+    /// The server answers the ECHO with the credits that it would have granted anyway, so that both
+    /// sides agree on message ids.
     fn replace_refused_requests(&self, decoded: &DecodedFrame) -> Option<Bytes> {
         let session = decoded.session();
         let mut state = self.state.lock();
@@ -324,7 +331,7 @@ impl ProxyConnection {
         let messages = decoded.messages.iter().map(|part| {
             let command = part.header.command;
             let status = match command {
-                // A server goes on with these in an expired session ([MS-SMB2] 3.3.5.2.9).
+                // A server still processes these in an expired session ([MS-SMB2] 3.3.5.2.9).
                 Opcode::SESSION_SETUP | Opcode::LOGOFF | Opcode::CLOSE | Opcode::LOCK => None,
                 Opcode::CANCEL => None,
                 _ if is_expired => Some(NtStatus::NETWORK_SESSION_EXPIRED),

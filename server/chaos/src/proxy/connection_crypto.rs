@@ -1,5 +1,6 @@
-//! The keys of the sessions on a connection, which follow from the password of the cluster's user and from the
-//! messages of the logon. With them, the proxy reads encrypted frames, and changes messages like an SMB server.
+//! The keys of the sessions on a connection, which follow from the password of the cluster's user
+//! and from the messages of the logon. With them, the proxy reads encrypted frames, and changes
+//! messages like an SMB server.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ use holdfast_proto::types::{Dialect, SessionId};
 const COMPOUND_MAX: usize = 256;
 /// Position of NextCommand in a header.
 const NEXT_COMMAND: std::ops::Range<usize> = 20..24;
-/// Place of the signature in the header of an encrypted frame.
+/// Position of the signature in the transform header.
 const TRANSFORM_SIGNATURE: std::ops::Range<usize> = 4..20;
 
 /// The messages of a frame.
@@ -64,7 +65,7 @@ struct ProxySessionKeys {
     to_client: Option<EncryptionKey>,
 }
 
-/// What the proxy learns of the sessions on a connection.
+/// The negotiated algorithms and the session keys of one connection.
 pub struct ConnectionCrypto {
     nt_hash: NtHash,
     algorithms: Option<NegotiatedAlgorithms>,
@@ -76,7 +77,8 @@ pub struct ConnectionCrypto {
 }
 
 impl ConnectionCrypto {
-    /// Creates the state of a new connection. `nt_hash` is that of the password of the cluster's user.
+    /// Creates the state of a new connection. `nt_hash` is that of the password of the cluster's
+    /// user.
     pub fn new(nt_hash: NtHash) -> ConnectionCrypto {
         ConnectionCrypto {
             nt_hash,
@@ -107,8 +109,8 @@ impl ConnectionCrypto {
         }
     }
 
-    /// Puts changed messages into a frame like that of `original`, signed or encrypted as that was. None if the keys
-    /// are unknown.
+    /// Puts changed messages into a frame like that of `original`, signed or encrypted as that was.
+    /// None if the keys are unknown.
     ///
     /// An encrypted frame keeps its nonce. Its original must therefore not be sent as well.
     pub fn encode(
@@ -156,7 +158,7 @@ impl ConnectionCrypto {
         }
     }
 
-    /// Learns from a request before it is sent to the server.
+    /// Updates the state from a request before it is forwarded.
     pub fn observe_request(&mut self, part: &Part) {
         let session = part.header.session_id;
         match part.header.command {
@@ -165,7 +167,7 @@ impl ConnectionCrypto {
                 self.first_requests.insert(part.header.message_id, part.message.clone());
             }
             Opcode::SESSION_SETUP => {
-                // A session that is known logs on again and keeps its keys ([MS-SMB2] 3.2.5.3.2).
+                // Reauthentication of an established session keeps its keys ([MS-SMB2] 3.2.5.3.2).
                 if let Some(logon) = self.logons.get_mut(&session) {
                     logon.preauth.update(&part.message);
                     logon.record_client_token(&part.message);
@@ -175,7 +177,7 @@ impl ConnectionCrypto {
         }
     }
 
-    /// Learns from a response before it is sent to the client.
+    /// Updates the state from a response before it is forwarded.
     pub fn observe_response(&mut self, part: &Part) {
         match part.header.command {
             Opcode::NEGOTIATE => self.observe_negotiate(part),

@@ -1,4 +1,4 @@
-//! The credits of a client, and how a server can be mean with them ([MS-SMB2] 3.3.1.2).
+//! Throttles the credits that a client is granted ([MS-SMB2] 3.3.1.2).
 
 use tokio::time::Instant;
 
@@ -26,8 +26,8 @@ impl CreditThrottle {
         self.client_balance = self.client_balance.saturating_sub(u64::from(charge.max(1)));
     }
 
-    /// Returns how many credits the client gets of those that the server grants. The client always has one that it
-    /// can use.
+    /// Returns how many credits the client gets of those that the server grants. The client always
+    /// has one that it can use.
     pub fn grant(&mut self, granted: u16, now: Instant) -> u16 {
         let owed = self.withheld + u64::from(granted);
         let is_throttled = self.throttled_until.is_some_and(|until| now < until);

@@ -1,5 +1,5 @@
-//! The proxy between the command and the cluster. It has one address, as a cluster with a floating address has, and
-//! sends each new connection to a node that serves.
+//! The proxy between the command and the cluster. It has one address, as a cluster with a floating
+//! address has, and sends each new connection to a node that serves.
 
 mod connection;
 mod connection_crypto;
@@ -28,7 +28,7 @@ use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
 use connection::ProxyConnection;
 use observer::ClientObserver;
 
-/// Time limit for a node to accept a connection. A frozen one never does.
+/// Timeout for a node to accept a connection. A frozen one never does.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long a client waits at most until a node serves.
 const FIND_NODE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ struct ProxyState {
     observer: Mutex<ClientObserver>,
     /// Number of connections so far.
     connection_count: AtomicU64,
-    /// Held while a fault changes what clients find when they return.
+    /// Held for writing by a fault that must block new connections.
     admission_lock: RwLock<()>,
 }
 
@@ -52,12 +52,12 @@ struct RoundState {
     /// The node to which new connections go.
     preferred_node: NodeId,
     message_counts: MessageCounts,
-    /// Faults that have not begun.
+    /// Faults that have not been triggered yet.
     pending_faults: Vec<ScheduledFault>,
     disk_full_until: Option<Instant>,
 }
 
-/// The proxy. It ends when this is dropped.
+/// The proxy, which stops when this is dropped.
 pub struct FaultProxy {
     pub address: SocketAddr,
     shared: Arc<ProxyState>,
@@ -94,7 +94,7 @@ impl FaultProxy {
         self.shared.observer.lock().restart();
     }
 
-    /// Ends the round. Returns its messages, and the faults that did not begin.
+    /// Ends the round. Returns its message counts, and the faults that were not triggered.
     pub fn end_round(&self) -> (MessageCounts, Vec<ScheduledFault>) {
         let mut round = self.shared.round.lock();
         (std::mem::take(&mut round.message_counts), std::mem::take(&mut round.pending_faults))
@@ -143,7 +143,7 @@ async fn accept(listener: TcpListener, shared: Arc<ProxyState>) {
                 Ok((client, _)) => {
                     connections.spawn(serve(client, Arc::clone(&shared)));
                 }
-                // Too many open files, for example. Connections that end give some back.
+                // For example EMFILE, which passes when connections close.
                 Err(_) => sleep(RETRY_DELAY).await,
             }
         }
@@ -176,7 +176,7 @@ impl ProxyState {
         None
     }
 
-    /// Counts a message. Returns its number, and the faults that begin with it.
+    /// Counts a message. Returns its trigger point, and the faults that it triggers.
     fn count_message(&self, message: MessageKind) -> (TriggerPoint, Vec<ScheduledFault>) {
         let elapsed = self.timeline.elapsed();
         let mut round = self.round.lock();

@@ -1,4 +1,4 @@
-//! Notes what the server saw of a client, to explain why the client did not survive a round.
+//! Observes a client's requests and responses, to explain why it did not survive a round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,21 +14,21 @@ use tokio::time::Instant;
 use crate::failover::format_seconds;
 use crate::trigger_point::TriggerPoint;
 
-/// How long a client may take to answer before that is worth telling.
+/// A missing response or break acknowledgment is reported after this time.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(1);
-/// The most that is told of a round.
+/// Maximum number of observations in a round.
 const OBSERVATIONS_MAX: usize = 8;
 
-/// A request on its connection.
+/// Connection id and message id.
 type RequestKey = (u64, u64);
 
 /// What the server saw in a round.
 #[derive(Default)]
 pub struct ClientObserver {
-    /// By the part of their id that does not change.
+    /// By persistent file id.
     opens: BTreeMap<u64, ObservedOpen>,
     pending_requests: BTreeMap<RequestKey, ObservedRequest>,
-    /// Leases and oplocks that the server wants back.
+    /// Lease and oplock breaks that the client has not acknowledged.
     pending_breaks: Vec<PendingBreak>,
     /// Requests whose response never arrived.
     lost_requests: Vec<ObservedRequest>,
@@ -81,18 +81,18 @@ impl ClientObserver {
         *self = ClientObserver { baseline_errors, ..ClientObserver::default() };
     }
 
-    /// Notes that a fault begins.
+    /// Records that a fault was injected.
     pub fn on_fault(&mut self) {
         self.is_fault_injected = true;
         self.has_reconnected = false;
     }
 
-    /// Notes that the client has made another connection.
+    /// Records a new connection of the client.
     pub fn on_connect(&mut self) {
         self.has_reconnected = true;
     }
 
-    /// Notes a request before the server gets it.
+    /// Records a request before it is forwarded.
     pub fn on_request(&mut self, connection: u64, point: TriggerPoint, part: &Part) {
         let command = part.header.command;
         let Ok(request) = Request::decode(command, &part.message) else { return };
@@ -149,7 +149,7 @@ impl ClientObserver {
         self.report(observation);
     }
 
-    /// Notes a response before the client gets it.
+    /// Records a response before it is forwarded.
     pub fn on_response(&mut self, connection: u64, part: &Part) {
         let header = &part.header;
         let status = part.header.status;
@@ -195,7 +195,7 @@ impl ClientObserver {
         });
     }
 
-    /// Notes that the server asks for a lease or an oplock back.
+    /// Records a lease or oplock break notification.
     pub fn on_break_notification(&mut self, connection: u64, part: &Part) {
         let target = match OplockBreakResponse::decode(&part.message) {
             Ok(OplockBreakResponse::LeaseNotification(lease)) if lease.flags.0 != 0 => {
@@ -217,13 +217,13 @@ impl ClientObserver {
         }
     }
 
-    /// Notes that a response does not reach the client.
+    /// Records that a response was dropped.
     pub fn on_response_lost(&mut self, connection: u64, part: &Part) {
         self.lost_requests
             .extend(self.pending_requests.remove(&(connection, part.header.message_id)));
     }
 
-    /// Notes that a connection has ended, with everything that was under way on it.
+    /// Records the end of a connection, and reports its pending requests and breaks.
     pub fn on_disconnect(&mut self, connection: u64) {
         let (ended, others) = std::mem::take(&mut self.pending_requests)
             .into_iter()
@@ -234,7 +234,7 @@ impl ClientObserver {
         for pending in ended.into_values() {
             match pending.sent_at.elapsed() {
                 waited if waited < SLOW_RESPONSE_THRESHOLD => self.lost_requests.push(pending),
-                // Its answer comes when somebody changes the directory.
+                // CHANGE_NOTIFY stays pending until the directory changes.
                 _ if pending.command == Opcode::CHANGE_NOTIFY => {}
                 waited => self.report(format!(
                     "{} had no answer after {}, when the connection ended",
@@ -267,7 +267,7 @@ impl ClientObserver {
         }
     }
 
-    /// Everything that was worth telling.
+    /// Returns the observations of the round.
     pub fn finish(&mut self) -> Vec<String> {
         for pending in std::mem::take(&mut self.pending_breaks) {
             self.report_unacknowledged_break(&pending);
@@ -299,7 +299,7 @@ impl ObservedRequest {
         (self.command, &self.name, self.offset) == (other.command, &other.name, other.offset)
     }
 
-    /// True if something is missing unless the client sends the request again.
+    /// True if a change is lost unless the client replays the request.
     fn needs_replay(&self) -> bool {
         [Opcode::CREATE, Opcode::WRITE, Opcode::SET_INFO, Opcode::FLUSH].contains(&self.command)
     }

@@ -1,4 +1,5 @@
-//! Results as one page with the timeline of each failover. It needs no other file, no colour, and no wide screen.
+//! Results as one page with the timeline of each failover. It needs no other file, no colour, and
+//! no wide screen.
 
 use std::fmt::Write as _;
 

@@ -19,7 +19,7 @@ enum ReportLine<'r> {
         command: Vec<String>,
         /// Requests of a round without faults, by command.
         requests: BTreeMap<String, u32>,
-        /// How often the server asked for a lease or an oplock back in such a round.
+        /// Number of lease and oplock breaks in a round without faults.
         breaks: u32,
         /// Faults that cannot happen to the command.
         left_out: Vec<&'static str>,
@@ -31,7 +31,7 @@ enum ReportLine<'r> {
         reason: Option<&'r str>,
         faults: Vec<FaultLine>,
         seconds: f64,
-        /// Time from the fault to the next answer.
+        /// Time from the fault to the next successful response.
         outage_seconds: Option<f64>,
         left_behind: usize,
         /// What the server saw of a command that did not survive, in sentences.

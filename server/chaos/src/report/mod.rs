@@ -21,7 +21,7 @@ use crate::dev::screen::program_name;
 use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
 use crate::shell::shell_quote;
 
-/// The forms in which results are wanted.
+/// The requested output formats.
 #[derive(Args, Clone)]
 pub struct OutputFormats {
     /// Print a JSON object for each round, for programs
@@ -156,7 +156,7 @@ impl ChaosReport {
     }
 }
 
-/// Writes to standard output. An error ends the run in order: nobody reads the results any more.
+/// Writes to standard output. An error, such as a closed pipe, stops the run gracefully.
 fn print(text: &str) -> CommandResult {
     let mut output = io::stdout().lock();
     output.write_all(text.as_bytes())?;
@@ -184,7 +184,7 @@ mod tests {
     use crate::rounds::RoundVerdict;
     use crate::timeline::{TimelineEntry, TimelineEvent};
 
-    /// A run with one failed round, whose texts try to break out of every form.
+    /// A run with one failed round, whose strings need escaping in every format.
     fn report() -> ChaosReport {
         let moment = "write:2".parse().unwrap();
         let scheduled = ScheduledFault::new(Fault::Crash, FaultTrigger::OnMessage(moment));

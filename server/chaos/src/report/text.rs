@@ -60,12 +60,12 @@ pub fn round_line(round: &RoundResult) -> String {
     )
 }
 
-/// The faults of a round, with their moments.
+/// The faults of a round, with their triggers.
 pub fn format_faults(scheduled_faults: &[ScheduledFault]) -> String {
     scheduled_faults.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A fault with its moment and its node.
+/// A fault with its trigger and its node.
 fn format_fault(round: &RoundResult, scheduled: &ScheduledFault) -> String {
     if round.untriggered.contains(scheduled) {
         return format!("{scheduled} (did not come)");

@@ -84,7 +84,7 @@ impl VolumesView for OneVolume {
     }
 }
 
-/// A process to which no fault ever happens.
+/// A fault port that refuses every fault.
 struct NoFaults;
 
 impl NodeFaultInjector for NoFaults {

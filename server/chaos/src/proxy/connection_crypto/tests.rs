@@ -67,8 +67,8 @@ fn part(text: &str) -> Part {
     compound::split(&Bytes::from(bytes(text)), 1).unwrap().remove(0)
 }
 
-/// The server has signed its last message. The signature is right only if the proxy has hashed every message before it,
-/// in the right order, and derives the same key.
+/// The server has signed its last message. The signature is right only if the proxy has hashed
+/// every message before it, in the right order, and derives the same key.
 #[test]
 fn the_keys_are_those_of_the_published_logon() {
     let mut crypto = ConnectionCrypto::new(NtHash::of_password(""));
@@ -89,7 +89,8 @@ fn the_keys_are_those_of_the_published_logon() {
     let session_key = Key128::new(bytes(SESSION_KEY).try_into().unwrap());
     let keys = crypto.algorithms.unwrap().derive_keys(&session_key, &logon.preauth);
     assert!(keys.signing.verify_message(Sender::Server, &last.message));
-    // The password of the example is unknown, so that the proxy passes the messages of this session unchanged.
+    // The password of the example is unknown, so that the proxy passes the messages of this session
+    // unchanged.
     crypto.observe_response(&last);
     assert!(crypto.sessions.is_empty());
 }
